@@ -55,8 +55,8 @@ class _Listing:
 
     Attributes:
         count, size: the number of names in the chunks, and the size of their vector.
-        unencoded: the paths that follow those in the chunks, last one first.
-        parts: the vector's count and chunks, or nothing if they have changed.
+        unencoded: the paths of the children that no chunk has yet, newest first.
+        parts: the encoded count and the chunks' data, ready to send. It is empty after a chunk has changed.
         kept_bytes: the memory that the cache has counted for this listing.
     """
 
@@ -75,9 +75,9 @@ class _Listing:
 
     @compiled
     def remove_deleted(self) -> None:
-        """Remove the deleted children from the chunks. One that was created again counts as new."""
-        chunks, deleted = self.chunks, self.deleted
-        self.chunks, self.deleted = [], set()
+        """Remove the deleted children from the chunks. A child that was created again counts as new."""
+        chunks, self.chunks = self.chunks, []
+        deleted, self.deleted = self.deleted, set()
         chunk: _Chunk
         for chunk in chunks:
             gone = chunk.paths.keys() & deleted if deleted else None
@@ -96,11 +96,12 @@ class _Listing:
 
     @compiled
     def encode_more(self) -> None:
-        """Make a chunk of the first paths in `unencoded`."""
+        """Make a chunk of the oldest children in `unencoded`, which are at the end of that list."""
         unencoded = self.unencoded
-        most = min(self._chunk_names_max(), 1 + _CHUNK_BYTES_MAX // (len(unencoded[-1]) - self.name_at))
-        chunk = _Chunk(dict.fromkeys(unencoded[: -most - 1 : -1]), self.name_at)
-        del unencoded[-most:]
+        names_max = min(self._chunk_names_max(), 1 + _CHUNK_BYTES_MAX // (len(unencoded[-1]) - self.name_at))
+        oldest_first = unencoded[: -names_max - 1 : -1]
+        chunk = _Chunk(dict.fromkeys(oldest_first), self.name_at)
+        del unencoded[-names_max:]
         self.count += len(chunk.paths)
         self.size += len(chunk.data)
         self.parts = ()
@@ -259,6 +260,7 @@ class ChildrenCache:
 
 @compiled
 def _name_at(parent: bytes) -> i64:
+    """Return the offset at which a child's name starts in its path."""
     return len(parent) + 1 if parent != ROOT else 1
 
 

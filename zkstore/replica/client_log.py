@@ -1,10 +1,10 @@
-"""Says why a client has failed, or has got less than it asked for. No decision depends on this.
+"""Logs why a client's request has failed, or got less than it asked for. No decision depends on this module.
 
-Every refusal on the client port passes one throttle. Each cause gets a few lines, each for another client. The other
-cases are counted, and summed up in one line later.
+One throttle limits the lines about refusals on the client port. Each cause gets a few lines, each for a different
+client. Further cases are counted, and summed up in one line later.
 
-An expiry is reported by the server that had the client last, which knows when it last answered it. The leader reports
-it too, because that server may be dead.
+An expiry is logged by the client's last server, which knows when it last replied to the client. The leader logs the
+expiry too, because that server may be dead.
 """
 
 from __future__ import annotations
@@ -73,7 +73,8 @@ class ClientLog:
 
     Attributes:
         departed: the clients that have left this server without closing their sessions, by session.
-        expiring: on the leader, the sessions whose expiry is proposed, with their identities and port if it knows them.
+        expiring: on the leader, the sessions whose expiry is proposed, with their clients' identities and ports where
+            the leader knows them.
     """
 
     def __init__(self, replica: _Host) -> None:
@@ -89,25 +90,39 @@ class ClientLog:
 
     def take_lines(self) -> list[str]:
         """Return the lines that are due."""
-        replica, lines, self._lines = self._replica, self._lines, []
+        replica = self._replica
+        lines, self._lines = self._lines, []
         lines += [f"{count} more {cause}" for cause, count in self._throttle.due(replica.now_ms)]
-        sessions, local = replica.tree.sessions, replica.local_sessions
+
+        # Records of sessions that have ended would otherwise accumulate.
+        sessions = replica.tree.sessions
+        local = replica.local_sessions
         if len(self.departed) + len(self.expiring) > 2 * (len(sessions) + len(local)) + _SLACK:
             self.departed = {key: each for key, each in self.departed.items() if key in sessions or key in local}
             self.expiring = {key: each for key, each in self.expiring.items() if key in sessions}
         return lines
 
     def on_refused(self, connection: ClientConnection, what: str, cause: str, closed_path: str | None = None) -> None:
-        """Note that a client does not get `what` it has asked for. Only that may be the client's own text."""
-        if self.admits(f"requests got {cause}", (connection.peer[0], connection.identities[-1], what)):
-            identities = connection.identities[1 : _PATHS_MAX + 1]
-            logins = ", ".join(map(identity_text, identities))
-            who = f"{name_of(connection)} {f'as {shorten(logins)}' if logins else 'without a login'}"
-            hints = self._wrong_passwords(identities, closed_path.encode(errors="replace")) if closed_path else []
-            self._lines.append("; ".join([f"{what} from {who} gets {cause}", *hints]))
+        """Note that a client does not get `what` it has asked for.
+
+        `what` may contain text from the client. `cause` must not, because the throttle keeps a count for each cause.
+        `closed_path` is the request's path if an ACL has refused the request.
+        """
+        host, _ = connection.peer
+        if not self.admits(f"requests got {cause}", (host, connection.identities[-1], what)):
+            return
+
+        identities = connection.identities[1 : _PATHS_MAX + 1]  # The first identity is the client's IP address.
+        logins = ", ".join(map(identity_text, identities))
+        as_whom = f"as {shorten(logins)}" if logins else "without a login"
+        hints = self._wrong_passwords(identities, closed_path.encode(errors="replace")) if closed_path else []
+        self._lines.append("; ".join([f"{what} from {name_of(connection)} {as_whom} gets {cause}", *hints]))
 
     def _wrong_passwords(self, identities: Collection[Identity], path: bytes) -> list[str]:
-        """The scheme digest accepts any password, so a wrong one shows only at an ACL that names the user."""
+        """Return a hint for each identity that the znode's or its parent's ACL names with another password.
+
+        A digest login accepts any password, so a wrong password shows only at an ACL that names the user.
+        """
         tree = self._replica.tree
         parent = path.rpartition(b"/")[0] or ROOT  # The path is as the client has sent it, so it may be invalid.
         known_ids = login_failures.digest_ids([tree.acl(path), tree.acl(parent)], None)
@@ -120,7 +135,7 @@ class ClientLog:
         self.on_refused(connection, what, CAUSES[code], path if code == errors.NoAuthError.code else None)
 
     def on_digest_login(self, connection: ClientConnection, identity: Identity) -> None:
-        """Note a digest login that was accepted, like any, but is probably mistyped."""
+        """Note a digest login that is probably mistyped. It was accepted, because digest accepts any password."""
         super_digest = self._replica.settings.super_digest
         if has_bare_password(identity.id):
             cause = "the credential is not user:password, so an ACL that is made from this login holds it in clear text"
@@ -137,7 +152,10 @@ class ClientLog:
             self._lines.append(f"a login over HTTP from {address} failed: {cause}")
 
     def on_hung_up(self, connection: ClientConnection) -> None:
-        """Note a client that has left without closing its session. Java's does so if a reply is too large for it."""
+        """Note a client that has left without closing its session.
+
+        Java's client does that if a reply is too large for it.
+        """
         what, size, sent_ms = connection.stats.large_reply or ("", 0, 0)
         if not size or (self._replica.now_ms - sent_ms > _HANG_UP_MS and not connection.out):
             return
@@ -162,15 +180,18 @@ class ClientLog:
             self._lines.append(f"{name_of(connection)} cannot resume session {hex_text(session_id)}: {why}")
 
     def on_expired(self, session_id: int, ephemerals: Collection[bytes]) -> None:
-        """Note a session that its client has not closed. Call this before its connection is ended."""
-        now_ms, connection = self._replica.now_ms, self._replica.by_session.get(session_id)
-        departure, origin = self.departed.pop(session_id, None), self.expiring.pop(session_id, None)
+        """Note that a session has expired. Call this before the session's connection is ended."""
+        now_ms = self._replica.now_ms
+        connection = self._replica.by_session.get(session_id)
+        departure = self.departed.pop(session_id, None)
+        origin = self.expiring.pop(session_id, None)
         if connection is not None:
             departure = connection.peer, connection.timeout_ms, connection.stats.last_response_ms, now_ms
         if origin is None and departure is None:
             return
         if not self.admits(_EXPIRED, session_id, _EXPIRY_WINDOW_MS) or self._is_ended_by_operator(session_id):
             return
+
         timeout_ms = self._replica.keep_alive.timeout_ms(session_id) if session_id in self._replica.tree.sessions else 0
         sign = "no server has heard from it for that long"
         address = origins.make(*origin).address if origin else ""
@@ -180,15 +201,21 @@ class ClientLog:
             address = f"{host}:{port}"
             when = f"was {now_ms - answered_ms} ms ago" if answered_ms else "is unknown"  # `crst` has reset it.
             sign = f"its last sign of life here {when}, and its connection {state}"
+
         paths = [shorten(text_of(path)) for path in islice(ephemerals, _PATHS_MAX)]
-        named = f" ({', '.join(paths)}{', ...' * (len(ephemerals) > len(paths))})" if paths else ""
+        if len(ephemerals) > len(paths):
+            paths.append("...")
+        named = f" ({', '.join(paths)})" if paths else ""
         self._lines.append(
             f"session {hex_text(session_id)} of {address or 'a client of another server, or of an earlier start'}"
             f" expired: its timeout is {timeout_ms} ms; {sign}; ephemerals deleted: {len(ephemerals)}{named}"
         )
 
     def _is_ended_by_operator(self, session_id: int) -> bool:
-        """In the log, `zkstore end` looks like an expiry. Its order is still in the tree."""
+        """Return whether `zkstore end` has ended the session.
+
+        Its txn looks like an expiry, but the operator's request is still stored in the tree.
+        """
         tree = self._replica.tree
         for path in client_limits.stored_paths(tree):
             with suppress(ValueError):

@@ -1,10 +1,22 @@
 """Commits txns that a quorum has on disk: applies each one, sends its watch events, and then replies.
 
-Because of this order, a client receives a watch event before any reply that shows the change, including the reply to
-the write itself. ZooKeeper's clients rely on that. Where many clients watch one path, `fan_out` batches their events.
-So a connection first receives its batched events (`catch_up`), before it is sent anything else or is closed.
+Every server runs this code on the same txns in the same order, and so has the same tree. Applying a txn cannot fail,
+because the leader has validated it (`leading.prepare`).
 
-Every server runs this code. Follow one txn through `commit_to`, `commit_all`, `commit` and `_change`.
+Invariants:
+
+- A client receives a watch event before any reply that shows the change, including the reply to the write itself.
+  ZooKeeper's clients rely on that.
+- Where many clients watch one path, `fan_out` batches their events. A connection receives its batched events
+  (`catch_up`) before it is sent anything else or is closed. Otherwise a reply could overtake an event.
+- A connection gets its replies in the order of its requests.
+- At the same zxid, this tree has the same digest as the leader's. A server that finds a difference stops.
+
+For example, a client watches /a, and sends a setData and then a getData for /a. The setData becomes txn 7. When txn 7
+commits, the tree gets the new value, and the client is sent the NodeDataChanged event, the reply to setData, and the
+reply to getData, in that order. Only then is txn 8 applied, so the getData cannot see a later write of that client.
+
+Follow one txn through `commit_to`, `commit_all`, `commit` and `_change`.
 """
 
 from __future__ import annotations
@@ -31,6 +43,7 @@ from zkstore.model.txns import (
     ReconfigTxn,
     SetAclTxn,
     SetDataTxn,
+    Txn,
 )
 from zkstore.model.watches import EventType, Notification, Watches
 from zkstore.native import compiled, i64, use_compiled
@@ -75,7 +88,8 @@ class Committer:
     """Commits one replica's proposals in zxid order, like ZooKeeper's FinalRequestProcessor.
 
     Attributes:
-        held_writes: this server's writes that were in flight at an election. A new leader cannot say whose they are.
+        held_writes: the writes of this server's clients that were in flight at an election. A new leader does not know
+            which txns belong to them, so this server has to match them itself (`failover.writes`).
     """
 
     __slots__ = (
@@ -99,12 +113,17 @@ class Committer:
         self._digests: deque[tuple[int, int]] = deque([(replica.tree.zxid, replica.tree.digest)], maxlen=_DIGESTS_KEPT)
         self.held_writes: HeldWrites | None = None
         self._change_count: i64 = 0
-        self._events_ns: i64 = 0  # The forecast for events like the current txn's, except those for crowds.
+        self._events_ns: i64 = 0  # The estimated work of sending the current txn's events, except to crowds.
 
     @compiled
     def commit_to(self, zxid: int, replies_early: bool) -> None:
-        """Commit the pending segments up to `zxid`, and check each one's digest against the tree's."""
-        replica, tree, pending = self._replica, self._tree, self._replica.pending
+        """Commit the pending segments up to `zxid`, and check each segment's digest against the tree's.
+
+        With `replies_early`, a single waiting client gets its reply before the segment's bookkeeping is done.
+        """
+        replica = self._replica
+        tree = self._tree
+        pending = replica.pending
         segment: Segment
         proposals: list[Proposal]
         while pending and replica.oldest_pending_zxid() <= zxid:
@@ -114,33 +133,50 @@ class Committer:
             pending.popleft()
             replica.pending_count -= len(proposals)
             replica.applied_crc = segment.crc
+
             if replica.audit is not None:
                 replica.audit(proposals)
             self.commit_all(segment, proposals)
+
             is_urgent: bool = replies_early or len(tree.touched) > _LONG_SEAL_ZNODES
             if len(replica.ready) == 1 and is_urgent and replica.send_early is not None:
                 # A single client need not wait for the bookkeeping. With several, the server is busy anyway.
                 replica.send_early()
+
             if replica.role.is_serving:
-                first_ms, last_ms = replica.time_ms - proposals[0].txn[3], replica.time_ms - proposals[-1].txn[3]
-                replica.stats.note_committed(len(proposals), first_ms, last_ms, leads=type(replica.role) is LeaderRole)
+                oldest: Txn = proposals[0].txn
+                newest: Txn = proposals[-1].txn
+                replica.stats.note_committed(
+                    len(proposals),
+                    replica.time_ms - oldest.time_ms,
+                    replica.time_ms - newest.time_ms,
+                    leads=type(replica.role) is LeaderRole,
+                )
             tree.seal()
             self._digests.append((tree.zxid, tree.digest))
             if tree.zxid >= replica.digest_due_zxid:
                 replica.keep_digest()
+
         if replica.syncs.waiting:
             replica.syncs.complete_due(tree.zxid)
-        if (waiting := replica.after_commit) is not None:
+        after_commit = replica.after_commit
+        if after_commit is not None:
             replica.after_commit = None
-            waiting()
+            after_commit()
         assert pending or not self._outstanding or replica.role.unsealed_count, "change records outlived their txns"
 
     @compiled
     def _check_digest(self, segment: Segment) -> None:
+        """Raise InvariantError if this tree differed from the leader's at the zxid that the segment names.
+
+        A server whose tree has diverged would otherwise go on serving wrong data. The leader may have sealed the
+        segment several commits ago, so its digest is compared with one that was kept.
+        """
         digests = self._digests
-        while digests[0][0] < segment.digest_zxid and len(digests) > 1:
-            digests.popleft()  # `digest_zxid` never decreases, so older digests are no longer needed.
         zxid, digest = digests[0]
+        while zxid < segment.digest_zxid and len(digests) > 1:
+            digests.popleft()  # `digest_zxid` never decreases, so older digests are no longer needed.
+            zxid, digest = digests[0]
         if zxid == segment.digest_zxid and digest != segment.digest:
             text = f"the tree's digest is {digest:016x}, the leader's was {segment.digest:016x}"
             raise InvariantError("I15", zxid, text)
@@ -149,17 +185,20 @@ class Committer:
     def commit_all(self, segment: Segment, proposals: list[Proposal]) -> None:
         """Commit the proposals of the next segment, and complete the syncs that wait between them."""
         replica = self._replica
-        mirrors, syncs = replica.mirrors, replica.syncs.waiting
+        mirrors = replica.mirrors
+        syncs = replica.syncs.waiting
         publishes_each: bool = bool(mirrors.streams) and mirrors.publish_segment(segment, proposals)
         is_observed: bool = publishes_each or replica.apply_hook is not None
         self._tree.deferred_writes.begin()
         self._note_latency(proposals)
+
         zxid: i64 = segment.first_zxid
         proposal: Proposal
-        charged: ClientConnection | None = None
+        charged: ClientConnection | None = None  # The connection that the time since the last charge was spent for.
         for proposal in proposals:
             if self.held_writes is not None:
                 proposal = self._claim(self.held_writes, proposal, zxid)
+
             writer: ClientConnection | None = (
                 proposal.connection if isinstance(proposal.connection, ClientConnection) else None
             )
@@ -168,18 +207,22 @@ class Committer:
                 charged = writer
             replica.window.add_bytes(-proposal.size)
             replica.window.note_write(writer)
+
             if proposal.size >= LONG_WRITE_BYTES and replica.ready and replica.send_early is not None:
-                replica.send_early()
+                replica.send_early()  # The earlier replies should not wait while this long write is applied.
             if syncs:
                 self._complete_syncs(proposal, zxid)
             if is_observed:
                 self._commit_observed(proposal, zxid, publishes_each)
             else:
                 self.commit(proposal, zxid)
+
             if self._events_ns and writer is not None:
+                # Flow control expects as many events from this client's next writes.
                 writer.flow.events_ns += self._events_ns // (len(proposal.operations) or 1) // AVERAGED_WRITES
             self._events_ns = 0
             zxid += 1
+
         self._fan_out.flush()
         if publishes_each:
             mirrors.finish_segment()
@@ -190,9 +233,10 @@ class Committer:
 
     @compiled
     def _note_latency(self, proposals: list[Proposal]) -> None:
-        """Tell the window how long this server's last write in a segment has taken.
+        """Tell the write window how long the segment's last write from this server's clients has taken.
 
-        A leader whose own clients do not write goes by its other proposals, because ending sessions need the limit too.
+        If a leader's own clients have no writes in flight, it uses its other proposals. The window must adapt then too,
+        because its size also limits how fast sessions are closed.
         """
         window = self._replica.window
         proposal: Proposal
@@ -203,7 +247,7 @@ class Committer:
 
     @compiled
     def _complete_syncs(self, proposal: Proposal, zxid: i64) -> None:
-        """Complete the syncs that precede a proposal."""
+        """Complete the syncs that precede a proposal, so that the proposal's reply cannot overtake theirs."""
         syncs = self._replica.syncs
         if self._fan_out.frames and (syncs.waiting[0].is_complete or syncs.waiting[0].zxid < zxid):
             self._fan_out.flush()
@@ -245,9 +289,10 @@ class Committer:
                 self._close_session(proposal, txn, zxid)
             elif proposal.connection is not None:
                 self._reply_with_error(proposal, proposal.connection, zxid)
-            elif type(txn) is ErrorTxn and not txn.code and self._replica.allows_leases:
+            elif type(txn) is ErrorTxn and not txn.code and self._replica.allows_leases:  # Code 0 means a no-op.
                 self._move_session(txn.session_id, zxid)
             return
+
         if is_awaited and proposal.outcomes and not proposal.operations:
             body = only_response(proposal.outcomes)
         self._reply(proposal, zxid, 0, body)
@@ -295,6 +340,7 @@ class Committer:
                 self._notify(_DATA_CHANGED, path, None, self._tree.acl(path), zxid)
         else:
             record = apply.set_acl(self._tree, cast("SetAclTxn", txn))
+
         if opcode == _NO_REPLY:
             return b""
         if opcode == _RECONFIG:  # An Apache leader's reconfig arrives as a setData.
@@ -311,13 +357,14 @@ class Committer:
 
     @compiled
     def _create(self, txn: CreateTxn, path: bytes, zxid: i64) -> bytes:
-        parent, owner = parent_of(path), txn.owner
+        parent = parent_of(path)
+        owner = txn.owner
         record = apply.create(self._tree, zxid, txn)
         self._outstanding.retire(parent, zxid)
         if owner:
             self._outstanding.retire_ephemeral(owner, path)
-            if is_stored_only(owner):
-                self._replica.stats.ttl_created += ttl_ms_of(owner) is not None
+            if is_stored_only(owner) and ttl_ms_of(owner) is not None:
+                self._replica.stats.ttl_created += 1
         if self._watches.concerns(path, parent):
             self._notify(_CREATED, path, parent, self._tree.acl(path), zxid)
         return record
@@ -325,6 +372,7 @@ class Committer:
     @compiled
     def _delete(self, path: bytes, zxid: i64) -> None:
         parent = parent_of(path)
+        # The ACL decides who may receive the event, so it must be read before it is deleted with the znode.
         acl = self._tree.acl(path) if self._watches.concerns(path, parent) else None
         apply.delete(self._tree, zxid, path)
         self._replica.children_cache.note_deleted(parent, path)
@@ -337,8 +385,13 @@ class Committer:
     def _notify(
         self, event_type: EventType, path: bytes, parent: bytes | None, acl: tuple[Acl, ...], zxid: i64
     ) -> None:
-        """Fire a change's watches. `parent` is given for a create or a delete, and `acl` is the znode's last one."""
-        replica, watches = self._replica, self._watches
+        """Fire a change's watches. `parent` is given for a create or a delete.
+
+        `acl` is the znode's ACL, or the ACL that it had when it was deleted. `withhold` must run before the watches
+        fire, because firing removes the one-shot watches that it looks for.
+        """
+        replica = self._replica
+        watches = self._watches
         parent_acl = OPEN_ACL if parent is None else self._tree.acl(parent)
         if acl is not OPEN_ACL:
             withhold(replica, event_type, path, acl)
@@ -348,6 +401,7 @@ class Committer:
             if parent_acl is not OPEN_ACL:
                 withhold(replica, _CHILDREN_CHANGED, parent, parent_acl)
             events = watches.deleted(path, parent) if event_type is _DELETED else watches.created(path, parent)
+
         event: Notification[ClientConnection]
         for event in events:
             self._send_event(event, parent_acl if event.event_type is _CHILDREN_CHANGED else acl, zxid)
@@ -357,16 +411,20 @@ class Committer:
         """Send an event to the watchers that may read its znode."""
         watchers: list[ClientConnection] = event.watchers
         if self._watches.listeners:
+            # A read in slices may still set a watch that this event would have fired (`clients.frozen_reads`).
             for connection, listener in list(self._watches.listeners.items()):
                 self._fan_out.catch_up(connection)
                 listener(event, acl, zxid)
             if not (watchers or event.crowds):
                 return
+
         frame: bytes = event_frame(event.event_type, event.path, zxid)
         in_crowds: i64 = self._fan_out.hold(frame, event.crowds, acl) if event.crowds else 0
         self._replica.stats.note_event(event.event_type, len(watchers) + in_crowds, len(frame))
         self._replica.load.on_event(event.path, len(watchers) + in_crowds, len(frame))
-        self._events_ns += WRITE_NS + ITEM_NS * len(watchers) if watchers else 0
+        if watchers:
+            self._events_ns += WRITE_NS + ITEM_NS * len(watchers)
+
         watcher: ClientConnection
         for watcher in watchers:
             if acl is OPEN_ACL or may_receive(self._replica, watcher, acl):
@@ -390,6 +448,7 @@ class Committer:
             for change in changes:
                 self._change(change, zxid, _NO_REPLY)
             return TERMINATOR
+
         results = []
         done: i64 = 0
         reader = Reader(outcomes)
@@ -398,12 +457,14 @@ class Committer:
         previous: i64 = _NO_REPLY
         for opcode in operations:
             if opcode != previous:
-                header, previous = result_header(opcode), opcode
+                header = result_header(opcode)
+                previous = opcode
             results.append(header)
             if opcode < _FIRST_OF_KEEPER and opcode != _CHECK:  # A check changes nothing, so it is not in the txn.
                 results.append(self._change(changes[done], zxid, opcode))
                 done += 1
             elif opcode in CONDITIONAL_WRITES:
+                # An outcome is the number of the operation's changes, and then its response (`outcomes`).
                 for _ in range(reader.int32()):
                     self._change(changes[done], zxid, _NO_REPLY)
                     done += 1
@@ -421,13 +482,15 @@ class Committer:
         connection = proposal.connection
         if self._replica.allows_leases:
             self._replica.expiry.on_created(txn.session_id, txn.timeout_ms)
+
         if isinstance(connection, ClientConnection) and connection.state is _CONNECTING:
             self._replica.keep_alive.begin(connection, txn.timeout_ms, proposal.started_ms)
             admit(self._replica, connection, txn.session_id, txn.timeout_ms, txn.password)
         elif not txn.timeout_ms:
-            # After a tombstone, a client must not go on as if it still had its ephemerals.
+            # This is a tombstone: a large session begins to close in steps (`leading.closing`). Its client must not go
+            # on as if it still had its ephemerals.
             session_id = closing_session_id(txn.timeout_ms, txn.password) or 0
-            if not txn.cxid:
+            if not txn.cxid:  # No client has requested the close.
                 self._replica.client_log.on_expired(session_id, self._tree.ephemerals.get(session_id, ()))
             attached = self._replica.by_session.get(session_id)
             if attached is not None and attached.state != ConnectionState.CLOSING:
@@ -435,7 +498,10 @@ class Committer:
             self._replica.client_log.departed.pop(session_id, None)
 
     def _move_session(self, session_id: int, zxid: int) -> None:
-        """Apply the no-op that marks a session's move. Only the connection that has resumed it may go on."""
+        """Apply the no-op that marks a session's move, and close the session's older connection if it is here.
+
+        That connection could otherwise bring its old writes to the next leader, after the client has gone on elsewhere.
+        """
         attached = self._replica.by_session.get(session_id)
         if attached is not None and attached.resumed_zxid < zxid:
             self._end(attached, "its session has moved to another connection")
@@ -450,10 +516,12 @@ class Committer:
             self._count_change()
             self._delete(path, zxid)
         apply.end_changes(self._tree)
-        if not txn.cxid:
+
+        if not txn.cxid:  # No client has requested the close.
             self._replica.client_log.on_expired(txn.session_id, txn.paths)
         self._tree.close_session(txn.session_id)
         self._replica.role.on_session_closed(txn.session_id)
+
         if proposal.connection is not None:
             self._reply(proposal, zxid, 0, b"")
             proposal.connection.end(None)

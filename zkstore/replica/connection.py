@@ -46,7 +46,7 @@ _ENDED: Final = ConnectionState.ENDED
 
 _WAITING_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
 _SHARED_BYTES: Final = 64 << 10  # A longer reply body is queued by reference instead of being copied.
-_SHARED_IN_BACKLOG_BYTES: Final = 4 << 10  # The same behind a backlog, which may hold that body already.
+_SHARED_IN_BACKLOG_BYTES: Final = 4 << 10  # The limit behind a backlog of output, which may hold that body already.
 _BACKLOG_BYTES: Final = 1 << 20
 
 
@@ -76,8 +76,9 @@ class ConnectionStats:
         work_ns: the work that the connection has caused.
         transferred_bytes, events: the bytes that its socket has received and sent, and its watch events.
         counted, usage: its counters when `load` last read them, and their growth in that period.
-        last_request: the start of a recent request that blocks it or has much output, for the slow log.
-        large_reply: the request, size and time of the last reply that is too large for a Java client's default.
+        last_request: for the slow log, the first bytes of a recent request that blocks the connection or has produced
+            much output.
+        large_reply: the request, size and time of the last reply that exceeded a Java client's default limit.
         received, sent: frame counts. These, `established_ms`, `last_*` and `latency_*` serve the four-letter words.
     """
 
@@ -129,7 +130,9 @@ class ConnectionStats:
     @compiled
     def note_reply(self, zxid: i64, now_ms: i64, latency_ms: i64) -> None:
         """Record the latest reply."""
-        self.last_zxid, self.last_response_ms, self.last_latency_ms = zxid, now_ms, latency_ms
+        self.last_zxid = zxid
+        self.last_response_ms = now_ms
+        self.last_latency_ms = latency_ms
         self.latency_total_ms += latency_ms
         self.latency_max_ms = max(self.latency_max_ms, latency_ms)
 
@@ -140,15 +143,17 @@ class FlowState:
     """What flow control (`flow`) knows about one connection.
 
     Attributes:
-        hold, held_bytes: why its next request waits, if it does, and the memory of all that wait (`flow.gate`).
-        is_paused: whether so many wait that its socket is not read.
-        has_long_read: whether the last entry of `waiting` is a read that blocks it (`clients.blocking_reads`).
-        has_late_reads: whether the reads in `waiting` wait until the client has taken its output.
-        in_flight_count, in_flight_ns: its part of the window (`flow.window`).
-        written_bytes: the size of its largest write since `waiting` was empty.
-        events_ns: the work of sending the events of one of its changes, as a moving average over its writes.
-        queued_ms: how long it has waited for its current turn, or 0 outside of that.
-        finish_ns: its place in the fair queue, which grows with the work that it gets there.
+        hold: why the connection's next request waits, or None if it does not (`flow.gate`).
+        held_bytes: the memory of the requests that the gate holds.
+        is_paused: whether the gate holds so many requests that the socket is not read.
+        has_long_read: whether the last entry of `waiting` is a read that blocks the connection
+            (`clients.blocking_reads`).
+        has_late_reads: whether the reads in `waiting` wait until the client has read its earlier replies.
+        in_flight_count, in_flight_ns: the connection's part of the write window (`flow.window`).
+        written_bytes: the size of the connection's largest write since `waiting` was last empty.
+        events_ns: the work of sending the events of one change, as a moving average over the connection's writes.
+        queued_ms: how long the connection has waited for its current turn. It is 0 between its turns.
+        finish_ns: the connection's position in the fair queue. It grows with the work done for the connection there.
     """
 
     __slots__ = (
@@ -191,7 +196,7 @@ class ClientConnection:
         out, out_bytes: the frames to send, in order, and their total length.
         unsent_bytes_max: the connection's memory is measured again when `out_bytes` or `queued_bytes` exceeds this.
         excused_bytes: the part of `out` that the client has not been given a chance to read (`clients.replies`).
-        shared_bytes: the memory of the frames in `out` that are counted for another connection, or that it has twice.
+        shared_bytes: the memory of the frames in `out` that are counted for another connection, or are queued twice.
         fixed_bytes: the memory that the connection takes while idle.
         state: see the module's docstring.
         end_reason: why the connection was ended, for the log, or None if that is not worth logging.
@@ -202,7 +207,7 @@ class ClientConnection:
         withheld: for each one-shot watch, an event that the client may not see, and the ACL (`clients.events`).
         withheld_bytes: their estimated memory.
         frozen_zxid: the zxid that a read in slices shows (`clients.frozen_reads`), or -1 if none runs.
-        postponed_events: new events that wait for the missed ones of a setWatches, or for a long reply.
+        postponed_events: new events that wait for a long reply, or until a setWatches has sent the missed events.
         postponed_frames: other output that waits while a long reply is partly sent (`clients.long_replies`).
         sasl: the SASL exchange, once one has started.
         inbox: the start of an incomplete frame, or all input while the session is being established.
@@ -216,7 +221,8 @@ class ClientConnection:
         resumed_zxid: the txn that marks the move of its session here, until that is applied; otherwise 0.
         is_local: whether the session is known only to this server.
         is_preauthenticated: whether the code that opened the connection has already authorized the client.
-        http_address: the address of the HTTP caller that it acts for, or "". `peer` hides that of a possible proxy.
+        http_address: the address of the HTTP caller that the connection acts for, or "". `peer` does not have this
+            address if it may be a proxy's.
     """
 
     __slots__ = (
@@ -315,9 +321,8 @@ class ClientConnection:
         self.stats = ConnectionStats(established_ms)
 
     def __repr__(self) -> str:
-        return (
-            f"<connection from {self.peer[0]}:{self.peer[1]}, session {hex_text(self.session_id)}, {self.state.name}>"
-        )
+        host, port = self.peer
+        return f"<connection from {host}:{port}, session {hex_text(self.session_id)}, {self.state.name}>"
 
     @compiled
     def xid_at(self, data: bytes, offset: i64) -> i64:
@@ -380,7 +385,10 @@ class ClientConnection:
 
     @compiled
     def reply_to_ping(self, zxid: i64) -> None:
-        """Queue a ping's reply. It overtakes a frozen read and the events behind it, so it shows no later zxid."""
+        """Queue the reply to a ping.
+
+        The reply overtakes a frozen read and its postponed events, so it must not carry a later zxid than that read.
+        """
         self.reply(XID_PING, zxid if self.frozen_zxid < 0 else self.frozen_zxid, 0, b"")
 
     @compiled
@@ -449,7 +457,8 @@ class ClientConnection:
 
     def abort(self, reason: str) -> None:
         """End the connection, and discard its unsent output."""
-        self.out, self.out_bytes = [], 0
+        self.out = []
+        self.out_bytes = 0
         self.end(reason)
         self._ready[self] = None  # `end` does not do this if the connection had already ended.
 
@@ -481,7 +490,8 @@ class ClientConnection:
             self.state = _ENDED
             self.end_reason = reason
             self.inbox = b""
-            self.withheld, self.withheld_bytes = {}, 0
+            self.withheld = {}
+            self.withheld_bytes = 0
             self.deferred_bytes = 0
             self.drop_long_request()
             self._leave(self)
@@ -491,7 +501,8 @@ class ClientConnection:
     def on_socket_closed(self) -> None:
         """End the connection because its socket is gone, and discard its unsent output."""
         self.end(None)
-        self.out, self.out_bytes = [], 0
+        self.out = []
+        self.out_bytes = 0
         self._memory.remove(self)
 
 

@@ -7,8 +7,8 @@ is measured again whenever it has grown by an eighth, and all are measured again
     near the limit    the largest connections are refused further watches, mirrors and long replies
     at the limit      the largest connection is closed, but its session survives
 
-Watches that a client restores raise the limit for as long as it stays, because the survivors of a server have to take
-its clients. Output that many connections share counts once.
+Watches that a reconnecting client restores raise the limit while it stays connected, because the remaining servers have
+to take the clients of a server that has failed. Output that many connections share counts once.
 
 So a client that holds little memory is always served. The tree is not counted here; see `leading.reserve`.
 """
@@ -29,12 +29,12 @@ from zkstore.replica.mirrors import Mirrors
 _UNCOUNTED_BYTES: Final = 4 << 10  # A connection may grow by this much without being measured.
 _SMALL_CONNECTION_BYTES: Final = 16 << 10  # A connection that stays below this is never refused memory.
 _SLACK_PARTS: Final = 8  # A connection is measured again when it has grown by one part in this many.
-_FRAME_BYTES: Final = 48  # Python's overhead for each queued frame,
-_REFERENCE_BYTES: Final = 9  # and the part of it that each queue of a shared frame has.
+_FRAME_BYTES: Final = 48  # Python's overhead for each queued frame.
+_REFERENCE_BYTES: Final = 9  # The part of that overhead which a shared frame has in every queue.
 _IDENTITY_BYTES: Final = 128  # Python's overhead for each identity.
 _LONG_BYTES: Final = 64 << 10  # A reply above this size is refused only after a recount.
-_FEW_FRAMES: Final = 64  # An output queue is inspected frame by frame up to this length,
-_INSPECTED_BYTES: Final = 4 << 10  # and one frame more for each of these that it holds.
+_FEW_FRAMES: Final = 64  # An output queue is inspected frame by frame up to this length.
+_INSPECTED_BYTES: Final = 4 << 10  # That length grows by one frame for each so many bytes in the queue.
 # Limits how often all connections are measured, so that this takes at most about 5% of the time.
 _MEASUREMENTS_PER_MS: Final = 20
 _FRAMES_PER_MEASUREMENT: Final = 32
@@ -77,24 +77,38 @@ class ConnectionMemory:
 
     def __init__(self, replica: MemoryHost) -> None:
         self.bytes_max: int | None = None
-        self.counted_bytes = self.lent_bytes = self.room_bytes = self._fixed_bytes = 0
+        self.counted_bytes = 0
+        self.lent_bytes = 0
+        self.room_bytes = 0
+        self.refused_watches = 0
+        self.refused_ms = 0
         self._replica = replica
+
         self._counted: dict[ClientConnection, int] = {}
-        self._lasting_bytes_max = self._margin_bytes = self._largest_bytes = 0
-        self._recount_due_ms = self.refused_watches = self.refused_ms = 0
-        self._least_bytes = self._share_bytes = self._fitting_bytes = self._restored_bytes = 0
-        self._is_sharing = False
-        self._restored: dict[ClientConnection, int] = {}
+        self._fixed_bytes = 0  # What all connections take while they are idle.
+        self._largest_bytes = 0
+        self._is_sharing = False  # Whether the last recount found frames that are queued more than once.
+        self._recount_due_ms = 0
+
+        self._least_bytes = 0  # The limit never falls below this.
+        self._share_bytes = 0  # The usual limit: the connections' share of the server's memory.
+        self._fitting_bytes = 0  # The most that fits beside the tree.
+        self._lasting_bytes_max = 0  # The lower limit for watches and mirrors.
+        self._margin_bytes = 0
+        self._restored: dict[ClientConnection, int] = {}  # The memory of each connection's restored watches.
+        self._restored_bytes = 0
 
     def set_limit(self, server_bytes_max: int, room_bytes: int) -> None:
         """Derive the limit from the server's. `room_bytes` is how far the tree may still grow, and can be negative."""
-        self.room_bytes, self._least_bytes = room_bytes, guaranteed_bytes(server_bytes_max)
+        self.room_bytes = room_bytes
+        self._least_bytes = guaranteed_bytes(server_bytes_max)
         self._share_bytes = server_bytes_max // limits.CONNECTIONS_PARTS_MIN
         self._margin_bytes = self._least_bytes // _SLACK_PARTS
         room_bytes -= self.lent_bytes
         is_tight = room_bytes < self._allowed_bytes()
         if self.bytes_max is None or ((is_tight or self._is_sharing) and self._is_recount_due()):
-            self._recount(is_exact=self._is_sharing)  # The connection for which a shared frame counts may have sent it.
+            # A shared frame is counted for only one connection, which may have sent it by now.
+            self._recount(is_exact=self._is_sharing)
         self._fitting_bytes = self.counted_bytes + max(0, room_bytes + self._least_bytes)
         self._derive_limits()
 
@@ -175,7 +189,8 @@ class ConnectionMemory:
             connection.unsent_bytes_max = self.unsent_bytes_max + connection.excused_bytes
         elif connection in self._counted:
             spare = self._lasting_bytes_max - self.counted_bytes
-            self._account(connection, held, max(min(held, connection.queued_bytes()), min(held, spare)) // _SLACK_PARTS)
+            slack = max(min(held, connection.queued_bytes()), min(held, spare)) // _SLACK_PARTS
+            self._account(connection, held, slack)
             if self.counted_bytes > self.bytes_max:
                 self._make_room(self.bytes_max - self._margin_bytes)
 
@@ -185,29 +200,34 @@ class ConnectionMemory:
         if self.bytes_max is None or connection not in self._counted:
             self.update(connection)
             return connection in self._counted
+
         held = self._measure(connection)
         self._account(connection, held, 0)
         full = self.bytes_max - self._margin_bytes
         most = self._lasting_bytes_max if is_lasting else full
         if self.counted_bytes + size > most and (size > _LONG_BYTES or self._is_recount_due()):
             self._recount(is_exact=self._is_recount_due())
+
         if self.counted_bytes + size > most and held + size > max(_SMALL_CONNECTION_BYTES, self._largest_bytes // 2):
             self._log_refusal(connection, held, size)
             if is_lasting:
                 self.refused_watches += 1
                 self.refused_ms = self._replica.now_ms
             return False
+
         if self.counted_bytes + size > self.bytes_max:
             self._make_room(full - size)
         if connection not in self._counted:
             return False
-        self._account(connection, held + size, min(held // _SLACK_PARTS, max(0, most - self.counted_bytes - size)))
+        slack = min(held // _SLACK_PARTS, max(0, most - self.counted_bytes - size))
+        self._account(connection, held + size, slack)
         return True
 
     @compiled
     def _measure(self, connection: ClientConnection) -> int:
         """Return how much more memory a connection holds than an idle one."""
-        out, replica = connection.out, self._replica
+        out = connection.out
+        replica = self._replica
         return (
             connection.queued_bytes()
             + (_output_bytes(connection) - connection.out_bytes if out else 0)
@@ -231,25 +251,29 @@ class ConnectionMemory:
         return self._replica.now_ms >= self._recount_due_ms
 
     def _recount(self, *, is_exact: bool = False) -> dict[ClientConnection, int]:
-        """Measure all connections, and return their sizes including what they share. The total has that only once.
+        """Measure all connections, and return their sizes.
 
-        Unless `is_exact`, a long backlog of short frames is taken to share as much as when it was last inspected.
+        Each size includes the frames that the connection shares, but `counted_bytes` includes a shared frame only once.
+        Unless `is_exact` is set, a long backlog of short frames is assumed to share as much as at its last inspection.
         """
         seen: set[int] = set()
         frame_count = 0
-        # A shared frame counts for the shortest queue. That is closed last, so closing another frees what it counts.
+        # A shared frame is counted for the connection with the least output. That connection is closed last, so closing
+        # any other one frees all the memory that is counted for it.
         for connection in sorted(filter(_OUT, self._counted), key=_OUT_BYTES):
             if is_exact or _is_inspected(connection):
                 connection.shared_bytes = _repeated_bytes(connection, seen)
                 frame_count += len(connection.out)
         work = len(self._counted) + frame_count // _FRAMES_PER_MEASUREMENT
         self._recount_due_ms = self._replica.now_ms + 1 + work // _MEASUREMENTS_PER_MS
+
         self._is_sharing = False
         sizes: dict[ClientConnection, int] = {}
         for connection in self._counted:
             shared_bytes = connection.shared_bytes if connection.out else 0
             self._is_sharing = self._is_sharing or shared_bytes > 0
-            self._account(connection, held := self._measure(connection), 0)
+            held = self._measure(connection)
+            self._account(connection, held, slack=0)
             sizes[connection] = held + shared_bytes
         self._largest_bytes = max(sizes.values(), default=0)
         return sizes
@@ -262,11 +286,14 @@ class ConnectionMemory:
         sizes = self._recount(is_exact=True)
         if self.counted_bytes <= most:
             return
+
         by_host: defaultdict[str, list[ClientConnection]] = defaultdict(list)
         totals: Counter[str] = Counter()
         for connection in sorted(sizes, key=sizes.__getitem__):
-            by_host[connection.peer[0]].append(connection)
-            totals[connection.peer[0]] += sizes[connection]
+            host, _ = connection.peer
+            by_host[host].append(connection)
+            totals[host] += sizes[connection]
+
         while self.counted_bytes > most and totals:
             host = max(totals, key=totals.__getitem__)
             largest = by_host[host].pop()
@@ -306,7 +333,11 @@ def _repeated_bytes(connection: ClientConnection, seen: set[int]) -> int:
     seen |= new
     if len(new) == len(out):
         return 0
-    new_bytes = sum(map(dict(zip(map(id, out), map(len, out), strict=True)).__getitem__, new)) if new else 0
+
+    new_bytes = 0
+    if new:
+        length_by_id = dict(zip(map(id, out), map(len, out), strict=True))
+        new_bytes = sum(map(length_by_id.__getitem__, new))
     return sum(map(len, out)) - new_bytes + (_FRAME_BYTES - _REFERENCE_BYTES) * (len(out) - len(new))
 
 

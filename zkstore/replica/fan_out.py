@@ -56,7 +56,7 @@ class FanOut:
 
     @compiled
     def hold(self, frame: bytes, crowds: list[dict[ClientConnection, None]], acl: tuple[Acl, ...]) -> i64:
-        """Hold an event for those in the crowds that may read its znode. Return the number of watchers in them."""
+        """Hold an event for the crowds' watchers that may read its znode. Return how many watchers the crowds have."""
         key = (acl, *[id(crowd) for crowd in crowds])
         audience: _Audience | None = self._audiences.get(key)
         if audience is None:
@@ -98,7 +98,12 @@ class FanOut:
                         masks[connection] = masks.get(connection, 0) | audience.bit
         for connection, mask in masks.items():  # Sending may close connections, and so change the crowds.
             self._send(connection, mask)
-        self.frames, self._bits, self._audiences, self._starts, self._joined = [], [], {}, {}, {}
+
+        self.frames = []
+        self._bits = []
+        self._audiences = {}
+        self._starts = {}
+        self._joined = {}
 
     @compiled
     def _admits(self, audience: _Audience, connection: ClientConnection) -> bool:

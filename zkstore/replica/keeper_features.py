@@ -1,12 +1,12 @@
 """Decides which of ClickHouse Keeper's features a server announces, and which of their requests it serves.
 
 A client reads the flags once for each connection, and a connection ends with its leader. So what is served depends only
-on the settings and the leader, and never changes under a client. Announcing also needs every other member, because a
-client that has come to depend on a feature would lose it when an older release leads.
+on the settings and the leader, and never changes under a client. A feature is announced only if every other member has
+it too, because a client that has come to depend on the feature would lose it when an older release leads.
 
 The znodes that announce features exist only for getData. They are not stored, so clients may create `/keeper` and
-anything below it, and then read what they wrote. The exception is a copy of Keeper's own znodes, as a migration brings
-it: that describes another server, so getData replaces its data.
+anything below it, and then read what they wrote. The exception is a copy of Keeper's own znodes that a migration has
+imported. Such a copy describes another server, so getData replaces its data.
 """
 
 from __future__ import annotations
@@ -125,7 +125,9 @@ class KeeperFeatures:
         if path == keeper.FEATURE_FLAGS:
             return keeper.encode_features(features)
         if path == keeper.API_VERSION:  # Each version includes the one before it. Keeper stays at 2.
-            return b"0" if Feature.FILTERED_LIST not in features else b"2" if Feature.MULTI_READ in features else b"1"
+            if Feature.FILTERED_LIST not in features:
+                return b"0"
+            return b"2" if Feature.MULTI_READ in features else b"1"
         if path == keeper.MAX_REQUEST_SIZE:
             return b"%d" % self.request_bytes_max if Feature.MAX_REQUEST_SIZE in features else b""
         return (self._settings.availability_zone or "").encode()
@@ -137,7 +139,10 @@ class KeeperFeatures:
 
 
 def _has_copy_of_keepers(tree: Tree) -> bool:
-    """Return whether the stored flags look like Keeper's: a few bytes with the first flag set, unlike any ASCII."""
+    """Return whether the stored feature flags look like a copy of Keeper's.
+
+    Keeper's flags are a few bytes with the first flag set. No ASCII text has that bit set.
+    """
     record = tree.records.get(keeper.FEATURE_FLAGS)
     data = b"" if record is None else records.data_of(record) or b""
     return len(data) <= _FLAGS_BYTES_MAX and Feature.FILTERED_LIST in keeper.decode_features(data)

@@ -98,7 +98,7 @@ class LearnerRole:
         self._unsent: list[Forward] = []
         self._unsent_bytes: i64 = 0
         self._send_queue: deque[tuple[int, int, LinkMessage]] = deque()  # Each entry is (last ticket, size, message).
-        self._sent: deque[tuple[int, int]] = deque()
+        self._sent: deque[tuple[int, int]] = deque()  # Each entry is (last ticket, size).
         self._sent_bytes = 0
         self._has_long_identities = False  # Identities are measured only once some client has long ones.
         self._revalidating: dict[int, tuple[ClientConnection, ConnectRequest]] = {}
@@ -142,8 +142,8 @@ class LearnerRole:
         self._forwarded[ticket] = proposal
         replica.window.add_bytes(len(body))
         kind = FORWARD_LOCAL if connection.is_local else FORWARD
-        identities, port = connection.identities, connection.peer[1]
-        self._unsent.append(Forward(kind, ticket, session_id, xid, opcode, body, identities, port))
+        _, port = connection.peer
+        self._unsent.append(Forward(kind, ticket, session_id, xid, opcode, body, connection.identities, port))
         self._unsent_bytes += len(body)
         if self._unsent_bytes > _FORWARD_BATCH_BYTES:
             self.send()
@@ -163,9 +163,15 @@ class LearnerRole:
         queue = self._send_queue
         if not queue:
             return
+
         sent = self._sent
-        while sent and self._has_arrived(sent[0][0]):
-            self._sent_bytes -= sent.popleft()[1]
+        while sent:
+            ticket, size = sent[0]
+            if not self._has_arrived(ticket):
+                break
+            sent.popleft()
+            self._sent_bytes -= size
+
         bytes_max = min(limits.FORWARDED_BYTES_MAX, self._replica.window.bytes_max)
         while queue and self._sent_bytes <= bytes_max:
             ticket, size, message = queue.popleft()
@@ -181,8 +187,8 @@ class LearnerRole:
     @compiled
     def _batch_unsent(self) -> None:
         """Batch the unsent writes into one message, or into several if long identities make it too large."""
-        unsent, size = self._unsent, self._unsent_bytes
-        self._unsent, self._unsent_bytes = [], 0
+        unsent, self._unsent = self._unsent, []
+        size, self._unsent_bytes = self._unsent_bytes, 0
         begin = 0
         if self._has_long_identities:
             size = 0
@@ -190,7 +196,8 @@ class LearnerRole:
                 size += len(forward.body) + identities_bytes(forward.identities)
                 if size > _FORWARD_BATCH_BYTES:
                     self._send_queue.append((forward.ticket, size, _batch(unsent[begin:end])))
-                    begin, size = end, 0
+                    begin = end
+                    size = 0
             unsent = unsent[begin:]
         if unsent:
             self._send_queue.append((unsent[-1].ticket, size, _batch(unsent)))
@@ -212,14 +219,15 @@ class LearnerRole:
 
     def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once this server has applied all that the confirmed leader had committed."""
-        sync = PendingSync(UNKNOWN_ZXID, False, partial(reply_to_sync, self._replica, connection), xid, body)
+        on_done = partial(reply_to_sync, self._replica, connection)
+        sync = PendingSync(UNKNOWN_ZXID, is_confirmed=False, on_done=on_done, xid=xid, body=body)
         self._replica.syncs.waiting.append(sync)
         self._request_sync(sync)
         return sync
 
     def sync_first(self, on_done: Callable[[], None]) -> None:
-        """Start a sync of the server's own, ahead of those that wait from an earlier role."""
-        sync = PendingSync(UNKNOWN_ZXID, False, lambda _: on_done(), 0, b"")
+        """Start a sync on the server's own behalf, ahead of the syncs that still wait from an earlier role."""
+        sync = PendingSync(UNKNOWN_ZXID, is_confirmed=False, on_done=lambda _: on_done(), xid=0, body=b"")
         self._replica.syncs.waiting.appendleft(sync)
         self._request_sync(sync)
 
@@ -230,7 +238,8 @@ class LearnerRole:
 
     def unfinished(self) -> list[Proposal]:
         """Return the proposals that await their commit, and then those that await their claim."""
-        return [*(each for _, proposals in self._replica.pending for each in proposals), *self._forwarded.values()]
+        uncommitted = [proposal for _, proposals in self._replica.pending for proposal in proposals]
+        return [*uncommitted, *self._forwarded.values()]
 
     # --- sessions ---------------------------------------------------------------------------------
 
@@ -254,7 +263,7 @@ class LearnerRole:
         self._forward_session(connection, session_id, timeout_ms, replica.make_password())
 
     def propose_session(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
-        """Ask the leader to create a session that an earlier leader has not."""
+        """Ask the leader to create a session whose txn was lost with an earlier leader."""
         return self._forward_session(connection, lost.session_id, lost.timeout_ms, lost.password)
 
     def _forward_session(
@@ -271,7 +280,9 @@ class LearnerRole:
         connection.state = ConnectionState.CONNECTING
         self._ticket += 1
         self._revalidating[self._ticket] = connection, request
-        password, identities, port = request.password or b"", connection.identities, connection.peer[1]
+        password = request.password or b""
+        identities = connection.identities
+        _, port = connection.peer
         revalidate = Revalidate(REVALIDATE, self._ticket, request.session_id, timeout_ms, password, identities, port)
         self._send_request(revalidate, len(password) + connection.identities_bytes)
 
@@ -310,36 +321,44 @@ class LearnerRole:
                 proposal.outcomes = body
             proposals[index] = proposal
         if claims:
-            self._claimed_ticket = max(self._claimed_ticket, claims[-1][1])
+            _, last_ticket, _, _ = claims[-1]
+            self._claimed_ticket = max(self._claimed_ticket, last_ticket)
         return proposals
 
     def on_message(self, message: LinkMessage) -> None:
         """Handle a message from the leader. Raise PeerMessageError if it is unexpected."""
         if isinstance(message, Synced) and message.ticket in self._syncs:
             sync = self._syncs.pop(message.ticket)
-            sync.zxid, sync.is_confirmed = message.zxid, True
+            sync.zxid = message.zxid
+            sync.is_confirmed = True
             self._replica.syncs.complete_due(self._replica.tree.zxid)
         elif isinstance(message, Revalidated) and message.ticket in self._revalidating:
-            connection, request = self._revalidating.pop(message.ticket)
-            if self._resuming.get((request.session_id, request.password)) is connection:
-                del self._resuming[request.session_id, request.password]
-            elif message.timeout_ms > 0:
-                # Its writes would follow the later request, which may reach the leader only after a further move.
-                connection.end(None)
-            if connection.state != ConnectionState.CONNECTING:
-                return  # The client has disconnected in the meantime.
-            if message.timeout_ms > 0:
-                password = request.password or b""
-                sessions.readmit(
-                    self._replica, connection, request.session_id, message.timeout_ms, password, message.zxid or 0
-                )
-            elif message.timeout_ms == OVERTAKEN:
-                connection.end("its session has moved to another server")
-            else:
-                self._replica.client_log.on_not_resumed(connection, request.session_id)
-                sessions.refuse(self._replica, connection)
+            self._on_revalidated(message)
         else:
             raise PeerMessageError(f"{type(message).__name__} matches no pending request")
+
+    def _on_revalidated(self, message: Revalidated) -> None:
+        """Resume a session or refuse its client, as the leader has decided."""
+        connection, request = self._revalidating.pop(message.ticket)
+        if self._resuming.get((request.session_id, request.password)) is connection:
+            del self._resuming[request.session_id, request.password]
+        elif message.timeout_ms > 0:
+            # A newer connection has asked for the same session. This connection's writes would follow that Revalidate
+            # on the link, and it may reach the leader only after the session has moved once more.
+            connection.end(None)
+        if connection.state != ConnectionState.CONNECTING:
+            return  # The client has disconnected in the meantime.
+
+        if message.timeout_ms > 0:
+            password = request.password or b""
+            sessions.readmit(
+                self._replica, connection, request.session_id, message.timeout_ms, password, message.zxid or 0
+            )
+        elif message.timeout_ms == OVERTAKEN:
+            connection.end("its session has moved to another server")
+        else:
+            self._replica.client_log.on_not_resumed(connection, request.session_id)
+            sessions.refuse(self._replica, connection)
 
     def tick(self) -> None:
         """Do nothing: the leader tracks session timeouts."""
@@ -354,9 +373,10 @@ def _batch(forwards: list[Forward]) -> Forward | Forwards:
 def _operations(body: Reader) -> tuple[int, ...]:
     """Return a multi's opcodes, which its reply needs. For a malformed multi, the leader supplies the reply."""
     try:
-        return decode_parts(body, is_read=False)[0]
+        opcodes, _ = decode_parts(body, is_read=False)
     except (RequestError, TruncatedRecordError):
         return ()
+    return opcodes
 
 
 use_compiled(__name__)

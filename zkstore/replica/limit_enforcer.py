@@ -1,7 +1,8 @@
 """Keeps a server in step with the limits in its tree (`model.client_limits`).
 
 It hands rates and refusals to the `limiter`, closes the connections of refused addresses, and ends sessions on request.
-It also deletes the znodes that have served their purpose. For a request to end a session, that is the confirmation.
+It also deletes the znodes of limits that no longer apply. If an operator has asked to end a session, the deletion of
+that request's znode confirms that the session has ended.
 """
 
 from __future__ import annotations
@@ -46,18 +47,22 @@ class LimitEnforcer:
         records = replica.tree.records
         if not self._records or any(records.get(path) != record for path, record in self._records.items()):
             self._read()
+
         time_ms = replica.time_ms
         in_force = [each for each in self._stored if each.action is not Action.END and not each.has_expired(time_ms)]
         if in_force != self._in_force:
             self._enforce(in_force)
         if not replica.role.is_serving:
             return
+
         leads = isinstance(replica.role, LeaderRole)
         for limit in self._stored:
-            if (limit.target.kind is Kind.SESSION and self._is_done(limit)) or (leads and limit.has_expired(time_ms)):
+            has_session_ended = limit.target.kind is Kind.SESSION and self._is_done(limit)
+            if has_session_ended or (leads and limit.has_expired(time_ms)):
                 self._delete(limit.path)
-        for path in self._emptied if leads else ():
-            self._delete(path)
+        if leads:
+            for path in self._emptied:
+                self._delete(path)
 
     def release(self) -> None:
         """Release the delayed connections whose time has come."""
@@ -67,7 +72,8 @@ class LimitEnforcer:
     def _read(self) -> None:
         tree = self._replica.tree
         self._records = {LIMITS: tree.records.get(LIMITS)}
-        self._stored, self._emptied = [], []
+        self._stored = []
+        self._emptied = []
         ignored = {}
         for path in sorted(client_limits.stored_paths(tree), key=lambda path: czxid_of(tree.records[path])):
             record = tree.records[path]
@@ -80,24 +86,30 @@ class LimitEnforcer:
                 self._stored.append(client_limits.decode(path, record))
             except ValueError as error:
                 ignored[path] = error
+
         for path in sorted(ignored.keys() - self._ignored):
             self._replica.notice(f"the limit {text_of(path)} is ignored: {ignored[path]}")
         self._ignored = set(ignored)
         self._seen_alive &= self._records.keys()
         self._retry_ms = {path: retry_ms for path, retry_ms in self._retry_ms.items() if path in self._records}
+
         if client_limits.is_protected(tree) and not tree.children.get(LIMITS):
-            # A closed znode would trouble programs that copy the whole tree. But a command may be about to use it.
+            # Only super can read the empty parent, which would trouble programs that copy the whole tree. It is deleted
+            # after a delay, because a command may be about to create a limit below it.
             self._emptied.append(LIMITS)
             self._retry_ms[LIMITS] = self._replica.now_ms + OWN_WRITE_RETRY_MS
 
     def _enforce(self, limits: list[ClientLimit]) -> None:
-        replica, before, now = self._replica, set(self._in_force), set(limits)
+        replica = self._replica
+        before = set(self._in_force)
+        now = set(limits)
         added = [limit for limit in limits if limit not in before]
         for limit in self._in_force:
             if limit not in now:
                 replica.notice(f"no longer in force: {limit}")
         for limit in added:
             replica.notice(f"in force, at the request of {limit.who}: {limit}")
+
         self._in_force = limits
         replica.limiter.update(limits)
         if any(limit.action is Action.REFUSE for limit in added):
@@ -107,7 +119,8 @@ class LimitEnforcer:
 
     def _is_done(self, limit: ClientLimit) -> bool:
         """End the session if the limit asks for that. Return whether this server has ended it, or has seen it end."""
-        replica, session_id = self._replica, parse_long(limit.target.text)
+        replica = self._replica
+        session_id = parse_long(limit.target.text)
         role = replica.role
         is_local = session_id in replica.local_sessions
         if limit.action is not Action.END:

@@ -78,8 +78,8 @@ def creates_ephemeral(opcode: int, body: bytes) -> bool:
         if opcode == Opcode.MULTI:
             operations = MultiRequest.decode(Reader(body)).ops
             return any(
-                isinstance(operation, CreateRequest) and made in PLAIN_CREATES and operation.flags in EPHEMERAL_MODES
-                for made, operation in operations
+                isinstance(request, CreateRequest) and part_opcode in PLAIN_CREATES and request.flags in EPHEMERAL_MODES
+                for part_opcode, request in operations
             )
     except (RequestError, TruncatedRecordError):
         pass

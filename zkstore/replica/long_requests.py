@@ -1,9 +1,9 @@
 """Buffers large requests that arrive in many reads. `jute.maxbuffer` can allow up to a gigabyte.
 
 The pieces go into one growing buffer, because joining on every read takes quadratic time. Up to the default of
-`jute.maxbuffer`, they count as their connection's memory, and so does a multiRead in Keeper's form. The total size of
-other requests is limited here, or a few dozen clients could fill memory with them. A single one is always accepted if
-there is memory for it.
+`jute.maxbuffer`, a request counts as its connection's memory, and so does any multiRead in Keeper's form. The total
+size of the other requests is limited here, or a few dozen clients could fill memory with them. A single request is
+always accepted if there is memory for it.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class LongRequests:
     """Accounts for all incomplete large requests of one server.
 
     Attributes:
-        reserved_bytes: the sum of the full lengths of those above the default limit.
+        reserved_bytes: the total length of the arriving requests that exceed the default of `jute.maxbuffer`.
         room_bytes: the server's free memory, or None if there is no limit. The server sets it.
     """
 

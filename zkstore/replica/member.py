@@ -79,7 +79,7 @@ class Member:
         members: the committed membership.
         were_old: the last recorded result of `old_servers`, or None if there is none. The host keeps it on disk.
         send_now: sends a message at once, without calling back. The host may set it.
-        stall_ms: a longer gap between two ticks is a pause. It is half of what a Ping may be late.
+        stall_ms: a longer gap between two ticks counts as a pause. It is half the time by which a Ping may be late.
         is_stopped: whether a Stop effect was issued. No further effects are executed after that.
     """
 
@@ -110,7 +110,8 @@ class Member:
         Raises InvariantError, DamageError or ConfigError if the arguments are inconsistent.
         """
         self.replica = replica
-        self.members = (members_in(replica.tree) if names_members and state.ensemble_id else None) or members
+        stored_members = members_in(replica.tree) if names_members and state.ensemble_id else None
+        self.members = stored_members or members
         self.peer = Peer(PeerState(settings, self.members, state, history, replica.running_ms()))
         self._contact = QuorumContact(self.peer, replica)
         self.effects: list[Effect] = []
@@ -121,7 +122,7 @@ class Member:
         self._names_members = names_members
         self._leading: LeaderRole | None = None
         self._installed: tuple[Tree, int] | None = None
-        self._changes: deque[tuple[int, Membership]] = deque()
+        self._changes: deque[tuple[int, Membership]] = deque()  # The uncommitted memberships, each after its zxid.
         self._skipped_until_ms = replica.now_ms
         self.stall_ms = (settings.suspicion_ms - settings.ping_ms) // 2
         self._end_downgrade_ms = 0
@@ -133,7 +134,7 @@ class Member:
             Lead: self._lead,
             Follow: self._follow,
             Look: self._look,
-            ProposeNoop: self._fill,
+            ProposeNoop: self._propose_noop,
             Confirmed: self._confirmed,
             Stop: self._stop,
         }
@@ -175,7 +176,8 @@ class Member:
 
         One ordinary interval still counts, so that timeouts also end on a machine that is always late.
         """
-        replica, paused_ms = self.replica, max(0, gap_ms - self.peer.state.settings.poll_ms)
+        replica = self.replica
+        paused_ms = max(0, gap_ms - self.peer.state.settings.poll_ms)
         if min(gap_ms, replica.now_ms - self._skipped_until_ms) > USUAL_PAUSE_MS:
             replica.notice(f"the server stood still for {gap_ms} ms; sessions get this much longer")
         self._skipped_until_ms = replica.now_ms
@@ -203,7 +205,7 @@ class Member:
         self._run_effects()
         if not self.is_stopped:
             if self._recorded_version.version > self.members.ensemble_version:
-                self._note_version()  # A late disk may have reached the downgrade.
+                self._note_version()  # A slow disk may have logged the txn that lowers the version by now.
             self._contact.tick()
             replica.tick()
             self._end_downgrade()
@@ -217,8 +219,9 @@ class Member:
         if ORDER not in replica.tree.records or not replica.role.is_serving or replica.now_ms < self._end_downgrade_ms:
             return
         others = self.members.by_id.keys() - {replica.settings.server_id}
-        before, abilities = versions.SUPPORTED_BY_0_1.most, self.peer.state.abilities
-        if others and all(each in abilities and abilities[each].versions.most <= before for each in others):
+        old_version = versions.SUPPORTED_BY_0_1.most
+        abilities = self.peer.state.abilities
+        if others and all(each in abilities and abilities[each].versions.most <= old_version for each in others):
             self._end_downgrade_ms = replica.now_ms + OWN_WRITE_RETRY_MS
             server_writes.write(replica, Opcode.MULTI, WITHDRAW_DOWNGRADE)
 
@@ -337,11 +340,11 @@ class Member:
         segment = leading.next_segment()
         if segment is None:
             return False
-        brings = leading.queue.new_members
-        if brings is not None:
-            self._changes.append((segment.last_zxid, brings))
-            self._prepare_for_members(brings)
-        self.peer.propose(segment, leading.queue.claims, brings)
+        new_members = leading.queue.new_members
+        if new_members is not None:
+            self._changes.append((segment.last_zxid, new_members))
+            self._prepare_for_members(new_members)
+        self.peer.propose(segment, leading.queue.claims, new_members)
         self._run_effects()
         return True
 
@@ -356,7 +359,8 @@ class Member:
         """Ask a quorum to confirm this leader, and return the check's ticket. Return 0 if standalone."""
         if self.peer.state.settings.is_standalone:
             return 0
-        # The replica hears of the role's end only after the effects before it, which may still start a check.
+        # The peer may have stepped down already. The replica learns that only after it has executed the earlier
+        # effects, and one of those may still ask for a check.
         return self.peer.confirm() if self.peer.state.role == LEADING else _NEVER_CONFIRMED
 
     def has_synced_quorum(self, members: Membership, without: Set[int] = frozenset()) -> bool:
@@ -374,38 +378,43 @@ class Member:
 
     def absent_members(self) -> set[int]:
         """Return the ids of the members that are out of sync, or have not announced their versions."""
-        here = {learner.server_id for learner in self.peer.state.learners() if learner.is_up_to_date}
-        return self.members.by_id.keys() - {self.replica.settings.server_id} - (here & self.peer.state.abilities.keys())
+        in_sync = {learner.server_id for learner in self.peer.state.learners() if learner.is_up_to_date}
+        present = in_sync & self.peer.state.abilities.keys()
+        return self.members.by_id.keys() - {self.replica.settings.server_id} - present
 
     def old_servers(self) -> frozenset[int]:
         """Return the other members that would not take ClickHouse Keeper's writes as the leader.
 
-        A member that has not been heard since this server started counts as it last did. Without any record, all such
-        voters count as old.
+        For a member that has not been heard since this server started, the recorded result in `were_old` applies.
+        Without such a record, every voter that has not been heard counts as old.
         """
         abilities = self.peer.state.abilities
         presumed = self.members.voters if self.were_old is None else self.were_old
-        return frozenset(
-            each
-            for each in self.members.by_id.keys() - {self.replica.settings.server_id}
-            if (not abilities[each].takes_keeper_writes if each in abilities else each in presumed)
-        )
+
+        def is_old(server_id: int) -> bool:
+            if server_id in abilities:
+                return not abilities[server_id].takes_keeper_writes
+            return server_id in presumed
+
+        return frozenset(filter(is_old, self.members.by_id.keys() - {self.replica.settings.server_id}))
 
     def attainable_version(self, *, goes_back: bool = False) -> int:
         """Return the version that the ensemble could switch to now, or else its current version."""
-        own, now, before = (
-            self.peer.state.settings.ability,
-            self.members.ensemble_version,
-            versions.SUPPORTED_BY_0_1.most,
-        )
+        current = self.members.ensemble_version
+        oldest = versions.SUPPORTED_BY_0_1.most
+        own = self.peer.state.settings.ability
         own = own._replace(holds=own.holds or goes_back)
-        if now <= before if own.holds else now >= min(own.versions.most, versions.ENSEMBLE_VERSION_MAX):
-            return now
-        if self.absent_members():
-            return now
+        if own.holds:
+            is_at_target = current <= oldest
+        else:
+            is_at_target = current >= min(own.versions.most, versions.ENSEMBLE_VERSION_MAX)
+        if is_at_target or self.absent_members():
+            return current
+
         abilities = self.peer.state.abilities
         others = [abilities[each] for each in self.members.by_id if each != self.replica.settings.server_id]
-        return target_version(now, before, [own, *(each._replace(holds=each.holds or goes_back) for each in others)])
+        others = [ability._replace(holds=ability.holds or goes_back) for ability in others]
+        return target_version(current, oldest, [own, *others])
 
     def set_standalone_version(self, version: int) -> bool:
         """Switch a standalone server to a format version. The data directory records it before it is used."""
@@ -425,13 +434,14 @@ class Member:
             for learner in self.peer.state.learners()
             if learner.local_members_crc == wanted.members_crc
         }
-        agreeing = agreeing & self.synced_learners() | {self.replica.settings.server_id}
+        agreeing = (agreeing & self.synced_learners()) | {self.replica.settings.server_id}
         removed = self.peer.state.settings.removed_servers
         return wanted if local_config.is_agreed(wanted, self.members, agreeing, removed) else None
 
     def is_moving(self) -> bool:
         """Return whether all servers have new addresses that the ensemble has not committed yet."""
-        # Beside a voter that lives by the committed lines, this server's lines only spell the hosts differently.
+        # If a connected voter still uses the committed server lines, the servers have not moved. This server's own
+        # lines then only spell the hosts differently.
         crcs = {learner.local_members_crc for learner in self.peer.state.learners() if learner.votes}
         has_stayed = bool(crcs & {0, self.members.members_crc})
         return not has_stayed and local_config.is_moving(self.peer.state.local_members, self.members)
@@ -458,7 +468,7 @@ class Member:
 
     @compiled
     def _execute(self, effect: Effect) -> None:
-        """Execute an effect, or queue it for the host. Those of every write are called directly."""
+        """Execute an effect, or queue it for the host. For speed, the effects of a write bypass `_handlers`."""
         if type(effect) is Send:
             self._send(effect)
         elif type(effect) is Committed:
@@ -494,8 +504,9 @@ class Member:
     def _note_version(self) -> None:
         """Record on disk which format version the data directory may contain, for older releases to check.
 
-        A higher version is recorded before it is used, and a lower one only when no higher one is in flight. That
-        includes applied txns that wait for a late disk: after a failure, they are written under the latest request.
+        A higher version is recorded before it is used. A lower version is recorded only when no txn of a higher one is
+        in flight. That includes applied txns that still wait for a slow disk: after a disk failure, they are written
+        under the version that was requested last.
         """
         proposed = [changed for _, changed in self._changes]
         version = max(members.ensemble_version for members in (self.members, *proposed))
@@ -521,10 +532,17 @@ class Member:
             first = self.effects[0]
             if type(first) is Send and type(first.message) is Ack:
                 self.effects.clear()
-                self.send_now(first)  # The leader's clients wait for it, and none of this server's for the commit.
+                # The leader's clients wait for this Ack, and no client of this server waits for the commit.
+                self.send_now(first)
+
         self.replica.commit_to(effect.zxid)
-        while self._changes and self._changes[0][0] <= effect.zxid:
-            self.members = self._changes.popleft()[1]
+
+        while self._changes:
+            change_zxid, members = self._changes[0]
+            if change_zxid > effect.zxid:
+                break
+            self._changes.popleft()
+            self.members = members
             self._note_version()
             self.peer.config_committed(self.members)
             self._contact.refresh()
@@ -536,7 +554,10 @@ class Member:
             self._leading.abort_proposals()  # It is still the leader, so no other server has seen these proposals.
         else:
             self.replica.drop_after(effect.zxid)
-        while self._changes and self._changes[-1][0] > effect.zxid:
+        while self._changes:
+            change_zxid, _ = self._changes[-1]
+            if change_zxid <= effect.zxid:
+                break
             self._changes.pop()
         self._note_version()
 
@@ -606,17 +627,19 @@ class Member:
 
         Acks are cumulative, so an Ack replaces the previous one if the host has not taken that yet.
         """
-        message, role = effect.message, self.replica.role
+        message = effect.message
+        role = self.replica.role
         if type(message) is Ack and self.effects:
             last = self.effects[-1]
             if type(last) is Send and type(last.message) is Ack and last.link == effect.link:
                 self.effects.pop()
         elif type(message) is Pong and isinstance(role, LearnerRole):
-            touched, is_tight = self.replica.keep_alive.take_for_pong(), self.replica.is_memory_tight
+            touched = self.replica.keep_alive.take_for_pong()
+            is_tight = self.replica.is_memory_tight
             effect = Send(effect.link, message._replace(touched=touched, is_at_memory_limit=is_tight))
         self.effects.append(effect)
 
-    def _fill(self, effect: ProposeNoop) -> None:
+    def _propose_noop(self, effect: ProposeNoop) -> None:
         if self._leading is not None:
             self._leading.queue.propose_noop()
 

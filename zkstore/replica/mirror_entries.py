@@ -29,6 +29,17 @@ Entry: TypeAlias = tuple[Any, ...]
 MayRead: TypeAlias = Callable[[tuple[Acl, ...]], bool]
 _Rows: TypeAlias = tuple[list[bytes], list[bytes], int]  # Paths, their data and Stats, and the size that they count as.
 
+# A txn that is replayed from the log is a plain sequence. These are the positions of its fields (`model.txns`).
+_KIND: Final = 0
+_TIME_MS: Final = 3
+_PATH: Final = 4
+_CHANGES: Final = 4  # in a multi
+_DATA: Final = 5
+_VERSION: Final = 6  # in a setData; a setACL has its aversion here
+_OWNER: Final = 7
+_ACL_OF_SET_ACL: Final = 5
+_ACL_OF_CREATE: Final = 6
+
 CREATES: Final = (kinds.CREATE, kinds.CREATE_OVERFLOWING)
 HALF_BYTES: Final = mirror.TICKET_BYTES // 2
 POINTER_BYTES: Final = 8
@@ -39,10 +50,14 @@ _SHORT_ENTRIES_MAX: Final = 32  # ACLs beyond these two limits are not cached.
 _SHORT_CHARACTERS_MAX: Final = 4_000
 _WALK_BYTES: Final = 4 << 10  # The fixed memory of a subtree walk.
 _SAVED_BYTES: Final = 200  # The overhead of a saved record, excluding the path and the record itself.
-_SKIPPED_BYTES: Final = 64  # What a znode that is not sent counts as, so that no entry takes long.
+_SKIPPED_BYTES: Final = 64  # A znode that is not sent counts as this size, so that no entry takes long to build.
 _SHALLOW_PATH_BYTES: Final = 256
 _SHARED_CHILDREN_MIN: Final = 1000
-READERS_MAX: Final = 16  # Each reader of a list pays at least this part, which limits the walks of a large parent.
+READERS_MAX: Final = 16
+"""The memory of a shared list of children is divided among at most this many readers.
+
+Each further reader is charged the same part, which limits the number of walks of a large parent.
+"""
 
 
 def viewpoint(top: bytes, identities: Iterable[Identity]) -> bytes:
@@ -65,26 +80,34 @@ def steps_by_top(first_zxid: int, txns: Iterable[Sequence[Any]], tops: PathTrie)
     found: dict[bytes, list[Step]] = {}
     for zxid, txn in enumerate(txns, first_zxid):
         for part in _parts(txn):
-            for top in tops.at_or_above(part[4]):
+            for top in tops.at_or_above(part[_PATH]):
                 found.setdefault(top, []).append((zxid, part))
     return found
 
 
 def _parts(txn: Sequence[Any]) -> Sequence[Sequence[Any]]:
-    kind = txn[0]
+    """Return a txn's changes, each as the fields of a txn that changes one znode."""
+    kind = txn[_KIND]
     if kind == kinds.MULTI:
-        parts: Sequence[Sequence[Any]] = txn[4]
-        return parts
+        changes: Sequence[Sequence[Any]] = txn[_CHANGES]
+        return changes
     if kind == kinds.CLOSE_SESSION:
-        return [(kinds.DELETE, *txn[1:4], path) for path in txn[4]]
+        _, session_id, cxid, time_ms, paths = txn[:5]
+        return [(kinds.DELETE, session_id, cxid, time_ms, path) for path in paths]
     if kind == kinds.RECONFIG:
-        return [(kinds.SET_DATA, *txn[1:4], CONFIG, txn[4], -1)]
+        _, session_id, cxid, time_ms, data = txn[:5]
+        return [(kinds.SET_DATA, session_id, cxid, time_ms, CONFIG, data, -1)]
     return () if kind in (kinds.CREATE_SESSION, kinds.ERROR) else (txn,)
+
+
+def sets_acl(steps: Iterable[Step]) -> bool:
+    """Return whether any of the steps is a setACL."""
+    return any(part[_KIND] == kinds.SET_ACL for _, part in steps)
 
 
 def acl_set_by(part: Sequence[Any]) -> tuple[Acl, ...]:
     """Return the ACL that a create or setACL gives its znode."""
-    entries = part[5 if part[0] == kinds.SET_ACL else 6]
+    entries = part[_ACL_OF_SET_ACL] if part[_KIND] == kinds.SET_ACL else part[_ACL_OF_CREATE]
     if entries is None:
         return OPEN_ACL
     return _shared_acl(entries) if is_short(entries) else _acl_of(entries)
@@ -92,7 +115,7 @@ def acl_set_by(part: Sequence[Any]) -> tuple[Acl, ...]:
 
 def is_short(entries: kinds.AclEntries) -> bool:
     """Return whether an ACL is small enough for a cache, which may keep it after the znode is deleted."""
-    return len(entries) <= _SHORT_ENTRIES_MAX and sum([len(entry[2]) for entry in entries]) <= _SHORT_CHARACTERS_MAX
+    return len(entries) <= _SHORT_ENTRIES_MAX and sum([len(name) for _, _, name in entries]) <= _SHORT_CHARACTERS_MAX
 
 
 def _acl_of(entries: kinds.AclEntries) -> tuple[Acl, ...]:
@@ -133,10 +156,11 @@ class EntryBuilder:
         """Return the entries for the next steps."""
         entries: list[Entry] = []
         for zxid, part in steps:
-            kind, path = part[0], part[4]
+            kind = part[_KIND]
+            path = part[_PATH]
             if kind == kinds.SET_DATA:
                 if self.is_visible(path):
-                    entries.append((mirror.SET, zxid, path, part[5], part[3], part[6]))
+                    entries.append((mirror.SET, zxid, path, part[_DATA], part[_TIME_MS], part[_VERSION]))
             elif kind == kinds.SET_ACL:
                 entries += self._set_acl(zxid, part)
             else:
@@ -149,8 +173,8 @@ class EntryBuilder:
                 elif kind == kinds.DELETE:
                     entries.append((mirror.DELETED, zxid, path))
                 else:
-                    owner = 0 if is_stored_only(part[7]) else part[7]
-                    entries.append((mirror.CREATED, zxid, path, part[5], part[3], owner))
+                    owner = 0 if is_stored_only(part[_OWNER]) else part[_OWNER]
+                    entries.append((mirror.CREATED, zxid, path, part[_DATA], part[_TIME_MS], owner))
         return entries
 
     def is_visible(self, path: bytes) -> bool:
@@ -178,12 +202,12 @@ class EntryBuilder:
             self._all_acls = None
 
     def _set_acl(self, zxid: int, part: Sequence[Any]) -> list[Entry]:
-        path = part[4]
+        path = part[_PATH]
         was_visible = self.is_visible(path)
         self._note_acl(path, part)
         self._is_visible.clear()
         if self.is_visible(path) == was_visible:
-            return [(mirror.ACL_SET, zxid, path, part[6])] if was_visible else []
+            return [(mirror.ACL_SET, zxid, path, part[_VERSION])] if was_visible else []
         if not was_visible:
             self.opened.append(path)
         return [(mirror.REPLACED, zxid, path, False)]
@@ -201,16 +225,19 @@ class OldRecords:
         self.records: dict[bytes, bytes] = {}
         self.deleted: dict[bytes, bool] = {}
         for _, part in steps:
-            kind, path = part[0], part[4]
-            for each in (path,) if kind in (kinds.SET_DATA, kinds.SET_ACL) else (path, parent_of(path)):
-                self.records[each] = tree.records.get(each, b"")
+            kind = part[_KIND]
+            path = part[_PATH]
+            self.records[path] = tree.records.get(path, b"")
+            if kind not in (kinds.SET_DATA, kinds.SET_ACL):  # A create or a delete also changes the parent's Stat.
+                parent = parent_of(path)
+                self.records[parent] = tree.records.get(parent, b"")
             if kind == kinds.DELETE or path in self.deleted:
                 self.deleted[path] = kind == kinds.DELETE
         self.weight_bytes = sum([_SAVED_BYTES + len(path) + len(record) for path, record in self.records.items()])
 
 
 class ChildList:
-    """A znode's children at `zxid`. Walks share a long list, and each of its `readers` pays for a part of it."""
+    """A znode's children at `zxid`. Walks share a long list, and its memory is divided among its `readers`."""
 
     def __init__(self, paths: list[bytes], zxid: int) -> None:
         self.paths = paths
@@ -262,8 +289,9 @@ class SubtreeSnapshot:
         self._saved_bytes += weight_bytes
 
     def save_next(self) -> None:
-        """Save those of the first records in `unsaved` that belong to the snapshot."""
-        (old, weight_bytes), saved = self.unsaved.popleft(), self._saved
+        """Take the oldest entry of `unsaved`, and save its records of the znodes that have no saved record yet."""
+        old, weight_bytes = self.unsaved.popleft()
+        saved = self._saved
         self._saved_bytes -= weight_bytes
         for path in self._transient:  # There can be any number of these, so drop each one once it has left the tree.
             self._saved_bytes -= _SAVED_BYTES + len(path) + len(saved.pop(path))
@@ -321,8 +349,10 @@ class SubtreeSnapshot:
         return known
 
     def _rows(self, siblings: list[bytes], skipped: Container[bytes]) -> Iterator[_Rows]:
-        """Yield those of the siblings that the client may read. Each path in `skipped` must have a saved record."""
-        tree, saved, parents = self._tree, self._saved, self._parents
+        """Yield the rows of the siblings that the client may read. Each path in `skipped` must have a saved record."""
+        tree = self._tree
+        saved = self._saved
+        parents = self._parents
         for at in range(0, len(siblings), _SLICE):
             paths = siblings[at : at + _SLICE]
             records = list(map(tree.records.get, paths, repeat(b"")))

@@ -29,7 +29,6 @@ from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.path_trie import PathTrie
 from zkstore.model.paths import CONFIG, ROOT, is_at_or_below
 from zkstore.model.tree import ACLS_HELD_MAX, Tree
-from zkstore.model.txns import SET_ACL
 from zkstore.protocol import mirror
 from zkstore.protocol.mirror import HEAD, XID_MIRROR, MirrorRequest, Status, Verb
 from zkstore.protocol.segment import Segment
@@ -88,7 +87,8 @@ class Gap(NamedTuple):
 
     Attributes:
         ticket: the first half of the client's mirror ticket for `after_zxid`.
-        is_trusted: whether a correct `ticket` proves that the client was connected, as it cannot have computed it.
+        is_trusted: whether a correct `ticket` proves that the client was connected at `after_zxid`. That is so if the
+            client cannot have computed the ticket itself.
     """
 
     top: bytes
@@ -155,7 +155,7 @@ class MirrorStream:
 
 
 class _EncodedEntries(NamedTuple):
-    """Encoded entries, which all clients share that get the same `verdicts` on the relevant ACLs."""
+    """Encoded entries. Clients share them if their ACL checks have the same results, which `verdicts` lists."""
 
     verdicts: dict[tuple[Acl, ...], bool]
     body: bytes
@@ -168,7 +168,7 @@ class Mirrors:
     Attributes:
         streams: the streams by mirrored path. While it is empty, commits do not call this class.
         read_gap: starts reading a stream's `gap` from the log, and later calls `on_gap_read`. The server sets it.
-        Without it, a client that has missed changes receives the whole subtree again.
+            Without it, a client that has missed changes receives the whole subtree again.
         key: signs tickets. The server sets it if clients can learn the log's CRCs, and then trusts only signed ones.
     """
 
@@ -182,7 +182,7 @@ class Mirrors:
         self._by_connection: dict[ClientConnection, dict[int, MirrorStream]] = {}
         self._mark_due_ms = self._sends_left = 0
         self._lists: ChildLists = WeakValueDictionary()
-        self._jobs: dict[ClientConnection | None, OrderedDict[MirrorStream, None]] = {}  # Their streams, by owner.
+        self._jobs: dict[ClientConnection | None, OrderedDict[MirrorStream, None]] = {}  # Each job's streams, by owner.
 
     # --- requests ---------------------------------------------------------------------------------
 
@@ -207,13 +207,16 @@ class Mirrors:
                 return False
             self._open(connection, request)
             if children:
-                self._replica.turns.charge_ahead(SLICE_NS // 2)  # Opening must not outrun the walks.
+                # Otherwise a client could open mirrors faster than their subtrees are walked.
+                self._replica.turns.charge_ahead(SLICE_NS // 2)
         return True
 
     def _open(self, connection: ClientConnection, request: MirrorRequest) -> None:
-        replica, tree = self._replica, self._replica.tree
+        replica = self._replica
+        tree = replica.tree
         stream = MirrorStream(replica, connection, request.number, request.path or ROOT)
-        is_new, ticket = request.zxid < 0, request.ticket or b""
+        is_new = request.zxid < 0
+        ticket = request.ticket or b""
         half = ticket[:HALF_BYTES]
         if len(self._by_connection.get(connection, ())) >= mirror.MIRRORS_MAX:
             stream.send(Status.TOO_MANY, Piece(_NOTHING))
@@ -239,7 +242,8 @@ class Mirrors:
             return
         stream.is_open = False
         stream.clear()
-        del self.streams[stream.top][stream], self._by_connection[stream.connection][stream.number]
+        del self.streams[stream.top][stream]
+        del self._by_connection[stream.connection][stream.number]
         if not self.streams[stream.top]:
             del self.streams[stream.top]
             self._tops.remove(stream.top)
@@ -261,7 +265,7 @@ class Mirrors:
     def _resume(self, connection: ClientConnection) -> Iterator[None]:
         for stream in self._stalled.pop(connection, ()):
             self._pump(stream)
-        yield from ()
+        yield from ()  # A job must be a generator.
 
     @property
     def count(self) -> int:
@@ -309,9 +313,10 @@ class Mirrors:
         """End streams of one connection if their unsent snapshots keep more old records than a tree copy would."""
         room = 2 * len(self._replica.tree.records) + SAVED_RECORDS_SLACK
         for stream in feeds:
-            room -= (count := sum(rows.saved_count for rows in stream.rows))
-            if room < 0:
-                room += count
+            count = sum(rows.saved_count for rows in stream.rows)
+            if count <= room:
+                room -= count
+            else:
                 stream.send(Status.OVERRUN, Piece(_NOTHING))
                 self._close(stream)
 
@@ -322,7 +327,8 @@ class Mirrors:
         if not stream.is_open or gap is None:
             return
         if piece is None or piece.crc is None:
-            stream.gap, stream.is_overrun = None, False
+            stream.gap = None
+            stream.is_overrun = False
             stream.clear()
             stream.update_identities(self._replica)
             self._replace(stream, has_gap=True)
@@ -347,7 +353,7 @@ class Mirrors:
             return False
         self._sends_left = _SENDS_AT_ONCE
         found = mirror_entries.steps_by_top(segment.first_zxid, [proposal.txn for proposal in proposals], self._tops)
-        if any(part[0] == SET_ACL for steps in found.values() for _, part in steps):
+        if any(map(mirror_entries.sets_acl, found.values())):
             return True
         for top, steps in found.items():
             self._publish_steps(top, steps, segment.last_zxid, segment.crc)
@@ -383,7 +389,8 @@ class Mirrors:
                 if not encoded.verdicts or all(stream.may_read(acl) == may for acl, may in encoded.verdicts.items()):
                     break
             else:
-                variants.append(encoded := self._encode(stream, steps))
+                encoded = self._encode(stream, steps)
+                variants.append(encoded)
             if encoded.body != _NOTHING:
                 self._publish(stream, Piece(encoded.body, zxid, crc))
             if encoded.opened:
@@ -423,11 +430,13 @@ class Mirrors:
     # --- sending ----------------------------------------------------------------------------------
 
     def _replace(self, stream: MirrorStream, *, has_gap: bool) -> None:
+        """Queue the whole subtree, which replaces the client's copy."""
         tree = self._replica.tree
         self._queue(stream, Piece(msgpack.packb([(mirror.REPLACED, tree.zxid, stream.top, has_gap)])))
         self._queue(stream, SubtreeSnapshot(tree, stream.top, stream.may_read, self._lists))
 
     def _mark(self, stream: MirrorStream) -> None:
+        """Queue an empty piece, which tells the client that its mirror is complete up to the current zxid."""
         self._queue(stream, Piece(_NOTHING, self._replica.tree.zxid, self._replica.applied_crc))
         self._pump(stream)
 
@@ -442,8 +451,11 @@ class Mirrors:
         stream.queued_bytes += _queued_size(item)
         if isinstance(item, SubtreeSnapshot):
             stream.rows.append(item)
-        stream.zxid = -1 if isinstance(item, SubtreeSnapshot) or item.crc is None else item.zxid
-        stream.connection.account_memory(item.weight_bytes if isinstance(item, SubtreeSnapshot) else _queued_size(item))
+            stream.zxid = -1
+            stream.connection.account_memory(item.weight_bytes)
+        else:
+            stream.zxid = -1 if item.crc is None else item.zxid
+            stream.connection.account_memory(_queued_size(item))
 
     def _room_bytes(self, stream: MirrorStream) -> int:
         return QUEUED_BYTES_MAX // len(self._by_connection[stream.connection]) if stream.is_open else 0

@@ -37,11 +37,14 @@ def only_response(outcomes: bytes) -> bytes:
 
 def changes_by_operation(ops: Iterable[Op], txn: Txn, outcomes: bytes) -> Iterator[tuple[Op, tuple[Txn, ...]]]:
     """Yield each operation of a successful write, with the changes that it made."""
-    changes, reader, done = parts_of(txn), Reader(outcomes), 0
+    changes = parts_of(txn)
+    reader = Reader(outcomes)
+    done = 0
     for op in ops:
-        count = int(op.opcode not in CHECKS)
+        count = 0 if op.opcode in CHECKS else 1
         if op.opcode in CONDITIONAL_WRITES:
-            count, _ = reader.int32(), reader.buffer()
+            count = reader.int32()
+            reader.buffer()  # Skip the response.
         yield op, changes[done : done + count]
         done += count
 

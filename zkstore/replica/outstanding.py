@@ -30,9 +30,9 @@ class ChangeRecord:
     `created` counts the children ever created, as a signed 32-bit number. `owner` is the stored owner. `exists` is
     False if the znode will be deleted.
 
-    `czxid`, `mzxid` and `pzxid` are 0 unless an outstanding txn sets them. `ctime_ms` counts only with `czxid`, and
-    `mtime_ms` and `data_length` only with `mzxid`. Only `Outstanding.stat` needs them, so they are not read from the
-    tree before.
+    `czxid`, `mzxid` and `pzxid` are 0 unless an outstanding txn sets them. `ctime_ms` is valid only if `czxid` is set,
+    and `mtime_ms` and `data_length` only if `mzxid` is set. Only `Outstanding.stat` needs these fields, so only that
+    method reads their missing values from the tree.
     """
 
     __slots__ = (
@@ -68,7 +68,8 @@ class ChangeRecord:
     @compiled
     def set_data(self, data: bytes | None, time_ms: i64) -> None:
         """Record that txn `zxid` writes the znode's data."""
-        self.mzxid, self.mtime_ms = self.zxid, time_ms
+        self.mzxid = self.zxid
+        self.mtime_ms = time_ms
         self.data_length = 0 if data is None else len(data)
 
     @compiled
@@ -79,9 +80,14 @@ class ChangeRecord:
     @compiled
     def _copy(self) -> ChangeRecord:
         copy = ChangeRecord(self.owner, self.acl, self.version, self.aversion, self.created, self.num_children)
-        copy.zxid, copy.exists = self.zxid, self.exists
-        copy.czxid, copy.mzxid, copy.pzxid = self.czxid, self.mzxid, self.pzxid
-        copy.ctime_ms, copy.mtime_ms, copy.data_length = self.ctime_ms, self.mtime_ms, self.data_length
+        copy.zxid = self.zxid
+        copy.exists = self.exists
+        copy.czxid = self.czxid
+        copy.mzxid = self.mzxid
+        copy.pzxid = self.pzxid
+        copy.ctime_ms = self.ctime_ms
+        copy.mtime_ms = self.mtime_ms
+        copy.data_length = self.data_length
         return copy
 
 
@@ -96,7 +102,7 @@ class Outstanding:
         self._tree = tree
         self._changes: dict[bytes, ChangeRecord] = {}
         self._new_ephemerals: dict[int, dict[bytes, int]] = {}
-        # Within a multi: the paths whose records it has added, and the earlier state of those that it has changed.
+        # For the rollback of a multi: the paths whose records it has added, and copies of the records it has changed.
         self._added: list[bytes] | None = None
         self._undo: dict[bytes, ChangeRecord] = {}
         # The changed paths by parent. Few multis need this index, so it is built on demand, and ends with the multi.
@@ -128,7 +134,9 @@ class Outstanding:
         has_overflowed: bool = False
         if end != len(record):
             extras = self._tree.special[path]
-            owner, acl, has_overflowed = extras.owner, extras.acl, extras.has_overflowed
+            owner = extras.owner
+            acl = extras.acl
+            has_overflowed = extras.has_overflowed
         created = children_created(cversion, num_children, has_overflowed=has_overflowed)
         return ChangeRecord(owner, acl, version, aversion, created, num_children)
 
@@ -165,7 +173,10 @@ class Outstanding:
 
     @compiled
     def change(self, path: bytes, record: ChangeRecord, zxid: i64) -> None:
-        """Store a znode's record as that of txn `zxid`. Only then may the caller modify it."""
+        """Note that txn `zxid` changes a znode, and store its record.
+
+        The caller may modify the record only afterwards, because a rollback needs a copy of its earlier state.
+        """
         if record.zxid == zxid:
             return
         stored: ChangeRecord = record if record.zxid else self._changes.setdefault(path, record)

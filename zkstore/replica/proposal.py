@@ -41,10 +41,12 @@ class Proposal:
         operations: a multi's opcodes in order, which its reply needs.
         outcomes: what its conditional operations did, if it has any (`replica.outcomes`).
         size: the size of the request's body, plus the memory of a multi's operations and of expanded ACLs.
-        work_ns: its estimated work on the server of its client, which counts there (`flow.window`).
+        work_ns: the write's estimated work, which counts in the window of the client's server (`flow.window`).
         failure: (error code, body) of the reply, if the request has failed.
-        request: the request's body, for the audit log and `failover`. Without those, only its head if it may fail.
-        identities, losses: for `failover`, the client's identities at the time, and how often a leader has lost it.
+        request: the request's body, if the audit log or `failover` needs it. Otherwise a write that may fail keeps only
+            its first bytes, so that the logs can name its path.
+        identities: for `failover`, the client's identities when it sent the request.
+        losses: for `failover`, how often the write has been lost with a leader.
     """
 
     __slots__ = (

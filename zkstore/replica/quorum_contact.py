@@ -2,9 +2,9 @@
 
 It chooses whether sessions have `leases`, carries their messages, and runs their timers and those of `failover`:
 
-    no quorum has confirmed a report for half a tick     clients whose leases run out are sent away
-    ... a tick too long, or no leader for 1.5 ticks      connecting clients are turned away
-    nothing has reached the leader for as long           clients whose writes have waited too long are sent away
+    no quorum has confirmed a report for half a tick     connections whose leases have run out are closed
+    a report is a tick late, or no leader for 1.5 ticks  connecting clients are turned away
+    nothing has reached the leader for 1.5 ticks         connections whose writes have waited too long are closed
     no leader for syncLimit, or an election is stuck     all connections are closed
 """
 
@@ -28,22 +28,25 @@ _Message = TypeVar("_Message", bound=LeaseMessage)
 
 
 class QuorumContact:
-    """Joins one replica's leases and failover to its peer. It is their `leases.host.Voters`."""
+    """Connects one replica's leases and failover to its peer. It implements `leases.host.Voters`."""
 
     def __init__(self, peer: Peer, replica: Replica) -> None:
         self.state = peer.state
         self._peer = peer
         self._replica = replica
-        self._leases = Leases(replica, replica.expiry)  # Peers get its answers even while it is not in use.
-        self._voters, self._quorums = self.state.voters, self.state.config.quorums
-        self._progress_ms = self.state.running_ms  # when an election has last advanced, or the way to a quorum was open
-        self._cut_off_ms = 3 * self.state.settings.suspicion_ms // 2  # It takes less to replace a silent leader.
+        self._leases = Leases(replica, replica.expiry)  # It answers peers even while this server uses no leases.
+        self._voters = self.state.voters
+        self._quorums = self.state.config.quorums
+        self._progress_ms = self.state.running_ms  # when an election last advanced, or a Touch on a link got its reply
+        self._cut_off_ms = 3 * self.state.settings.suspicion_ms // 2  # A silent leader is replaced sooner than this.
         self._followed_epoch = 0
         peer.set_session_timeout_max(replica.settings.session_timeout_ms_max)
 
     def refresh(self) -> None:
         """Follow changes of the members, of their releases and of their settings."""
-        state, replica, leases = self.state, self._replica, self._leases
+        state = self.state
+        replica = self._replica
+        leases = self._leases
         replica.allows_leases = state.settings.ability.keeps_connections and len(state.config.by_id) > 1
         if (replica.keep_alive is leases) != state.keeps_connections:
             replica.end_failover("a member does not keep connections through an election")
@@ -54,6 +57,7 @@ class QuorumContact:
             else:
                 replica.keep_alive = NoLeases(replica)
                 leases.stop()
+
         if self._voters != state.voters:  # A quorum of the new voters may have missed every report.
             self._voters = state.voters
             leases.expiry.presume_all_active()
@@ -63,7 +67,8 @@ class QuorumContact:
 
     def on_look(self, reason: str) -> None:
         """End the replica's role. Its clients wait for the next one, unless this server is the one that fails."""
-        state, replica = self.state, self._replica
+        state = self.state
+        replica = self._replica
         self.refresh()
         self._progress_ms = state.running_ms
         replica.go_idle(reason, expects_leader=state.expects_leader, keeps_connections=state.keeps_connections)
@@ -74,17 +79,22 @@ class QuorumContact:
     def on_follow(self, epoch: int) -> None:
         """Prepare to follow."""
         self.refresh()
-        self._followed_epoch, self._progress_ms = epoch, self.state.running_ms
+        self._followed_epoch = epoch
+        self._progress_ms = self.state.running_ms
 
     def on_paused(self) -> None:
-        """Answer no client that may have left or expired in a pause of this process. Call this before any read."""
+        """Close the connections whose clients may have left or expired while this process was paused.
+
+        Call this before any socket is read, so that no such client gets a reply.
+        """
         self._close_if_out_of_touch()
         self._leases.send_away(thirds=2)
         self._leases.forget_departed()
 
     def _close_if_out_of_touch(self) -> None:
         """Close the connections after syncLimit without a quorum. Their clients may have gone on elsewhere."""
-        state, replica = self.state, self._replica
+        state = self.state
+        replica = self._replica
         real_ms = state.leaderless_ms + state.evidence.paused_ms
         is_early = real_ms < self._limit_ms and state.evidence.paused_ms < state.settings.sync_ms
         if is_early or replica.role.is_read_only:
@@ -96,35 +106,50 @@ class QuorumContact:
 
     def tick(self) -> None:
         """Run the timers."""
-        state, replica, leases = self.state, self._replica, self._leases
+        state = self.state
+        replica = self._replica
+        leases = self._leases
         self.refresh()
         leases.expiry.forget_ended(replica.now_ms - state.settings.sync_ms)
         if state.role != LOOKING:
             self._close_if_out_of_touch()
         if replica.keep_alive is not leases:
             return
+
         for heard_ms in state.evidence.silent_leaders.values():
-            # Clients may hang there until it is back. ZooKeeper restarts their timeouts only after syncLimit.
-            leases.expiry.restart_timeouts(
-                replica.now_ms + min(0, heard_ms + state.settings.sync_ms - state.running_ms)
-            )
+            # Clients may hang at a silent leader until it is back. ZooKeeper would restart their timeouts after
+            # syncLimit, so the timeouts keep restarting until then.
+            past_sync_limit_ms = max(0, state.running_ms - heard_ms - state.settings.sync_ms)
+            leases.expiry.restart_timeouts(replica.now_ms - past_sync_limit_ms)
+
         leases.repeat(self)
-        limit_ms, unconfirmed_ms, silent_ms = state.settings.suspicion_ms, leases.unconfirmed_ms, state.leaderless_ms
-        if unconfirmed_ms >= leases.expiry.grace_ms or silent_ms >= limit_ms:
-            leases.send_away(thirds=1)
-        is_cut_off = unconfirmed_ms >= limit_ms + leases.round_trip_ms
-        if state.role == LEADING and (is_cut_off or silent_ms >= limit_ms):
-            # Without a quorum, no client can get in. Those that were sent away need some time to come back.
-            replica.tracker.note_outage(replica.now_ms + limit_ms, max(unconfirmed_ms, silent_ms) + limit_ms)
-        if is_cut_off or (silent_ms >= self._cut_off_ms and state.role != LOOKING and not self._is_patient):
-            for connection in list(replica.pending_connections):
-                connection.end("this server is cut off from the leader or the quorum")
+        self._check_cut_off()
         if state.role != LOOKING:
             leases.expiry.ask_for_grants(self)
+
         if replica.failover is not None:
             self._check_failover(replica.now_ms - replica.failover.since_ms)
         elif state.role != LOOKING and (replica.window.count or replica.syncs.waiting):
             self._check_writes()
+
+    def _check_cut_off(self) -> None:
+        """Send clients away if no quorum confirms this server's reports, or the leader is silent."""
+        state = self.state
+        replica = self._replica
+        leases = self._leases
+        limit_ms = state.settings.suspicion_ms
+        unconfirmed_ms = leases.unconfirmed_ms
+        silent_ms = state.leaderless_ms
+        if unconfirmed_ms >= leases.expiry.grace_ms or silent_ms >= limit_ms:
+            leases.send_away(thirds=1)
+
+        is_cut_off = unconfirmed_ms >= limit_ms + leases.round_trip_ms
+        if state.role == LEADING and (is_cut_off or silent_ms >= limit_ms):
+            # Without a quorum, no client can connect. The clients that were sent away need some time to come back.
+            replica.tracker.note_outage(replica.now_ms + limit_ms, max(unconfirmed_ms, silent_ms) + limit_ms)
+        if is_cut_off or (silent_ms >= self._cut_off_ms and state.role != LOOKING and not self._is_patient):
+            for connection in list(replica.pending_connections):
+                connection.end("this server is cut off from the leader or the quorum")
 
     @property
     def _is_patient(self) -> bool:
@@ -134,29 +159,36 @@ class QuorumContact:
     @property
     def _limit_ms(self) -> int:
         """How long clients wait for a quorum at most. A patient server needs time to begin the election too."""
-        return self.state.settings.sync_ms + self._is_patient * self.state.settings.suspicion_ms
+        settings = self.state.settings
+        return settings.sync_ms + settings.suspicion_ms if self._is_patient else settings.sync_ms
 
     def _check_writes(self) -> None:
         """Send away the clients whose writes or syncs do not get through to a quorum.
 
         ZooKeeper's clients leave by themselves after one to two thirds of their timeout, as their pings wait in line.
         """
-        state, running_ms = self.state, self.state.running_ms
+        state = self.state
+        running_ms = state.running_ms
         stuck_ms = state.leaderless_ms if state.role == LEADING else running_ms - self._progress_ms
         if state.role != LEADING and stuck_ms >= state.settings.ping_ms:
-            self.send_on_links(Touch(TOUCH, 0, 0, ()))  # It follows the writes, and its reply waits for no disk.
+            # An empty Touch tests the link: it queues behind the writes, and its reply waits for no disk.
+            self.send_on_links(Touch(TOUCH, ticket=0, age_ms=0, sessions=()))
         if stuck_ms < self._cut_off_ms:
             return
+
         thirds = 2 if self._is_patient else 1
         for connection in [each for each in self._replica.by_session.values() if each.waiting]:
-            if isinstance(first := connection.waiting[0], Proposal | PendingSync):
+            first = connection.waiting[0]
+            if isinstance(first, Proposal | PendingSync):
                 limit_ms = max(self._cut_off_ms, min(thirds * connection.timeout_ms // 3, self._limit_ms))
                 if min(stuck_ms, self._replica.now_ms - first.started_ms) >= limit_ms:
                     connection.end("its request has not reached the leader or a quorum from this server")
 
     def _check_failover(self, waited_ms: int) -> None:
-        state, running_ms = self.state, self.state.running_ms
-        # In these cases the other servers are serving.
+        """Close the connections that wait for a leader if the election is stuck, or has taken too long."""
+        state = self.state
+        running_ms = state.running_ms
+        # If only this server is behind, the other servers are serving, and its clients are better off there.
         is_behind = state.is_left_behind or (state.is_catching_up and state.epoch == self._followed_epoch)
         if (state.leader_id is not None or state.disk_queue_length) and not is_behind:
             self._progress_ms = running_ms
@@ -186,7 +218,8 @@ class QuorumContact:
 
     def send_on_links(self, message: Touch) -> None:
         """Send a message to the leader, or from the leader to its followers."""
-        state, role = self.state, self._replica.role
+        state = self.state
+        role = self._replica.role
         if isinstance(role, LearnerRole) and state.leader_id is not None and self._takes_part(state.leader_id):
             self._peer.relay(role.link, message)
         for learner in state.learners():
@@ -195,7 +228,10 @@ class QuorumContact:
 
     def on_gossip(self, server_id: int, message: LeaseMessage) -> None:
         """Handle a message that has come by gossip."""
-        if self._takes_part(server_id) and (reply := self._leases.on_gossip(self, server_id, message)) is not None:
+        if not self._takes_part(server_id):
+            return
+        reply = self._leases.on_gossip(self, server_id, message)
+        if reply is not None:
             self._notify(server_id, reply)
 
     def on_link(self, link: int, server_id: int, message: Touch | Touched) -> None:
@@ -203,7 +239,8 @@ class QuorumContact:
 
         A leader without leases replies by itself: it alone expires sessions, and an older voter would never answer.
         """
-        state, leases = self.state, self._leases
+        state = self.state
+        leases = self._leases
         if isinstance(message, Touched):
             self._progress_ms = state.running_ms
             leases.on_touched(self, server_id, message, is_of_quorum=server_id == state.leader_id)

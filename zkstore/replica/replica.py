@@ -110,7 +110,7 @@ class Replica(ReplicaState):
             self.failover = self._commits.held_writes = None
             failover.finish()
             pending_connections.retry_all(self, failover.writes.connections())
-        yield from ()
+        yield from ()  # A job must be a generator.
 
     def go_idle(self, reason: str, *, expects_leader: bool = False, keeps_connections: bool = False) -> None:
         """End the role. Pending segments may still be committed later. A server in read-only mode stays in it.
@@ -186,7 +186,8 @@ class Replica(ReplicaState):
     def on_paused(self, paused_ms: int, *, is_long: bool) -> None:
         """Stop the running clock for a pause that has just ended, and prolong the sessions.
 
-        Long pauses add up. They may be suspends of the clients' machine too, with no time for a ping between them.
+        Long pauses add up, whereas only the longest short pause counts. A long pause may be a suspend that includes the
+        clients' machine, and the clients may have had no time for a ping between two of them.
         """
         self.paused_ms += paused_ms
         for tracker in (self.tracker, self.local_sessions.tracker):
@@ -240,8 +241,11 @@ class Replica(ReplicaState):
         """Discard the uncommitted segments after `zxid`, which must be the end of a segment."""
         if zxid < self.tree.zxid:
             raise InvariantError("I14", self.tree.zxid, f"committed txns would be truncated at {zxid:#x}")
-        while self.pending and self.pending[-1][0].last_zxid > zxid:
-            _, proposals = self.pending.pop()
+        while self.pending:
+            segment, proposals = self.pending[-1]
+            if segment.last_zxid <= zxid:
+                break
+            self.pending.pop()
             self.pending_count -= len(proposals)
         self._end_at_last()
 
@@ -250,7 +254,8 @@ class Replica(ReplicaState):
         self._end_read_only()
         assert not self.role.is_serving, "the tree must not be replaced while clients are served"
         self.discard_pending()
-        tree.acls_held |= self.tree.acls_held  # The load of the old tree's znodes is still on record.
+        # The load statistics still name znodes of the old tree, so the ACLs of those znodes must stay known.
+        tree.acls_held |= self.tree.acls_held
         tree.reserved_acls_held |= self.tree.reserved_acls_held
         self._set_tree(tree, crc)
         self.expiry.presume_all_active()

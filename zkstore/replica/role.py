@@ -111,7 +111,7 @@ class Role(Protocol):
         """Submit the creation of a session again, with the same id, timeout and password."""
 
     def unfinished(self) -> list[Proposal]:
-        """Return the proposals that are not applied yet. Those of one connection are in the order of its requests."""
+        """Return the proposals that are not applied yet. Each connection's proposals are in request order."""
 
     def resume_session(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session. This leads to `clients.sessions.readmit` or `refuse`, or closes the connection."""

@@ -39,12 +39,13 @@ class MemoryLimits:
 
 @dataclass(frozen=True, slots=True)
 class SliceLimits:
-    """From which size on a read is served in slices, and their length. Only tests and the simulator lower these.
+    """The sizes above which a read is served in slices, and a slice's length. Only tests and the simulator lower them.
 
     Attributes:
-        items, work_ns: the watches or znodes of one slice, and its time where that is measured.
+        items: the number of watches or znodes in one slice.
+        work_ns: the duration of one slice, for the reads that measure it.
         reply_bytes: a longer response is encoded as the client reads it.
-        new_names: a listing with more names that are not cached is encoded in slices.
+        new_names: a listing is encoded in slices if more than this many of its names are not cached.
     """
 
     items: int = SLICE_ITEMS
@@ -59,12 +60,12 @@ class ReplicaSettings(CoreSettings):
 
     Attributes:
         acl_schemes: the schemes that ACLs may use besides `world` and `auth`. Without `digest`, digest logins fail.
-        With `ensemble`, clients may state which ensemble they expect.
+            With `ensemble`, clients may state which ensemble they expect.
         required_schemes: a client must authenticate by one of these before any request. If it is empty, none has to.
         sasl: the SASL settings, or None if SASL is disabled.
         is_owner: whether these credentials, from this address, include the token of the server's owner, who is super.
         derive_password: gives a local session the password that Apache's leader will store if it becomes global.
-        It is None, and passwords are random, unless this server follows such a leader.
+            It is None, and passwords are random, unless this server follows such a leader.
         chance: returns a random number from 0 to 1, for the connection throttle.
         turn_ns, window_ns, output_bytes_max, deferred_bytes_max: the limits of flow control; see `limits`.
         closing_batch_paths, crowd_watchers_min: see `limits`. Only tests and the simulator lower them.

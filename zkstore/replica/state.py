@@ -93,8 +93,8 @@ class ReplicaState:
         pending, pending_count: the segments that await their commit, with their proposals, and their number of txns.
         epoch_zxid: the start of the current leader's epoch. All txns committed in earlier epochs are in the tree.
         pending_connections, hold_until_ms: the clients that wait for a session, and how long they may wait for a leader
-        (`clients.pending_connections`).
-        held_for_switch: those that wait because the server is switching ensembles, or None if it is not.
+            (`clients.pending_connections`).
+        held_for_switch: the clients that wait because the server is switching ensembles, or None if it is not.
         next_session_id, make_password: supply the id and password of the next session.
         children_cache: encoded getChildren responses.
         watches: which connection watches which path.
@@ -102,10 +102,12 @@ class ReplicaState:
         keeper: which of ClickHouse Keeper's features are announced and served.
         syncs: the pending syncs of this server's clients.
         tracker: the live global sessions and their deadlines. Only the leader fills it.
-        keep_alive, touched: reports the sessions that are active here; those that it has yet to report.
+        keep_alive: reports to the other servers which sessions are active here.
+        touched: the active sessions that `keep_alive` has yet to report.
         expiry: the time that this server has granted to sessions as a voter.
-        allows_leases: whether its settings let peers use leases. They then rely on its grants and its marks of moves.
-        paused_ms: how long this process has stood still in all.
+        allows_leases: whether this server's settings let its peers use leases. The peers then rely on its grants, and
+            on the no-ops with which it marks a session's move when it leads.
+        paused_ms: the total time for which this process has been paused.
         sends_on: says whether a connecting client should try another server. It is set only during a rebalancing.
         local_sessions: the sessions that only this server knows.
         failed_logins: the connections that wait for the reply to a failed login (`clients.authentication`).
@@ -227,7 +229,8 @@ class ReplicaState:
         self.throttle = TokenBucket(settings)
         self.long_requests = LongRequests()
         self.load: Load = Load(self)
-        self.read_history, self.send_early = read_history, send_early
+        self.read_history = read_history
+        self.send_early = send_early
         self.words: dict[bytes, FourLetterWordHandler] = {}
         self.is_memory_tight = self.refuses_growth = self.allows_leases = False
         self.audit: Audit | None = None
@@ -258,7 +261,10 @@ class ReplicaState:
 
     @compiled
     def running_ms(self) -> i64:
-        """Return the time of the running clock, which stops in a pause. It serves the timeouts that blame others."""
+        """Return the time of the running clock, which stops while this process is paused.
+
+        Timeouts on other servers use this clock, so that this server does not take its own pause for their silence.
+        """
         return self.now_ms - self.paused_ms
 
     def notice(self, text: str) -> None:
@@ -368,7 +374,11 @@ class ReplicaState:
     @compiled
     def oldest_pending_zxid(self) -> i64:
         """Return the end of the oldest uncommitted segment, or 0 if there is none."""
-        return self.pending[0][0].last_zxid if self.pending else 0
+        if not self.pending:
+            return 0
+        oldest: Segment
+        oldest, _ = self.pending[0]
+        return oldest.last_zxid
 
     def discard_pending(self) -> list[Proposal]:
         """Discard all uncommitted segments, and return their proposals in order."""
@@ -379,11 +389,14 @@ class ReplicaState:
         return lost
 
     def _end_at_last(self) -> None:
+        """Move the end of the learned segments back, after pending segments were discarded."""
         if self.pending:
-            last = self.pending[-1][0]
-            self.learned_zxid, self.learned_crc = last.last_zxid, last.crc
+            last, _ = self.pending[-1]
+            self.learned_zxid = last.last_zxid
+            self.learned_crc = last.crc
         else:
-            self.learned_zxid, self.learned_crc = self.tree.zxid, self.applied_crc
+            self.learned_zxid = self.tree.zxid
+            self.learned_crc = self.applied_crc
 
     def keep_digest(self) -> None:
         """Save the tree's digest, so that operators can compare servers with the four-letter word `hash`."""

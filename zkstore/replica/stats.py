@@ -37,20 +37,20 @@ class Stats:
         commits: txns committed while this server was the leader.
         quorum_ms: the time from a segment's last write until a quorum had it. Only the leader measures it.
         propagation_ms: the time from a segment's first write until it was applied here. On a learner, this also
-        compares two wall clocks.
+            compares two wall clocks.
         quotas_exceeded: writes that this leader refused for a quota, by the first component of the path.
         watchers_notified: the number of watchers of each event, by event type.
         throttle_wait_ms: how long requests waited in the request throttle (`flow.admission`).
         token_deficits: the tokens missing from the connection throttle at each session request.
         non_mtls_local, non_mtls_remote: session requests without a client certificate, from this machine and from
-        others.
+            others.
         requests_delayed, connections_refused: what an operator's limits have done (`limiter`).
         connections_lost: connections whose clients left without closing their session.
         connection_requests, connections_resumed: session requests, and those among them for an existing session.
         old_servers: Apache servers that are still running although this ensemble has taken over from them.
         digests_compared, digests_differing: comparisons of the tree's digest with an Apache leader's, one per txn.
         ensemble_auth_successes, ensemble_auth_failures, ensemble_auth_skips: results of checking the ensemble name that
-        a client expects.
+            a client expects.
     """
 
     # `reset` keeps the first three.
@@ -153,12 +153,15 @@ class Stats:
     def note_connect(self, client: ClientConnection, *, is_resumed: bool, deficit: int) -> None:
         """Count a session request. `deficit` is the number of tokens missing from the connection throttle."""
         self.connection_requests += 1
-        self.connections_resumed += is_resumed
+        if is_resumed:
+            self.connections_resumed += 1
         self.token_deficits.add(deficit)
         if "x509" not in [scheme for scheme, _ in client.identities]:
-            is_here = client.peer[0].startswith("127.") or client.peer[0] in ("::1", "")
-            self.non_mtls_local += is_here
-            self.non_mtls_remote += not is_here
+            host, _ = client.peer
+            if host.startswith("127.") or host in ("::1", ""):
+                self.non_mtls_local += 1
+            else:
+                self.non_mtls_remote += 1
 
     @compiled
     def note_sealed(self, count: int, size: int, gathering_ms: int) -> None:

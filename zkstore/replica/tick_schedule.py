@@ -1,10 +1,12 @@
 """Decides when a server ticks: often while it works, and about once a second while it is idle.
 
-A server is idle if only pings have arrived for a while, and no deadline is near. Each part with timers reports one,
-as `next_due_ms`. So timers fire as exactly as if the server never slept.
+A server is idle if only pings have arrived for a while, and no deadline is near. It then sleeps, which means that it
+skips ticks. Each part with timers reports its next deadline as `next_due_ms`, so timers fire as exactly as if the
+server never slept.
 
-A pause of the process shows as a tick that comes late, and one that ends soon after a sleep does not show. So the
-frequent ticks resume so early that any pause which reaches a client's deadline is noticed, and stops the clock.
+The server notices a pause of its process by a late tick, so it misses a pause that ends soon after a sleep. The
+frequent ticks therefore resume some time before each deadline. Any pause that reaches a client's deadline is then
+noticed, and stops the running clock.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ _QUIET_SLEEPS: Final = 2  # After work, the server stays awake for as long as th
 
 
 class TickSchedule:
-    """The time of one member's next tick. `host_due_ms` speaks for the timers outside the member.
+    """The time of one member's next tick. `host_due_ms` returns the next deadline outside the member.
 
     Attributes:
         due_ms: when to tick next.
@@ -41,9 +43,13 @@ class TickSchedule:
     def after_tick(self) -> None:
         """Plan the next tick."""
         now_ms = self._ticked_ms = self._replica.now_ms
-        if (work := self._signs_of_work()) != self._work:
-            self._work, self._worked_ms = work, now_ms
-        self.due_ms, wake_ms = self._due_after(self._interval_ms), self._due_after(self._sleep_ms)
+        work = self._signs_of_work()
+        if work != self._work:
+            self._work = work
+            self._worked_ms = now_ms
+
+        self.due_ms = self._due_after(self._interval_ms)
+        wake_ms = self._due_after(self._sleep_ms)
         is_quiet = now_ms - self._worked_ms >= _QUIET_SLEEPS * self._sleep_ms
         is_far = wake_ms - now_ms > max(self._interval_ms, self._member.peer.state.settings.poll_ms)
         self.is_asleep = is_quiet and is_far and self._may_sleep_until(wake_ms)

@@ -47,7 +47,7 @@ class Hold(Enum):
 class Deferred(NamedTuple):
     """A read that is queued behind its connection's writes, with the identities that the client had when it sent it.
 
-    Its last fields are the estimated size of the reply, and the estimated work.
+    `reply_bytes` is the estimated size of the reply, and `cost_ns` is the estimated work.
     """
 
     xid: int
@@ -72,8 +72,9 @@ class FailedLogin(NamedTuple):
 class PendingSync:
     """A sync that waits until `zxid` is applied, and a quorum has confirmed the leader since the request.
 
-    The commit of a later proposal from the same leader also confirms it, because a quorum has accepted that. `on_done`
-    sends the reply. A sync that the server has started for a resumed session is not `is_requested`, and has none.
+    The commit of a later proposal from the same leader also confirms the leader, because a quorum has accepted that
+    proposal. `on_done` sends the reply. If the server has started the sync itself for a resumed session, `is_requested`
+    is False, and no reply is sent.
     """
 
     zxid: int

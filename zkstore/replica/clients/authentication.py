@@ -113,13 +113,15 @@ def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, 
     if packet.scheme == "digest":
         replica.client_log.on_digest_login(connection, proved[-1])
     connection.reply(xid, 0, 0, b"")
-    events.release_withheld(
-        replica, connection
-    )  # This follows the reply, which some clients expect as the very next frame.
+    # The events follow the reply, because some clients expect the reply as the very next frame.
+    events.release_withheld(replica, connection)
 
 
 def _verify_owner(settings: ReplicaSettings, token: bytes | None, address: str) -> Sequence[Identity]:
-    """A caller with the token can read the data directory too. So it is super here, as at the HTTP port."""
+    """Return the super identity if the token is that of the server's owner. Raises AuthFailedError.
+
+    A caller with the token can read the data directory anyway. So it is super here, as it is at the HTTP port.
+    """
     if settings.is_owner is None or not settings.is_owner([(token or b"").decode(errors="replace")], address):
         raise AuthFailedError
     return [acls.SUPER]

@@ -15,9 +15,22 @@ from zkstore.replica.waiting import ConnectionState
 
 
 class BlockingRead:
-    """One such read. `body` is its record, and `identities` are those that the client had when it was read."""
+    """A read that blocks its connection.
 
-    __slots__ = ("_began", "_start", "_started_ms", "body", "connection", "identities", "replica", "xid")
+    `body` is the request's body, and `identities` are the client's identities when the request was read.
+    """
+
+    __slots__ = (
+        "_began_ms",
+        "_start",
+        "_started_ms",
+        "_work_before_ns",
+        "body",
+        "connection",
+        "identities",
+        "replica",
+        "xid",
+    )
 
     def __init__(
         self,
@@ -34,7 +47,8 @@ class BlockingRead:
         self.identities: tuple[Identity, ...] = connection.identities
         self._start = start
         self._started_ms = replica.now_ms
-        self._began = replica.now_ms, connection.stats.work_ns
+        self._began_ms = replica.now_ms
+        self._work_before_ns = connection.stats.work_ns
 
     @property
     def is_wanted(self) -> bool:
@@ -44,7 +58,8 @@ class BlockingRead:
 
     def begin(self) -> None:
         """Start the work. All earlier requests of the connection have been replied to."""
-        self._began = self.replica.now_ms, self.connection.stats.work_ns
+        self._began_ms = self.replica.now_ms
+        self._work_before_ns = self.connection.stats.work_ns
         self._start(self)
 
     def unblock(self) -> None:
@@ -52,10 +67,10 @@ class BlockingRead:
         self.connection.waiting.popleft()
         self.connection.flow.has_long_read = False
         self.connection.deferred_bytes -= len(self.body)
-        began_ms, work_ns = self._began
+
         self.replica.turns.charge(self.connection if self.replica.turns.is_serving_queue else None)
-        spent_ns = self.connection.stats.work_ns - work_ns
-        self.replica.load.on_long_read(self.connection, self._started_ms, began_ms, spent_ns)
+        spent_ns = self.connection.stats.work_ns - self._work_before_ns
+        self.replica.load.on_long_read(self.connection, self._started_ms, self._began_ms, spent_ns)
 
     def reply(self, code: int, body: bytes) -> None:
         """Send the reply, which unblocks the connection. Do nothing if the connection has ended."""

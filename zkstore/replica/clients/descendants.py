@@ -1,4 +1,4 @@
-"""Counts and lists a znode's descendants. Only those appear that the client could find by listing.
+"""Counts and lists a znode's descendants. The result has only the znodes that the client could find with getChildren.
 
 A large subtree is read in slices. The result is still exact for the moment of the request (`model.frozen_tree`).
 """
@@ -24,7 +24,7 @@ from zkstore.replica.clients.frozen_reads import FrozenRead, Pieces
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 
-_LOOKUPS_PER_VISIT: Final = 25  # Visiting a parent takes as long as finding out which of so many znodes are parents.
+_LOOKUPS_PER_VISIT: Final = 25  # Visiting one parent takes as long as checking this many znodes for children.
 _COPIED_BYTES: Final = 24  # up to three references for each copied path
 
 
@@ -37,8 +37,12 @@ def reader_of(replica: ReplicaState, identities: tuple[Identity, ...]) -> MayRea
 
 
 def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bytes | FrozenRead:
-    """Return the response to getAllChildrenNumber for a znode that the client may read, or a read that makes it."""
-    tree, may_read = replica.tree, reader_of(replica, connection.identities)
+    """Serve getAllChildrenNumber for a znode that the client may read.
+
+    Return the response, or for a large subtree a read that produces the response in slices.
+    """
+    tree = replica.tree
+    may_read = reader_of(replica, connection.identities)
     if path == ROOT and _is_plainly_open(tree, may_read):
         return pack_int32(len(tree.records) - 1)
     visits = max(replica.settings.slices.items, len(tree.children) // _LOOKUPS_PER_VISIT // 2)
@@ -54,8 +58,9 @@ def _is_plainly_open(tree: Tree, may_read: MayRead) -> bool:
 
 
 def _walk(tree: Tree, path: bytes, may_read: MayRead, visits: int) -> int | None:
-    """Return the count, or None if it takes longer than so many visits."""
-    children, special = tree.children, tree.special
+    """Return the number of descendants, or None if counting them takes more work than visiting `visits` parents."""
+    children = tree.children
+    special = tree.special
     found = 0
     parents = [path] if path in children else []
     while parents:
@@ -73,25 +78,32 @@ class _SlicedCount(FrozenRead):
     """Counts from a list of all the tree's parents. Unlike a walk, this never looks at the leaves."""
 
     def pieces(self) -> Pieces:
-        replica, frozen, size = self._replica, self.frozen, self._replica.settings.slices.items
+        replica = self._replica
+        frozen = self.frozen
+        size = replica.settings.slices.items
         self._kept_bytes = _COPIED_BYTES * len(replica.tree.children)
         if not self._connection.try_reserve(self._kept_bytes, is_lasting=False):
             raise SystemFailureError
-        parents, may_read = list(replica.tree.children), reader_of(replica, self._identities)
+        parents = list(replica.tree.children)
+        may_read = reader_of(replica, self._identities)
         yield None
-        opened: list[list[bytes]] = []
-        closed = PathTrie()
+
+        # All unreadable parents must be known before counting starts, because each one hides its whole subtree.
+        readable_batches: list[list[bytes]] = []
+        unreadable = PathTrie()
         while parents:
-            below = list(filter(frozen.covers, parents[-size:]))
+            in_subtree = list(filter(frozen.covers, parents[-size:]))
             del parents[-size:]
-            opened.append(frozen.readable(below, may_read))
-            for parent in set(below).difference(opened[-1]):
-                closed.add(parent)
+            readable = frozen.readable(in_subtree, may_read)
+            readable_batches.append(readable)
+            for parent in set(in_subtree).difference(readable):
+                unreadable.add(parent)
             yield None
+
         found = 0
-        while opened:
-            if below := opened.pop():
-                found += sum([frozen.child_count(each) for each in below if not closed.at_or_above(each)])
+        while readable_batches:
+            if readable := readable_batches.pop():
+                found += sum([frozen.child_count(each) for each in readable if not unreadable.at_or_above(each)])
                 yield None
         yield pack_int32(found)
 
@@ -100,10 +112,14 @@ class _SlicedCount(FrozenRead):
 
 
 def collect(frozen: FrozenTree, top: bytes, count_max: int, may_read: MayRead, found: list[bytes]) -> Iterator[int]:
-    """Add up to `count_max` paths below a readable znode to `found`, breadth first. Yield how many it looks at."""
+    """Add up to `count_max` paths below a readable znode to `found`, breadth first.
+
+    After each step, yield the number of znodes that the step has examined.
+    """
     parents = deque([top])
     while parents and len(found) < count_max:
-        children, below = frozen.children(parents.popleft()), []
+        children = frozen.children(parents.popleft())
+        below = []
         yield 1
         for batch in batches(children):
             wanted = frozen.readable(batch, may_read)[: count_max - len(found)]

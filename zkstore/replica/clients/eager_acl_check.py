@@ -31,7 +31,8 @@ def reject_if_forbidden(
         connection.reply(xid, 0, code, b"")
         if replica.audit is not None:
             refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, 0)
-            refused.failure, refused.request = (code, b""), body
+            refused.failure = code, b""
+            refused.request = body
             replica.audit([refused])
     return code != 0
 
@@ -41,16 +42,23 @@ def _error_code(replica: ReplicaState, connection: ClientConnection, opcode: int
     requested_acl = None
     if opcode in PLAIN_CREATES:
         create = CreateRequest.decode(body)
-        path, permission, requested_acl = paths.requested_parent(create.path or b""), acls.CREATE, create.acl or ()
+        path = paths.requested_parent(create.path or b"")
+        permission = acls.CREATE
+        requested_acl = create.acl or ()
     elif opcode == Opcode.SET_ACL:
         set_acl = SetAclRequest.decode(body)
-        path, permission, requested_acl = set_acl.path or b"", acls.ADMIN, set_acl.acl or ()
+        path = set_acl.path or b""
+        permission = acls.ADMIN
+        requested_acl = set_acl.acl or ()
     elif opcode in DELETES:
-        path, permission = paths.requested_parent(decode_operation(opcode, body).path or b""), acls.DELETE
+        path = paths.requested_parent(decode_operation(opcode, body).path or b"")
+        permission = acls.DELETE
     elif opcode == Opcode.SET_DATA:
-        path, permission = SetDataRequest.decode(body).path or b"", acls.WRITE
+        path = SetDataRequest.decode(body).path or b""
+        permission = acls.WRITE
     else:
         return 0
+
     if requested_acl is not None:
         try:
             acls.fix_up(requested_acl, connection.identities, schemes=replica.settings.acl_schemes)

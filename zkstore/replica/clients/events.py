@@ -64,7 +64,9 @@ def withhold_one(
         return  # It has just been closed to free memory for another connection.
     drop_withheld(connection, key)
     connection.withheld[key] = event_type, acl
-    connection.withheld_bytes += (size := _memory_bytes(key[1], acl))
+    _, path = key
+    size = _memory_bytes(path, acl)
+    connection.withheld_bytes += size
     connection.account_memory(size)
 
 
@@ -72,7 +74,9 @@ def drop_withheld(connection: ClientConnection, key: tuple[WatchKind, bytes]) ->
     """Drop a withheld event, if there is one."""
     kept = connection.withheld.pop(key, None)
     if kept is not None:
-        connection.withheld_bytes -= _memory_bytes(key[1], kept[1])
+        _, path = key
+        _, acl = kept
+        connection.withheld_bytes -= _memory_bytes(path, acl)
 
 
 def _memory_bytes(path: bytes, acl: tuple[Acl, ...]) -> int:

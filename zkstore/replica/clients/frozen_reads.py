@@ -1,10 +1,11 @@
-"""A read that takes several slices, and yet acts at one moment: that of its request.
+"""Reads that take several slices, but behave as if they had run at the moment of their request.
 
-Its reply shows the tree at that moment, and its watches count as set then. `long_replies` runs it. The connection's
-events are kept back meanwhile, so that they follow the reply.
+The reply shows the tree at that moment, and the read's watches count as set then. The connection's events are postponed
+while the read runs, so that they follow the reply. `long_replies` runs such a read.
 
-Such a read comes to most of its watches some slices late. So this remembers, for each watch that the read might set,
-the first event that would have fired it. A late watch then gets that very event, in its place among the others.
+A znode may change after the request, but before the read reaches the znode and sets its watch. So for each watch that
+the read might set, `PostponedEvents` remembers the first event that would have fired it. If the read then sets that
+watch, the client gets the remembered event, in the right order among its other events.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 
 Pieces = Iterator[bytes | int | None]
-"""The pieces of a response, and between them how many znodes it has looked at.
+"""What a read yields: pieces of its response (bytes), and between them the number of znodes it has examined (int).
 
-The job may pause after each, and does so after None.
+The job may pause after any item. It always pauses after None.
 """
 
 _FRAME_BYTES: Final = 48  # Python's overhead for each postponed frame.
@@ -33,7 +34,13 @@ _REMEMBERED_BYTES: Final = 300
 
 
 class _FirstEvent(NamedTuple):
-    """An event, its place among the remembered ones, and how many pieces of postponed events precede it."""
+    """The first event that would have fired a watch.
+
+    Attributes:
+        number: orders the remembered events.
+        pieces_before: how many pieces of postponed events precede this event.
+        was_sent: whether the connection gets this event anyway, through another watch.
+    """
 
     number: int
     pieces_before: int
@@ -45,7 +52,10 @@ class _FirstEvent(NamedTuple):
 
 
 class PostponedEvents:
-    """The events of one connection within this context. `may_watch` says on which paths the read can set watches."""
+    """A context manager that postpones one connection's events.
+
+    `may_watch` returns whether the read can set a watch on a path. It is None if the read sets no watches.
+    """
 
     def __init__(
         self, replica: ReplicaState, connection: ClientConnection, may_watch: Callable[[bytes], bool] | None
@@ -71,9 +81,10 @@ class PostponedEvents:
         self.end_watching()
 
     def end_watching(self) -> None:
-        """Forget the events that nobody has asked for, because the read has set all its watches."""
+        """Forget the remembered events that no watch has needed. Call this when the read has set all its watches."""
         self._replica.watches.listeners.pop(self._connection, None)
-        self._first, self.remembered_bytes = {}, 0
+        self._first = {}
+        self.remembered_bytes = 0
 
     def _remember(self, event: Notification[ClientConnection], acl: tuple[Acl, ...], zxid: int) -> None:
         event_type, path, watchers, crowds = event
@@ -86,7 +97,8 @@ class PostponedEvents:
 
     def watch(self, kind: WatchKind, paths: Iterable[bytes]) -> None:
         """Set one-shot watches as if that had happened at the start of the context."""
-        replica, connection = self._replica, self._connection
+        replica = self._replica
+        connection = self._connection
         watch_now = replica.watches.watch_data if kind is WatchKind.DATA else replica.watches.watch_children
         for path in paths:
             if connection not in replica.connections:
@@ -107,25 +119,36 @@ class PostponedEvents:
         return self._unsent_bytes
 
     def send(self) -> None:
-        """Send the events in the order of their changes. Call this after the context and the reply."""
+        """Send the events in the order of their changes. Call this after leaving the context and sending the reply."""
         late: defaultdict[int, list[bytes]] = defaultdict(list)
         for _, each in sorted(self._due.items()):
-            late[each.pieces_before].append(frame := event_frame(each.event_type, each.path, each.zxid))
+            frame = event_frame(each.event_type, each.path, each.zxid)
+            late[each.pieces_before].append(frame)
             self._replica.stats.note_event(each.event_type, 1, len(frame))
-        if self._pieces or late:
-            self._connection.stats.events += len(self._due)
-            self._connection.stats.sent += len(self._pieces) + len(self._due) - 1
-            ordered = [each for at, piece in enumerate([*self._pieces, b""]) for each in (*late.get(at, ()), piece)]
-            self._connection.send_event(b"".join(ordered))
+        if not self._pieces and not late:
+            return
+
+        ordered: list[bytes] = []
+        for index, piece in enumerate(self._pieces):
+            ordered += late.get(index, ())
+            ordered.append(piece)
+        ordered += late.get(len(self._pieces), ())
+
+        self._connection.stats.events += len(self._due)
+        self._connection.stats.sent += len(self._pieces) + len(self._due) - 1  # `send_event` counts one more.
+        self._connection.send_event(b"".join(ordered))
 
 
 class FrozenRead(ABC):
-    """One request. Its response can be encoded twice, and then has the same length. The first pass sets the watches.
+    """One read request that is served in slices.
+
+    Its response can be encoded twice, and has the same length both times. Only the first pass sets watches. The caller
+    must enter the context managers `frozen` and `events` before the tree changes.
 
     Attributes:
-        frozen, zxid: the tree that it reads. The caller enters that context before the tree changes.
-        events: the connection's events since then. The same holds for that context.
-        is_first_pass: the caller clears it before it encodes the response again.
+        frozen, zxid: the tree as it was at the request, and its zxid.
+        events: the connection's events since the request.
+        is_first_pass: the caller sets this to False before it encodes the response again.
     """
 
     def __init__(self, replica: ReplicaState, connection: ClientConnection, top: bytes, *, sets_watches: bool) -> None:

@@ -29,6 +29,7 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
     if len(data) < 4:
         connection.inbox = data
         return
+
     word = data[:4]
     if word in replica.words:
         _count_packet(replica, connection)
@@ -42,6 +43,7 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
             connection.state = ConnectionState.REPORTING
             replica.turns.start(_report(connection, reply), connection)
         return
+
     length = int32_at(data, 0)
     if not 0 <= length <= _frame_limit(replica):
         raise ProtocolError(frame_length_error(length, _frame_limit(replica)))
@@ -53,6 +55,7 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
     if len(data) < stop:
         connection.inbox = data
         return
+
     request = ConnectRequest.decode(Reader(options.record_of(data[:stop])))
     connection.inbox = data[stop:]
     _count_packet(replica, connection)
@@ -92,7 +95,8 @@ def receive_login(replica: ReplicaState, connection: ClientConnection, data: byt
         stop = 4 + length
         if len(data) < stop:
             break
-        xid, opcode = connection.xid_at(data, 0), connection.opcode_at(data, 0)
+        xid = connection.xid_at(data, 0)
+        opcode = connection.opcode_at(data, 0)
         _count_packet(replica, connection)
         connection.stats.last_opcode = opcode
         if opcode not in LOGINS:
@@ -127,7 +131,7 @@ def has_only_logins(connection: ClientConnection, data: bytes) -> bool:
 
 @compiled
 def _frame_limit(replica: ReplicaState) -> int:
-    """Return the frame limit before login. Such a client needs no long frames, whatever jute.maxbuffer allows."""
+    """Return the frame limit before login. No long frame is needed that early, whatever jute.maxbuffer allows."""
     return min(replica.frame_bytes_max, limits.FRAME_BYTES_MAX)
 
 

@@ -1,7 +1,8 @@
 """Handlers for ClickHouse Keeper's reads, and for its form of multiRead. They follow the rules of `reads`.
 
-Each reply shows the tree at one moment, as in Keeper. ClickHouse sends one of these where it sends ZooKeeper any number
-of plain reads, so they may be of any size. What may take long is returned as a `FrozenRead`, for `long_replies`.
+Each reply shows the tree at one moment, as in Keeper. One of these requests replaces any number of the plain reads that
+ClickHouse would send to ZooKeeper, so it may be of any size. If a request may take long, its handler returns a
+`FrozenRead`, which `long_replies` runs.
 """
 
 from __future__ import annotations
@@ -91,7 +92,7 @@ def get_children_recursive(replica: ReplicaState, connection: ClientConnection, 
 def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
     """Serve multiRead, in Keeper's form if the client has read the feature flags. That form sets watches.
 
-    Most are a few getData or exists, which need no frozen tree.
+    Most multiReads have only a few getData or exists operations. They are served at once, without a frozen tree.
     """
     if not connection.has_keeper_flags:
         return reads.multi_read(replica, connection, body)
@@ -132,7 +133,7 @@ def _result(replica: ReplicaState, connection: ClientConnection, opcode: int, bo
 
 
 class _KeeperRead(FrozenRead):
-    """What a list of its own and a multiRead have in common."""
+    """The code that `FrozenList` and `FrozenMultiRead` share."""
 
     def __init__(self, replica: ReplicaState, connection: ClientConnection, top: bytes, *, sets_watches: bool) -> None:
         super().__init__(replica, connection, top, sets_watches=sets_watches)
@@ -153,19 +154,24 @@ class _KeeperRead(FrozenRead):
         if not may_read(self._replica, self._identities, record):
             raise NoAuthError(path)
         if isinstance(request, SubtreeRequest):
-            return _vector((yield from self._subtree(request._replace(path=path))), 0)
+            subtree = yield from self._subtree(request._replace(path=path))
+            return _vector(subtree, 0)
+
         name_at = len(path.rstrip(b"/")) + 1
         parts: list[Iterable[bytes | int | None]]
         records: list[bytes] = []
         if isinstance(request, PathWatchRequest) or is_plain_listing(opcode, request):
-            parts = [(yield from self._all_names(path, name_at))]
+            names = yield from self._all_names(path, name_at)
+            parts = [names]
         else:
             paths: list[bytes] = []
-            for batch in batches((yield from self._children(path)), self._replica.settings.slices.items):
+            children = yield from self._children(path)
+            for batch in batches(children, self._replica.settings.slices.items):
                 found = self.frozen.records(batch)
                 select_children(self._replica, self._identities, request.kind, batch, found, paths, records)
                 yield len(batch)
             parts = [_vector(paths, name_at)]
+
         if opcode != Opcode.GET_CHILDREN:
             parts.append((stat_bytes_of(record),))
         if isinstance(request, ListWithDataRequest):
@@ -183,11 +189,14 @@ class _KeeperRead(FrozenRead):
         return self._paths
 
     def _all_names(self, parent: bytes, name_at: int) -> Generator[int, None, Iterable[bytes | int | None]]:
-        listings, demand = self._replica.children_cache, partial(reserve_memory, self._connection, is_lasting=False)
+        listings = self._replica.children_cache
+        demand = partial(reserve_memory, self._connection, is_lasting=False)
         if listings.is_far_behind(parent):
-            yield from (0 for _ in listings.prepare(parent, demand))
+            for _ in listings.prepare(parent, demand):
+                yield 0
         if parent in self.frozen.saved or listings.is_far_behind(parent):
-            return _vector((yield from self._children(parent)), name_at)
+            children = yield from self._children(parent)
+            return _vector(children, name_at)
         return listings.get(parent, demand)
 
     def _subtree(self, request: SubtreeRequest) -> Generator[int, None, list[bytes]]:
@@ -196,7 +205,8 @@ class _KeeperRead(FrozenRead):
         allows = descendants.reader_of(self._replica, self._identities)
         self._paths = []
         yield from descendants.collect(self.frozen, request.path or ROOT, request.znodes_max, allows, self._paths)
-        if 0 < len(self._paths) == request.znodes_max:  # A deletion changes the order, and so where a list is cut off.
+        if 0 < len(self._paths) == request.znodes_max:
+            # Keep a truncated list for the second pass. A deletion changes the order, and so which paths are left out.
             self._cut_subtrees[request] = self._paths
             self._kept_bytes += _COPIED_BYTES * (len(self._paths) + 10)
         return self._paths
@@ -209,7 +219,7 @@ class _KeeperRead(FrozenRead):
 
 
 class FrozenList(_KeeperRead):
-    """A list that is a request of its own."""
+    """A request for one list of children or descendants, outside a multiRead."""
 
     def __init__(self, replica: ReplicaState, connection: ClientConnection, opcode: int, request: _ListRequest) -> None:
         sets_watch = not isinstance(request, SubtreeRequest) and request.watch
@@ -233,7 +243,8 @@ class FrozenMultiRead(_KeeperRead):
         self._announced: dict[bytes, bytes | None] = {}
 
     def pieces(self) -> Pieces:
-        replica, body = self._replica, Reader(self._rest.data, self._rest.offset, self._rest.end)
+        replica = self._replica
+        body = Reader(self._rest.data, self._rest.offset, self._rest.end)
         yield self._head
         while True:
             start = body.offset
@@ -283,9 +294,10 @@ def read_values(
     announced: dict[bytes, bytes | None],
     body: Reader,
 ) -> tuple[list[bytes], list[bytes]]:
-    """Serve a multiRead's next getData and exists, up to one piece. `announced` keeps Keeper's znodes once read.
+    """Serve a multiRead's next getData and exists operations, until they fill one piece of the response.
 
-    Return their results, and the paths to watch.
+    Return their results, and the paths to watch. `saved` has the old records of the znodes that have changed since the
+    request. `announced` caches the records of `KEEPER_ZNODES`, so that both passes see the same data.
     """
     results: list[bytes] = []
     watched: list[bytes] = []
@@ -297,18 +309,24 @@ def read_values(
         if is_done or opcode not in (_EXISTS, _GET_DATA):
             body.offset = start
             break
-        path, watch = requested_path(body.buffer()), body.boolean()
+
+        path = requested_path(body.buffer())
+        watch = body.boolean()
         stored: bytes | None = saved[path] if path in saved else replica.tree.records.get(path)
         record: bytes | None = stored
         if opcode == _GET_DATA and path in KEEPER_ZNODES:
             record = announced.setdefault(path, replica.keeper.read(replica.tree, connection, path))
-        if opcode == _EXISTS and 0 in path:
-            result, watch = encode_failed_read(opcode, BadArgumentsError.code), False
+
+        if opcode == _EXISTS and 0 in path:  # The path has a NUL byte.
+            result = encode_failed_read(opcode, BadArgumentsError.code)
+            watch = False
         elif stored is not None and not may_read(replica, identities, stored):
             replica.client_log.on_failed(connection, opcode, NoAuthError.code, text_of(path))
-            result, watch = encode_failed_read(opcode, NoAuthError.code), False
+            result = encode_failed_read(opcode, NoAuthError.code)
+            watch = False
         elif record is None:
-            result, watch = encode_failed_read(opcode, NoNodeError.code), watch and opcode == _EXISTS
+            result = encode_failed_read(opcode, NoNodeError.code)
+            watch = watch and opcode == _EXISTS
         else:
             result = encode_result(opcode, stat_bytes_of(record) if opcode == _EXISTS else record[: image_end(record)])
         if watch:
@@ -333,7 +351,9 @@ def select_children(
         record: bytes = records[index]
         if not may_read(replica, identities, record):
             raise NoAuthError(paths[index])
-        if kind != (_PERSISTENT if int64_at(record, image_end(record) - OWNER_FROM_END) else _EPHEMERAL):
+        owner: i64 = int64_at(record, image_end(record) - OWNER_FROM_END)
+        is_filtered_out: bool = kind == (_PERSISTENT if owner else _EPHEMERAL)
+        if not is_filtered_out:
             wanted_paths.append(paths[index])
             wanted_records.append(record)
 
@@ -349,7 +369,10 @@ def _vector(items: list[bytes], field: int) -> Pieces:
 
 @compiled
 def encode_fields(items: list[bytes], start: i64, field: i64) -> list[bytes]:
-    """Encode one piece of a vector. `field` is `_STAT` or `_DATA` for records, and for paths where their name is."""
+    """Encode one piece of a vector, from item `start` on.
+
+    If the items are records, `field` is `_STAT` or `_DATA`. If they are paths, it is the offset of their names.
+    """
     fields: list[bytes] = []
     size: i64 = 0
     item: bytes

@@ -58,14 +58,19 @@ class LongReply:
             self._blocking = blocking
             self._replica.turns.start(self._run(slices), self._connection)
 
-        if not next(slices, True):
-            if self._connection.state is ConnectionState.ENDED:
-                slices.close()
-            else:
-                blocking_reads.enqueue(self._replica, self._connection, self._xid, b"", begin)
+        is_done = next(slices, True)  # A slice yields None, so only the end gives True.
+        if is_done:
+            return
+        if self._connection.state is ConnectionState.ENDED:
+            slices.close()
+        else:
+            blocking_reads.enqueue(self._replica, self._connection, self._xid, b"", begin)
 
     def _run(self, slices: _Slices) -> Iterator[None]:
-        while self._connection.state is not ConnectionState.ENDED and not next(slices, True):
+        while self._connection.state is not ConnectionState.ENDED:
+            is_done = next(slices, True)
+            if is_done:
+                break
             yield
             if self._is_client_behind():
                 self._replica.gate.start_when_sent(self._connection, self._run(slices))
@@ -76,7 +81,8 @@ class LongReply:
         return self._connection.out_bytes > self._limits.reply_bytes
 
     def _reply(self) -> _Slices:
-        connection, read = self._connection, self._read
+        connection = self._connection
+        read = self._read
         try:
             with read.frozen, read.events:
                 yield from self._measure()
@@ -91,7 +97,7 @@ class LongReply:
             else:
                 connection.abort(f"a long reply cannot be completed: {error}")
         finally:
-            blocking, self._blocking = self._blocking, None  # This cycle would keep the request in memory.
+            blocking, self._blocking = self._blocking, None  # A reference cycle would keep the request in memory.
         self._count(0)
         if blocking is not None and blocking.is_wanted:
             blocking.unblock()
@@ -119,7 +125,9 @@ class LongReply:
                 yield from self._pause()
 
     def _stream(self) -> _Slices:
-        connection, left = self._connection, self._size
+        """Encode the response again, and send it as fast as the client reads."""
+        connection = self._connection
+        left = self._size
         self._read.is_first_pass = False
         connection.begin_long_reply(self._xid, self._read.zxid, self._size)
         for step in self._read.pieces():
@@ -143,7 +151,8 @@ class LongReply:
 
     def _take(self, step: bytes | int | None) -> bytes:
         """Count the znodes of a step, and return its bytes."""
-        self._znode_count += step if isinstance(step, int) else 0
+        if isinstance(step, int):
+            self._znode_count += step
         return step if isinstance(step, bytes) else b""
 
     def _is_slice_over(self) -> bool:
@@ -153,7 +162,7 @@ class LongReply:
         """End a slice. What the job holds counts as the connection's memory."""
         connection = self._connection
         if connection.postponed_frames and self._buffer and not connection.out:
-            self._send_buffer()  # No ping's reply can pass, so the client needs this sign of life.
+            self._send_buffer()  # Replies to pings wait behind this reply, so the client needs this sign of life.
         postponed_bytes = self._read.events.unsent_bytes() + sum(map(len, connection.postponed_frames or ()))
         if postponed_bytes > self._replica.memory.unsent_bytes_max:
             connection.abort(f"{postponed_bytes} bytes of events wait behind a long reply")
@@ -162,6 +171,7 @@ class LongReply:
         self._began_ns = self._replica.turns.clock()
 
     def _count(self, size: int) -> None:
+        """Count `size` bytes as the memory that this job holds, instead of the amount that was counted before."""
         if self._connection.state is not ConnectionState.ENDED:
             self._connection.deferred_bytes += size - self._counted_bytes
             self._counted_bytes = size

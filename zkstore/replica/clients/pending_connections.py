@@ -38,7 +38,8 @@ def expect_leader(replica: ReplicaState, is_likely: bool) -> None:
 
 def release_held(replica: ReplicaState) -> None:
     """Process the clients held for a switch. The other pending clients have already been sent to this leader."""
-    held, replica.held_for_switch = replica.held_for_switch or {}, None
+    held = replica.held_for_switch or {}
+    replica.held_for_switch = None
     for connection, request in held.items():
         if connection in replica.pending_connections:
             connect(replica, connection, request)
@@ -53,7 +54,8 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
         return
     if request.session_id and sessions.proved_session_id(replica, request):
         replica.keep_alive.tell_voters(request.session_id)  # The client is alive, whether or not it gets in here.
-        replica.tracker.touch(request.session_id, replica.now_ms)  # A leader without a quorum gets no report through.
+        # On a leader without a quorum, that report may never be sent, so the leader's own tracker is told directly.
+        replica.tracker.touch(request.session_id, replica.now_ms)
     if should_hold(replica):
         connection.state = ConnectionState.CONNECTING
         if replica.held_for_switch is not None:
@@ -89,7 +91,7 @@ def release_overdue(replica: ReplicaState) -> None:
         replica.held_for_switch = {}
     if replica.pending_connections and not replica.role.is_serving and not should_hold(replica):
         for connection in list(replica.pending_connections):
-            replica.role.open_session(connection, 0)
+            replica.role.open_session(connection, 0)  # An idle role closes the connection, and gives its reason.
 
 
 use_compiled(__name__)

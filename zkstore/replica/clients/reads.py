@@ -104,7 +104,7 @@ class MultiResults:
 def exists(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes | None:
     """Serve exists. A watch is set even if the znode does not exist."""
     path, watch = requested_path(body.buffer()), body.boolean()
-    if 0 in path:
+    if 0 in path:  # The path has a NUL byte.
         raise BadArgumentsError(path)
     record = readable_record(replica, connection, path)
     if watch:
@@ -276,14 +276,14 @@ def _add_result(
     if record is None or not _may_read(replica, connection, path):
         if record is not None:
             replica.client_log.on_failed(connection, opcode, NoAuthError.code, paths.text_of(path))
-        results.add(path, encode_error(NoNodeError.code if record is None else NoAuthError.code), False)
+        results.add(path, encode_error(NoNodeError.code if record is None else NoAuthError.code), is_shared=False)
         return
-    results.add(path, encode_result(opcode, b""), False)
+    results.add(path, encode_result(opcode, b""), is_shared=False)
     if opcode == _GET_DATA:
-        results.add(path, record[: image_end(record)], False)
+        results.add(path, record[: image_end(record)], is_shared=False)
     else:
-        for part in _children(replica, connection, path, False):
-            results.add(path, part, True)
+        for part in _children(replica, connection, path, watch=False):
+            results.add(path, part, is_shared=True)
 
 
 # --- watches --------------------------------------------------------------------------------------
@@ -404,7 +404,7 @@ def reserve_memory(connection: ClientConnection, size: i64, *, is_lasting: bool)
 
 @compiled
 def check_reply_size(replica: ReplicaState, path: bytes, size: i64) -> None:
-    """Raise AnswerTooLargeError for an oversized reply. Only replies that combine many znodes or entries can be."""
+    """Raise AnswerTooLargeError for an oversized reply. Only a reply with many znodes or entries gets that large."""
     if size > replica.frame_bytes_max and size > limits.REPLY_BYTES_MAX:
         raise AnswerTooLargeError(path, size, max(replica.frame_bytes_max, limits.REPLY_BYTES_MAX))
 

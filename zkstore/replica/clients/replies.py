@@ -4,9 +4,9 @@ After a write is applied and replied to, the reads queued behind it are served b
 see that write, and none of the client's later ones. A long read would hold up the commit, so it blocks its connection
 instead, and is served in its turn.
 
-The reads may produce far more than `flow.costs` has forecast, because the tree has changed since. Once the client is
-behind, the rest wait until it has read. Only those before another write or a sync cannot wait. Their replies then do
-not count as output that the client fails to read.
+The queued reads may produce far more output than `flow.costs` has forecast, because the tree has changed since. Once
+much output is unsent, the remaining reads wait until the client has read it. But a read cannot wait if another write or
+a sync follows it. Its reply is then *excused*: it does not count as output that the client fails to read.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ def _reply_without_handler(replica: ReplicaState, connection: ClientConnection, 
         connection.end(None)
     elif opcode in _REFUSALS:
         connection.reply(xid, replica.tree.zxid, _REFUSALS[opcode], b"")
-        if opcode == THROTTLED:  # The others were logged with their sizes.
+        if opcode == THROTTLED:  # The other refusals were already logged, with the requests' sizes.
             replica.client_log.on_failed(connection, connection.stats.last_opcode, ThrottledOpError.code)
     else:
         connection.reply(xid, -1, UnimplementedError.code, b"")
@@ -121,7 +121,8 @@ def _reply_with_error(
 ) -> None:
     client = connection.peer, opcode
     if isinstance(error, AnswerTooLargeError) and replica.client_log.admits("replies were too large", client):
-        replica.notice(f"{connection.peer[0]}:{connection.peer[1]}, {Opcode(opcode).name}: {error} (jute.maxbuffer)")
+        host, port = connection.peer
+        replica.notice(f"{host}:{port}, {Opcode(opcode).name}: {error} (jute.maxbuffer)")
     code = error.code if isinstance(error, RequestError) else MarshallingError.code
     connection.reply(xid, zxid, code, b"")
     if code in CAUSES and not isinstance(error, AnswerTooLargeError):
@@ -130,7 +131,11 @@ def _reply_with_error(
 
 @compiled
 def _log_failure(replica: ReplicaState, connection: ClientConnection, proposal: Proposal, code: int) -> None:
-    """A multi's reply has no code of its own, and its first path need not be the one that has failed."""
+    """Log a failed write, if an operator can cure its error.
+
+    A multi's reply has no error code, so the txn's code is used. No path is logged for a multi, because its first
+    operation need not be the one that has failed.
+    """
     txn = proposal.txn
     if not code and type(txn) is ErrorTxn:
         code = txn.code
@@ -158,7 +163,7 @@ def reply_to_write(
     connection.reply(proposal.xid, zxid, code, body)
     if code or proposal.failure is not None:
         _log_failure(replica, connection, proposal, code)
-    # Call this only if needed: it settles the tree, which would defeat `model.deferred_writes`.
+    # Call this only if needed: it flushes the tree's writes, which would defeat `model.deferred_writes`.
     if connection.waiting and type(connection.waiting[0]) is not Proposal:
         serve_deferred(replica, connection)
 
@@ -214,7 +219,7 @@ def _defer_long_read(
         if read.is_wanted:
             read.unblock()
             serve_read(replica, connection, xid, opcode, body)
-        yield from ()
+        yield from ()  # A job must be a generator.
 
     blocking_reads.enqueue(
         replica, connection, xid, body.data, lambda read: replica.turns.start(serve(read), connection, cost_ns)
@@ -259,10 +264,14 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
         waiting.popleft()
         connection.deferred_bytes -= deferred.reply_bytes
         replica.window.free(connection, 0, min(deferred.cost_ns, connection.flow.in_flight_ns))
-        now, connection.identities = connection.identities, deferred.identities
+
+        # The read is checked against the identities that the client had when it sent the request.
+        current_identities = connection.identities
+        connection.identities = deferred.identities
         serve_read(replica, connection, deferred.xid, deferred.opcode, Reader(deferred.body))
-        connection.identities = now
-        if now is not deferred.identities and deferred.opcode in SETTING_WATCHES:
+        connection.identities = current_identities
+
+        if current_identities is not deferred.identities and deferred.opcode in SETTING_WATCHES:
             events.release_withheld(replica, connection)  # A later login has overtaken this request.
         if connection.out_bytes > replica.gate.output_bytes_max:
             connection.excused_bytes = min(connection.excused_bytes, before) + connection.out_bytes - before
@@ -277,7 +286,7 @@ def _serve_when_sent(replica: ReplicaState, connection: ClientConnection) -> Non
         connection.flow.has_late_reads = False
         serve_deferred(replica, connection)
         replica.ready[connection] = None
-        yield from ()
+        yield from ()  # A job must be a generator.
 
     connection.flow.has_late_reads = True
     replica.window.free(connection, 0, connection.flow.in_flight_ns)

@@ -22,7 +22,7 @@ from zkstore.replica.waiting import ConnectionState
 
 
 def length_max(replica: ReplicaState, connection: ClientConnection, opcode: int) -> int:
-    """Return the length of the longest such request that gets a reply."""
+    """Return the greatest length at which a request with this opcode still gets a reply."""
     if connection.has_size_limit or _is_keepers_multi_read(connection, opcode):
         return replica.keeper.request_bytes_max
     return replica.frame_bytes_max
@@ -32,9 +32,12 @@ def check_length(replica: ReplicaState, connection: ClientConnection, data: byte
     """Raise ProtocolError if the frame at `offset`, which may be incomplete, closes its connection."""
     (length,) = unpack_int32(data, offset)
     has_opcode = len(data) - offset >= 8 + connection.xid_bytes
-    most = length_max(replica, connection, connection.opcode_at(data, offset) if has_opcode else Opcode.MULTI_READ)
+    # Until the opcode has arrived, assume the one with the highest limit.
+    opcode = connection.opcode_at(data, offset) if has_opcode else Opcode.MULTI_READ
+    most = length_max(replica, connection, opcode)
     if not connection.xid_bytes + 4 <= length <= most:
-        replica.stats.large_requests += length > most
+        if length > most:
+            replica.stats.large_requests += 1
         raise ProtocolError(frame_length_error(length, replica.frame_bytes_max))
 
 
@@ -53,11 +56,13 @@ def begin_long_request(replica: ReplicaState, connection: ClientConnection, head
     """Prepare for the rest of a long frame, once its opcode is known. Raises ProtocolError."""
     if len(head) < 8 + connection.xid_bytes:
         return
-    (length,), opcode = unpack_int32(head, 0), connection.opcode_at(head, 0)
+    (length,) = unpack_int32(head, 0)
+    opcode = connection.opcode_at(head, 0)
     is_refused = refuses(replica, connection, opcode, length)
     if not is_refused and (length <= limits.FRAME_BYTES_MAX or not _is_keepers_multi_read(connection, opcode)):
         connection.long_request = replica.long_requests.begin(length, head)
         return
+
     request = LongRequest(replica.long_requests, 0, length, head)
     if not is_refused and connection.try_reserve(length, is_lasting=False):
         request.unreserved_bytes = length

@@ -144,7 +144,7 @@ def _frame_end(replica: ReplicaState, connection: ClientConnection, data: bytes,
 def _keep(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
     """Keep new input that cannot be executed yet: whole frames at the gate, and the rest in `inbox`.
 
-    The first ping overtakes the others. A flood of pings has to take turns like any other.
+    The first ping overtakes the held requests. Further pings are held too, so that a flood of them takes turns.
     """
     offset: i64 = 0
     has_pinged: bool = False
@@ -153,7 +153,9 @@ def _keep(replica: ReplicaState, connection: ClientConnection, data: bytes) -> N
             replica.gate.keep(connection, data, offset)
             _serve_request(replica, connection, XID_PING, _PING, Reader(b""), None)
             connection.check_unsent_limit()
-            data, offset, has_pinged = data[stop:], 0, True
+            data = data[stop:]
+            offset = 0
+            has_pinged = True
         else:
             offset = stop
     if connection.state is _SERVING:
@@ -186,7 +188,7 @@ def resume(replica: ReplicaState, connection: ClientConnection) -> None:
     except ProtocolError as error:
         connection.end(str(error))
     connection.flow.queued_ms = 0
-    if connection.inbox and not has_requests:  # It came behind the ConnectRequest.
+    if connection.inbox and not has_requests:  # This input arrived right behind the ConnectRequest.
         _receive(replica, connection, b"")
 
 
@@ -209,13 +211,16 @@ def _serve_frames(
             xid, opcode = _HEADER.unpack_from(data, offset)
         else:
             xid, opcode = _HEADER_XID_64.unpack_from(data, offset)
-        body.offset, body.end = offset + 8 + connection.xid_bytes, stop
+        body.offset = offset + 8 + connection.xid_bytes
+        body.end = stop
         if not admission.admit(replica, connection, opcode, body):
             break
         _serve_request(replica, connection, xid, opcode, body, throttled_ms)
-        last, offset = offset, stop
+        last = offset
+        offset = stop
     if offset == start:
         return offset
+
     stats = connection.stats
     if (connection.flow.has_long_read or connection.out_bytes > _LARGE_BYTES) and stats.last_opcode != _PING:
         stats.last_request = data[last : min(offset, last + _REMEMBERED_BYTES)]
@@ -238,7 +243,11 @@ def _serve_request(
     connection.stats.last_opcode = opcode
     if xid >= 0:
         connection.stats.last_xid = xid
-    start, began_ns, out_bytes, in_flight_ns = body.offset, turns.work_ns, connection.out_bytes, flow.in_flight_ns
+
+    start = body.offset
+    began_ns = turns.work_ns
+    out_bytes = connection.out_bytes
+    in_flight_ns = flow.in_flight_ns
     length: i64 = connection.xid_bytes + 4 + body.end - start
     if length > replica.frame_bytes_max and request_sizes.refuses(replica, connection, opcode, length):
         _read(replica, connection, xid, TOO_LARGE, Reader(b""))
@@ -246,8 +255,10 @@ def _serve_request(
         _read(replica, connection, xid, THROTTLED, Reader(b""))
     else:
         _execute(replica, connection, xid, opcode, body)
+
     turns.charge(connection)
     if flow.in_flight_ns > in_flight_ns:
+        # The request stays in flight, so the part of its forecast that it has not used yet counts in this turn too.
         turns.charge_ahead(began_ns + flow.in_flight_ns - in_flight_ns - turns.work_ns)
     if turns.work_ns >= replica.load.requests.due:
         sent = max(0, connection.out_bytes - out_bytes)
@@ -290,7 +301,8 @@ def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode
     flow.written_bytes = max(body.end - body.offset, flow.written_bytes if connection.waiting else 0)
     operation_ns: i64 = costs.operation_ns(replica, connection, opcode, body)
     proposal: Proposal = replica.role.propose_request(connection, connection.cxid_of(xid), opcode, body)
-    proposal.xid, proposal.queued_ms = xid, flow.queued_ms
+    proposal.xid = xid
+    proposal.queued_ms = flow.queued_ms
     proposal.work_ns = costs.write_ns(connection, proposal, operation_ns)
     connection.waiting.append(proposal)
     replica.window.add(connection, 1, proposal.work_ns)

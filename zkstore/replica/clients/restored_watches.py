@@ -33,7 +33,7 @@ _Missed = list[tuple[EventType, bytes]]
 @compiled
 def restore(replica: ReplicaState, connection: ClientConnection, request: SetWatches2, size: i64) -> bytes | FrozenRead:
     """Serve a request of `size` bytes. Return its empty response, or a read that does the work."""
-    count: i64 = sum(map(len, request[1:]))
+    count: i64 = sum(map(len, request[1:]))  # Every field after `relative_zxid` is a list of paths.
     if count > replica.settings.slices.items:
         return _SlicedRestore(replica, connection, request, size + _HELD_PATH_BYTES * count)
     _reserve(replica, connection, request)
@@ -55,29 +55,37 @@ class _SlicedRestore(FrozenRead):
         self._kept_bytes = size
 
     def pieces(self) -> Pieces:
-        replica, connection, request = self._replica, self._connection, self._request
+        replica = self._replica
+        connection = self._connection
+        request = self._request
         empty = SetWatches2(request.relative_zxid, (), (), (), (), ())
         # Persistent watches get no missed events, so they go first, and in slices of full length.
-        for names, size in (
-            (("persistent", "persistent_recursive"), SLICE_ITEMS),
-            (("data", "exist", "child"), replica.settings.slices.items),
-        ):
-            for name in names:
-                paths = getattr(request, name)
-                for at in range(0, len(paths), size):
-                    self._restore(empty._replace(**{name: paths[at : at + size]}))
-                    if connection not in replica.connections:
-                        return
-                    if at + size <= len(paths):
-                        yield None
+        slice_size_by_field = {
+            "persistent": SLICE_ITEMS,
+            "persistent_recursive": SLICE_ITEMS,
+            "data": replica.settings.slices.items,
+            "exist": replica.settings.slices.items,
+            "child": replica.settings.slices.items,
+        }
+        for field, size in slice_size_by_field.items():
+            paths = getattr(request, field)
+            for at in range(0, len(paths), size):
+                self._restore(empty._replace(**{field: paths[at : at + size]}))
+                if connection not in replica.connections:
+                    return
+                if at + size <= len(paths):
+                    yield None
 
     def _restore(self, part: SetWatches2) -> None:
-        replica, connection = self._replica, self._connection
+        replica = self._replica
+        connection = self._connection
         _reserve(replica, connection, part)
         _add_persistent(replica, connection, part)
         missed, data, parents = sort_out(replica, part, self.frozen.saved)
         self.events.watch(WatchKind.DATA, data)
         self.events.watch(WatchKind.CHILDREN, parents)
+
+        # The missed events precede the reply, so they must not be postponed like new events.
         postponed, connection.postponed_events = connection.postponed_events, None
         _send_missed(replica, connection, missed, self.frozen)
         connection.postponed_events = postponed
@@ -127,7 +135,8 @@ def sort_out(
 
     `saved` has the records of the znodes that have changed since the request.
     """
-    records, seen_zxid = replica.tree.records, request.relative_zxid
+    records = replica.tree.records
+    seen_zxid = request.relative_zxid
     after_zxid, before_zxid = replica.settings.given_up_zxids
     if after_zxid < seen_zxid < before_zxid:
         seen_zxid = -1  # A restore has undone txns that the client saw, so any znode may differ from its view.

@@ -59,6 +59,7 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
     if replica.sends_on is not None and replica.sends_on(connection, request):
         connection.end("this server has its share of the clients (zkstore rebalance)")
         return
+
     timeout_ms = negotiate(request.timeout_ms, settings.session_timeout_ms_min, settings.session_timeout_ms_max)
     if request.session_id == 0:
         if timeout_ms != request.timeout_ms and not connection.is_preauthenticated:
@@ -68,6 +69,7 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
         else:
             replica.role.open_session(connection, timeout_ms)
         return
+
     previous = replica.by_session.get(request.session_id)
     if previous is not None and _password(replica, request.session_id) in (None, request.password):
         previous.end(None)
@@ -81,7 +83,7 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
 
 
 def proved_session_id(replica: ReplicaState, request: ConnectRequest) -> int:
-    """Return the id of the global session whose password the client knows, or 0 if this server knows no such one."""
+    """Return the requested session's id if it is a known global session and the password is right, or else 0."""
     session = replica.tree.sessions.get(request.session_id)
     return request.session_id if session is not None and session.password == request.password else 0
 
@@ -111,7 +113,7 @@ def admit(
     Requests that arrived in the meantime are processed in its next turn.
     """
     if end_if_outdated(connection, timeout_ms, replica.now_ms):
-        return  # This server has stood still, so what the leader has said may no longer be true.
+        return  # This server was paused, so what the leader has said may no longer be true.
     replica.pending_connections.pop(connection, None)
     previous = replica.by_session.get(session_id)
     if previous is not None:  # Two connections waited for the leader at once, so `connect` could not close the first.
@@ -123,8 +125,10 @@ def admit(
         replica.keep_alive.tell_voters(session_id)
     replica.role.on_identified(connection)
     connection.state = _SERVING if is_authenticated(replica, connection) else ConnectionState.AUTHENTICATING
-    connection.stats.last_opcode, connection.stats.last_xid = _CREATE_SESSION, 0
-    connection.stats.last_zxid, connection.stats.last_response_ms = replica.tree.zxid, replica.now_ms
+    connection.stats.last_opcode = _CREATE_SESSION
+    connection.stats.last_xid = 0
+    connection.stats.last_zxid = replica.tree.zxid
+    connection.stats.last_response_ms = replica.now_ms
     _respond(replica, connection, timeout_ms, session_id, password)
     if connection.inbox:
         replica.gate.hold(connection, Hold.TURN)
@@ -138,16 +142,23 @@ def readmit(
     password: bytes,
     zxid: int = 0,
 ) -> None:
-    """Like `admit`, for a resumed session. Its reads wait for a sync, so that none overtakes one of its own writes.
+    """Like `admit`, but for a resumed session.
 
-    By now, the session's earlier connections can add no write: one on this server has ended, and the leader refuses
-    what another server still forwards. Pings need not wait, so a slow commit does not cost the client its session.
-    `zxid` is that of the txn which marks the move, if there is one.
+    The client's reads wait for a sync, so that they see the writes that it sent on earlier connections. Those
+    connections can add no further write: one on this server has ended, and the leader refuses what another server still
+    forwards. Pings need not wait, so a slow commit does not cost the client its session.
+
+    `zxid` is the zxid of the no-op that marks the session's move, or 0 if there is none.
     """
     connection.resumed_zxid = zxid
     admit(replica, connection, session_id, timeout_ms, password)
-    if connection.state is not ConnectionState.ENDED and (sync := replica.role.sync(connection, 0, b"")) is not None:
-        sync.is_requested, sync.started_ms = False, replica.now_ms
+    if connection.state is ConnectionState.ENDED:
+        return
+
+    sync = replica.role.sync(connection, 0, b"")
+    if sync is not None:
+        sync.is_requested = False
+        sync.started_ms = replica.now_ms
         connection.waiting.append(sync)
 
 
@@ -173,7 +184,8 @@ def _open_local(replica: ReplicaState, connection: ClientConnection, timeout_ms:
     if replica.is_memory_tight and len(replica.local_sessions) > len(replica.connections) + _ABANDONED_MAX:
         connection.end(NO_MEMORY)
         return
-    session_id, derive_password = new_session_id(replica), replica.settings.derive_password
+    session_id = new_session_id(replica)
+    derive_password = replica.settings.derive_password
     password = replica.make_password() if derive_password is None else derive_password(session_id)
     replica.local_sessions.add(session_id, timeout_ms, password, replica.now_ms)
     connection.is_local = True

@@ -33,8 +33,8 @@ class Failover:
     """One wait of a server's clients for a leader. It may span several elections.
 
     Attributes:
-        since_ms: when it began.
-        writes: those that were in flight.
+        since_ms: when the wait began.
+        writes: the writes that were in flight when the leader was lost.
     """
 
     def __init__(self, replica: ReplicaState) -> None:
@@ -50,29 +50,35 @@ class Failover:
         for connection in [each for each in replica.by_session.values() if not self._can_keep(each)]:
             connection.end("its session was ending or moving when the leader was lost")
         self.writes.add(replica.role.unfinished())
+
         # A sync stays queued, because the commit of its client's next write completes it.
         syncs = [each for each in replica.syncs.waiting if isinstance(each, PendingSync) and not each.is_complete]
         for sync in syncs:
-            sync.zxid, sync.is_confirmed = UNKNOWN_ZXID, False
+            sync.zxid = UNKNOWN_ZXID
+            sync.is_confirmed = False
         replica.syncs.waiting.clear()
         replica.syncs.waiting.extend(syncs)
         replica.gate.is_closed = True
 
     def _can_keep(self, connection: ClientConnection) -> bool:
-        if connection.state is not ConnectionState.CLOSING and not self._replica.role.has_session(
-            connection.session_id
-        ):
+        is_closing = connection.state is ConnectionState.CLOSING
+        if not is_closing and not self._replica.role.has_session(connection.session_id):
             return False  # A leader drops the requests of a session that it is expiring.
+
         first = connection.waiting[0] if connection.waiting else None
-        # No txn marks where a local session was resumed, so its last connection's writes would pass for its own.
-        return not (connection.is_local and isinstance(first, PendingSync) and not first.is_requested)
+        is_resuming = isinstance(first, PendingSync) and not first.is_requested
+        # No txn marks where a local session was resumed. So the txns of its previous connection could be mistaken for
+        # the writes of this connection.
+        return not (connection.is_local and is_resuming)
 
     def when_settled(self, job: Iterator[None]) -> None:
         """Run a job once this server has applied each of its earlier writes that will ever commit.
 
-        A new epoch begins with all of them. The same leader may still have some in its queue, so that takes a sync.
+        In a new epoch, this server has applied them all before it serves. But if it has rejoined the same leader, some
+        may still be in that leader's queue, so the job waits for a sync.
         """
-        replica, role = self._replica, self._replica.role
+        replica = self._replica
+        role = replica.role
         if isinstance(role, LearnerRole) and replica.epoch_zxid == self._epoch_zxid:
             role.sync_first(lambda: replica.turns.start(job))
         else:

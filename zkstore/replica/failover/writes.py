@@ -1,11 +1,11 @@
 """Finds out what has become of the writes that were in flight when a server lost its leader.
 
-A leader turns each write into exactly one txn of its session, in order, even if it fails. A session writes through one
-connection at a time, and a no-op of the session marks each change of that. So the txns of a session that this server
-applies while it catches up are its connection's writes, oldest first. No xid has to be unique for that. The writes that
-are left at the end are in no history, and are proposed again.
+A leader turns each write into exactly one txn of its session, in order, even if the write fails. A session writes
+through one connection at a time, and a no-op txn marks each move to another connection. So while this server catches
+up, a session's txns match its connection's writes one by one, oldest first. This works even if xids repeat. The writes
+that are left at the end will never commit, so they are proposed again.
 
-Whatever does not fit this picture closes that one connection, and its client sees ConnectionLoss.
+If a txn does not match its write, that one connection is closed, and its client sees ConnectionLoss.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ class HeldWrites:
             connection = proposal.connection
             if isinstance(connection, ClientConnection) and connection.state is not ConnectionState.ENDED:
                 session_id = connection.session_id or proposal.txn.session_id
-                self._by_session.setdefault(session_id, (connection, deque()))[1].append(proposal)
+                _, writes = self._by_session.setdefault(session_id, (connection, deque()))
+                writes.append(proposal)
                 proposal.size = 0  # The window counts bytes anew for each role.
 
     def connections(self) -> set[ClientConnection]:
@@ -55,11 +56,12 @@ class HeldWrites:
     # --- writes that have survived ----------------------------------------------------------------
 
     def claim(self, txn: Txn, zxid: int, end: Callable[[ClientConnection, str], None]) -> Proposal | None:
-        """Return the write that has led to the txn which is applied next, if it is one of these."""
+        """Return the held write that has produced `txn`, which is applied next, or None if no held write has."""
         closing_id = closing_session_id(txn.timeout_ms, txn.password) if type(txn) is CreateSessionTxn else None
         connection, writes = self._by_session.get(closing_id or txn.session_id, (None, None))
         if connection is None or not writes or connection.state is ConnectionState.ENDED:
             return None
+
         write = writes[0]
         if zxid <= connection.resumed_zxid:
             return None  # It came through the session's previous connection.
@@ -69,17 +71,24 @@ class HeldWrites:
         elif write.txn != txn and (closing_id or not self._restore_result(connection, write, txn, zxid)):
             end(connection, _UNCERTAIN)
             return None
-        writes.popleft().txn = txn
+
+        writes.popleft()
+        write.txn = txn
         if self._replica.audit is not None and type(txn) is not CloseSessionTxn:
             self._replica.audit([write])
         return write
 
     def _restore_result(self, connection: ClientConnection, write: Proposal, txn: Txn, zxid: int) -> bool:
-        """Fill in what the lost claim would have said. Return False if that is not certain."""
+        """Work out the write's result, which the lost leader's claim would have carried.
+
+        Return False if the result is not certain.
+        """
         if write.opcode == Opcode.CREATE_SESSION or isinstance(txn, CreateSessionTxn | CloseSessionTxn):
+            # The timeout and the password must match. They follow the four fields that every txn has.
             return write.opcode == Opcode.CREATE_SESSION and write.txn[4:] == txn[4:]
+
         code = txn.code if isinstance(txn, ErrorTxn) else None
-        # A refusal for a moved session may be meant for what its previous server has still forwarded.
+        # A SessionMoved error may belong to a write that the session's previous server has forwarded late.
         if connection.resumed_zxid or txn.cxid != connection.cxid_of(write.xid) or code in (0, SessionMovedError.code):
             return False
         if code is not None and write.opcode != Opcode.MULTI:
@@ -91,9 +100,11 @@ class HeldWrites:
     def _prepare_again(self, connection: ClientConnection, write: Proposal, txn: Txn, zxid: int) -> bool:
         """Find what no txn says: which part of a multi has failed, or what a conditional operation has done.
 
-        The tree is now as the leader has seen it. The result counts only if it is the same txn.
+        The tree is now in the state against which the leader prepared the write, so this prepares it again. Return
+        whether that gives the same txn, because only then is the result certain.
         """
-        replica, body = self._replica, Reader(write.request)
+        replica = self._replica
+        body = Reader(write.request)
         replica.tree.flush_writes()
         prepare = TxnPreparer(replica, Outstanding(replica.tree), guards_config=True, may_overflow=lambda: True)
         context = RequestContext(txn.session_id, txn.cxid, txn.time_ms, zxid, write.identities, connection.is_local)
@@ -113,7 +124,7 @@ class HeldWrites:
     # --- writes that are lost ---------------------------------------------------------------------
 
     def propose_again(self) -> None:
-        """Hand the remaining writes and all syncs to the new role, each connection's in their order."""
+        """Hand the remaining writes and all syncs to the new role, in the order of each connection's requests."""
         replica = self._replica
         for connection, writes in self._by_session.values():
             for write in writes:
@@ -122,7 +133,9 @@ class HeldWrites:
                 elif write.losses >= _LOSSES_MAX:
                     connection.end(f"one of its writes was lost {write.losses + 1} times")
                 elif isinstance(write.txn, CreateSessionTxn) and connection.state is not ConnectionState.ENDED:
-                    replica.role.propose_session(connection, write.txn).losses = write.losses + 1
+                    proposal = replica.role.propose_session(connection, write.txn)
+                    proposal.losses = write.losses + 1
+
         for connection in [each for each in replica.by_session.values() if each.waiting]:
             for _ in range(len(connection.waiting)):
                 entry = connection.waiting.popleft()
@@ -135,17 +148,22 @@ class HeldWrites:
 
     def _propose(self, connection: ClientConnection, lost: Proposal) -> Proposal:
         """Propose a write with the identities that its client had then. A later login gives it no more rights."""
-        role, identities = self._replica.role, connection.identities
+        role = self._replica.role
+        identities = connection.identities
         connection.identities = lost.identities
         role.on_identified(connection)
         write = role.propose_request(connection, connection.cxid_of(lost.xid), lost.opcode, Reader(lost.request))
         connection.identities = identities
-        write.xid, write.work_ns, write.losses = (lost.xid, lost.work_ns, lost.losses + 1)
+
+        write.xid = lost.xid
+        write.work_ns = lost.work_ns
+        write.losses = lost.losses + 1
         write.queued_ms = lost.queued_ms + write.started_ms - lost.started_ms
         return write
 
     def _sync(self, connection: ClientConnection, lost: PendingSync) -> PendingSync:
         sync = self._replica.role.sync(connection, lost.xid, lost.body)
         assert sync is not None, "in an ensemble, every sync asks a quorum"
-        sync.is_requested, sync.started_ms = lost.is_requested, lost.started_ms
+        sync.is_requested = lost.is_requested
+        sync.started_ms = lost.started_ms
         return sync

@@ -16,7 +16,7 @@ from zkstore.replica.flow.turns import LIGHT_NS, SLICE_NS, Turns
 from zkstore.replica.flow.window import WriteWindow
 from zkstore.replica.waiting import Hold
 
-_SMALL_BYTES: Final = 1 << 10  # A request of this size needs neither a slice of its own nor memory to speak of.
+_SMALL_BYTES: Final = 1 << 10  # A request up to this size needs no slice of its own, and little memory.
 _PING: Final = int(Opcode.PING)
 
 
@@ -29,14 +29,17 @@ def admit(replica: FlowHost, connection: ClientConnection, opcode: i64, body: Re
     cost_ns: i64 = 0
     reason = Hold.QUORUM if gate.is_closed and opcode != _PING else gate.own_reason(connection)
     if reason is None:
-        is_closed: bool = window.is_full() or (turns.writer_count > 0 and not turns.is_serving_queue)
-        is_closed = is_closed and (opcode in WRITES or (opcode != _PING and len(connection.waiting) > 0))
-        if is_closed or turns.work_ns >= turns.end_ns or body.end - body.offset > _SMALL_BYTES:
+        # New input must not take room in the window that queued connections are waiting for.
+        is_window_closed: bool = window.is_full() or (turns.writer_count > 0 and not turns.is_serving_queue)
+        # A read needs room too if it queues behind a write, because it is then served with that write's commit.
+        lacks_room: bool = is_window_closed and (opcode in WRITES or (opcode != _PING and len(connection.waiting) > 0))
+        if lacks_room or turns.work_ns >= turns.end_ns or body.end - body.offset > _SMALL_BYTES:
             cost_ns = costs.request_ns(replica, connection, opcode, body)
-            if is_closed and not _overtakes(replica, connection, cost_ns, body.end - body.offset):
+            if lacks_room and not _overtakes(replica, connection, cost_ns, body.end - body.offset):
                 reason = Hold.WINDOW
             elif not _fits_turn(replica, cost_ns):
                 reason = Hold.TURN
+
     if (
         reason is None
         and replica.limiter.is_active
@@ -51,9 +54,9 @@ def admit(replica: FlowHost, connection: ClientConnection, opcode: i64, body: Re
 
 @compiled
 def _overtakes(replica: FlowHost, connection: ClientConnection, cost_ns: i64, size: i64) -> bool:
-    """Decide whether a light client may pass a full window, or those who wait for it.
+    """Decide whether a client with little work in flight may enter a full window, ahead of the waiting connections.
 
-    A herd of light clients is heavy. So together they may add half a window, and then the queue has its turn.
+    Many such clients add up to a heavy load. So together they may add half a window, and then the queue has its turn.
     """
     window: WriteWindow = replica.window
     if connection.flow.in_flight_ns + cost_ns > LIGHT_NS or window.overtaken_ns > window.work_ns_max // 2:
@@ -86,7 +89,8 @@ def is_throttled(replica: FlowHost, connection: ClientConnection, opcode: int, w
         stats.requests_dropped += 1
         raise ProtocolError("a request has waited for longer than its session's timeout (request_stale_latency_check)")
     is_late = 0 < settings.request_wait_ms_max < waited_ms
-    stats.requests_throttled += is_late
+    if is_late:
+        stats.requests_throttled += 1
     return is_late
 
 

@@ -4,10 +4,12 @@ The rule is that of a group commit: **the batch is sealed when the disks are fre
 The network has no part in it, so any number of segments may be on their way to a distant quorum.
 
 A batch that waits for the disk loses nothing, because it could not be stored sooner. The leader sees only its own disk.
-It allows the followers' a moment for each segment, unless the commit shows earlier that they are done.
+It assumes that the followers' disks are busy for 1 ms after each seal, unless the segment commits sooner.
 
-Beside heavy work, a batch waits for that moment alone. A long turn could otherwise make it miss the next sync. Large
-values are heavy if writing them takes longer than a sync. Below that, their clients gain by sharing one.
+Under heavy load, a batch waits only for that millisecond, because a long turn could otherwise make it miss the next
+sync. Large values count as heavy load if writing them takes longer than a sync. Smaller values gain by sharing a sync.
+
+Batching never changes the order of writes, and each of its waits has a deadline. `Batching._wait_ns` has an example.
 """
 
 from __future__ import annotations
@@ -26,8 +28,8 @@ _SHORT_WAIT_S: Final = 0.001  # The resolution of epoll's timeout.
 _LONG_WAIT_S: Final = 0.004  # Other trio tasks are delayed this long, but no longer than they are under load.
 # Clients that got their replies together send again in a burst. A longer gap means that the rest is not coming.
 _LINGER_NS: Final[i64] = 50_000
-_FOLLOWERS_NS: Final[i64] = 1_000_000
-_LATE_DISK_NS: Final[i64] = LATE_DISK_MS * 1_000_000  # The others can commit without a disk that takes longer.
+_FOLLOWERS_NS: Final[i64] = 1_000_000  # How long the followers' disks are assumed to be busy with a segment.
+_LATE_DISK_NS: Final[i64] = LATE_DISK_MS * 1_000_000  # If this disk takes longer, the followers can commit without it.
 _HEAVY_BYTES_PER_MS: Final[i64] = CLOUD_DISK_BYTES_PER_MS
 
 
@@ -54,10 +56,10 @@ class Batching:
         self._run_effects = run_effects
         self._clock = clock
         self._expected_count: i64 = 0  # The most writes in flight since the last seal. Their clients will send again.
-        self._lingering_count: i64 = 0
-        self._sealed_ns: i64 = 0
-        self._quiet_ns: i64 = 0
-        self._overdue_ns: i64 = 0
+        self._lingering_count: i64 = 0  # The size of the batch when it began to wait for stragglers, or 0.
+        self._sealed_ns: i64 = 0  # When the last segment was sealed.
+        self._quiet_ns: i64 = 0  # When the wait for stragglers ends.
+        self._overdue_ns: i64 = 0  # When the batch is due although input keeps arriving, or 0 if that is not set yet.
 
     @compiled
     def gather(self) -> None:
@@ -72,7 +74,9 @@ class Batching:
         """
         wait_ns = self._advance(has_more_input=False)
         if self.is_waiting:
-            return 0.0 if self._lingering_count else _LONG_WAIT_S if wait_ns > _FOLLOWERS_NS else _SHORT_WAIT_S
+            if self._lingering_count:
+                return 0.0
+            return _LONG_WAIT_S if wait_ns > _FOLLOWERS_NS else _SHORT_WAIT_S
         return _LONG_WAIT_S if self._replica.pending_count or self._window.size_bytes else _SHORT_WAIT_S
 
     @compiled
@@ -104,26 +108,46 @@ class Batching:
 
     @compiled
     def _wait_ns(self, open_count: i64, has_more_input: bool) -> i64:
-        """Return how much longer the open batch waits, if nothing happens. It is due at 0 or less."""
+        """Return how much longer the open batch waits, if nothing happens. It is due at 0 or less.
+
+        The batch waits first for the disks, and then for the clients that are expected to write again. For example,
+        ten clients each send their next write as soon as they have a reply, and a sync takes 2 ms:
+
+            time      event                                       open  uncommitted   the batch
+            0 ms      a segment with six writes is sealed         0     6
+            0.5 ms    the other four clients' writes arrive       4     6             waits for the disk
+            2 ms      the segment commits; six replies go out     4     0             waits, as ten writes are expected
+            2.04 ms   five of those six clients write again       9     0             waits for another 50 µs
+            2.07 ms   the last client writes                      10    0             is sealed
+
+        Without the tenth write, the batch would be sealed at 2.09 ms, and only nine writes would be expected next time.
+        Without the second wait, the clients would stay in two groups, and each write would wait for two syncs.
+        """
         now_ns: i64 = self._clock()
         count: i64 = open_count + self._replica.pending_count
         self._expected_count = max(self._expected_count, count)
         disk_ms: i64 = max(1, min(LATE_DISK_MS, self._member.peer.state.disk_latency_ms))
         heavy_bytes: i64 = disk_ms * _HEAVY_BYTES_PER_MS
         is_heavy: bool = self._window.size_bytes > heavy_bytes or self._window.holds_writers() or self._turns.is_busy
-        if count > open_count:
-            # With a longer queue, the disk goes on to its next sync without a pause.
+
+        if count > open_count:  # An earlier segment is not committed yet, so the disks may be busy.
+            # If more is queued for the disk, it goes on to its next sync without a pause, so waiting gains nothing.
             awaits_own_disk: bool = self._member.peer.state.disk_queue_length == 1 and not is_heavy
             free_ns: i64 = self._sealed_ns + (_LATE_DISK_NS if awaits_own_disk else _FOLLOWERS_NS)
             if now_ns < free_ns:
                 return free_ns - now_ns
+
         if is_heavy or count == self._expected_count:
             return 0
-        self._overdue_ns = self._overdue_ns or now_ns + SLICE_NS  # Other input may never pause.
+
+        if not self._overdue_ns:
+            self._overdue_ns = now_ns + SLICE_NS  # Without a deadline, a steady stream of reads would hold the batch.
         if has_more_input:
             return self._overdue_ns - now_ns
-        if open_count != self._lingering_count:
-            self._lingering_count, self._quiet_ns = open_count, now_ns + _LINGER_NS
+
+        if open_count != self._lingering_count:  # Each new write restarts the wait for stragglers.
+            self._lingering_count = open_count
+            self._quiet_ns = now_ns + _LINGER_NS
         return self._quiet_ns - now_ns
 
 

@@ -88,11 +88,12 @@ def write_ns(connection: ClientConnection, proposal: Proposal, each_ns: i64) -> 
 def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, body: Reader) -> i64:
     """Return what ACLs, watchers and depth add to a write that is not decoded yet, or to a multi's first operation.
 
-    Neither a commit nor the leader can make a write wait, so its own server has to foresee this work. It counts a
+    Neither a commit nor the leader can make a write wait, so the client's server has to foresee this work. It counts a
     znode's own watchers if they are many, and otherwise expects as many events as the client's last writes caused.
-    Crowds are left out: their cost is mostly one send for each member and commit, which shorter commits would multiply.
+    Crowds are left out. They mostly cost one send for each watcher and commit, so shorter commits would add work.
     """
-    data, end = body.data, body.end
+    data = body.data
+    end = body.end
     at: i64 = body.offset
     if (opcode == _MULTI or has_at(data, QUOTA_ROOT, at + 4)) and data.find(STATS_NAME, at, end) >= 0:
         return SLICE_NS  # A new quota counts its subtree.
@@ -102,6 +103,7 @@ def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, b
     length: i64 = _number_at(data, at, end)
     if not 0 < length <= end - at - 4:
         return 0
+
     cost_ns: i64 = connection.flow.events_ns
     watches: Watches[ClientConnection] = replica.watches
     if length > _SHALLOW_PATH_BYTES or opcode == _SET_ACL or _has_acls(replica.tree) or watches.has_many():
@@ -112,11 +114,13 @@ def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, b
             cost_ns += len(replica.tree.records.get(path, b"")) // _COPIED_BYTES_PER_NS
         if length > _SHALLOW_PATH_BYTES:
             cost_ns += _LOOK_UP_NS * path.count(b"/")
+
     if opcode in _WITH_ACL:
-        at += 4 + length
+        at += 4 + length  # Skip the path.
         if opcode != _SET_ACL:
-            at += 4 + _number_at(data, at, end)
-        cost_ns += WRITE_NS // 2 * max(0, min(_number_at(data, at, end), _ACL_ENTRIES_MAX) - 1)
+            at += 4 + _number_at(data, at, end)  # Skip the data.
+        entry_count: i64 = min(_number_at(data, at, end), _ACL_ENTRIES_MAX)
+        cost_ns += WRITE_NS // 2 * max(0, entry_count - 1)
     return cost_ns
 
 
@@ -136,7 +140,7 @@ def _number_at(data: bytes, at: i64, end: i64) -> i64:
 def _check_ns(replica: FlowHost, connection: ClientConnection, path: bytes) -> i64:
     """Return the cost of checking a znode's ACL later.
 
-    A long ACL is indexed now. That can take milliseconds, and a turn can end after it, which a commit cannot.
+    A long ACL is indexed now, which can take milliseconds. A turn can end after that work, but a commit cannot pause.
     """
     tree: Tree = replica.tree
     acl = tree.acl(path)
@@ -148,7 +152,7 @@ def _check_ns(replica: FlowHost, connection: ClientConnection, path: bytes) -> i
 
 @compiled
 def read_ns(replica: FlowHost, connection: ClientConnection, opcode: int, body: bytes, reply_size: i64) -> i64:
-    """Return the cost of a read that has not been served yet. A multiRead's first part stands for all."""
+    """Return the cost of a read that has not been served yet. A multiRead is judged by its first operation."""
     if opcode in _WALKS:
         return SLICE_NS
     cost_ns: i64 = _sized_ns(opcode, len(body)) + reply_size // 2
@@ -200,7 +204,7 @@ def reply_bytes(replica: FlowHost, connection: ClientConnection, opcode: int, bo
     """Return the size of the reply to a read, or 0 if it is short anyway."""
     size: i64 = 0
     if opcode == _GET_DATA:
-        size = len(replica.tree.records.get(body[4:-1], b""))
+        size = len(replica.tree.records.get(body[4:-1], b""))  # The path lies between its length and the watch flag.
         size = max(size, _written_bytes(replica, connection))
     elif opcode in _LISTINGS:
         size = _listing_bytes(replica, body[4:-1])
@@ -224,7 +228,8 @@ def reply_bytes(replica: FlowHost, connection: ClientConnection, opcode: int, bo
 
 @compiled
 def _listing_bytes(replica: FlowHost, path: bytes) -> i64:
-    # The last child is found at once. The first lies behind the gaps that a queue's deleted children leave.
+    # The last child's name serves as the sample. Finding the first child can be slow, because the deleted children of a
+    # queue leave gaps at the start of the dict.
     children = replica.tree.children.get(path)
     return len(children) * (len(next(reversed(children))) - len(path) + 3) if children else 0
 

@@ -1,4 +1,4 @@
-"""The one place where a connection is held and released. The package's first page has the reasons and the rules."""
+"""The one place where a connection is held and released. The package's docstring has the reasons and the rules."""
 
 from __future__ import annotations
 
@@ -52,9 +52,10 @@ class HeldConnection:
     """A connection's requests that wait, in order.
 
     Attributes:
-        queued_ms: when it last joined the fair queue.
-        released_ms: when it last waited for itself or for a rate limit, and so not for the server.
-        pinged_ms: when it last got a reply to a ping that was not read.
+        queued_ms: when the connection last joined the fair queue.
+        released_ms: when its last wait for something other than a turn ended, such as its own replies or a rate limit.
+            The request throttle counts only the time since then.
+        pinged_ms: when `Gate.tick` last sent it a reply for a ping that may be waiting in its unread socket.
     """
 
     queued_ms: int = 0
@@ -145,7 +146,8 @@ class Gate:
 
     def open(self, connection: ClientConnection) -> Iterator[HeldRequests]:
         """Yield the requests of a connection whose turn has come, until it is held again or none is left."""
-        requests, connection.flow.hold = self.held[connection].requests, None
+        requests = self.held[connection].requests
+        connection.flow.hold = None
         self._replica.ready[connection] = None
         while requests:
             yield requests[0]
@@ -159,12 +161,17 @@ class Gate:
     def drop(self, connection: ClientConnection) -> None:
         """Discard the requests of a connection that has ended."""
         self.held.pop(connection, None)
-        connection.flow.hold, connection.flow.held_bytes, connection.flow.is_paused = None, 0, False
+        connection.flow.hold = None
+        connection.flow.held_bytes = 0
+        connection.flow.is_paused = False
 
     # --- the socket -------------------------------------------------------------------------------
 
     def start_when_sent(self, connection: ClientConnection, job: Iterator[None]) -> None:
-        """Start a job once the client has taken its output. The next tick starts it anyway, so it has to check."""
+        """Start a job once the connection's output is sent.
+
+        The next tick starts the job in any case, so the job has to check the output itself.
+        """
         self._jobs.setdefault(connection, []).append(job)
 
     @compiled
@@ -189,6 +196,7 @@ class Gate:
             self._turns.start(job, connection)
 
     def _reads_ahead(self, connection: ClientConnection) -> bool:
+        """Return whether to go on reading the socket of a held connection."""
         if connection.flow.held_bytes < limits.RECEIVE_BYTES // 2:
             return True
         if connection.out:
@@ -206,7 +214,11 @@ class Gate:
         return not (self.held or self._jobs)
 
     def tick(self) -> None:
-        """Reconsider the sockets that are not being read, and stand in for the pings that wait in them."""
+        """Check whether paused sockets can be read again, and keep their clients alive.
+
+        The server cannot see the pings in a socket that it does not read. So while such a client takes all its output,
+        the server renews its session, and sends it replies to pings unasked.
+        """
         replica = self._replica
         for connection in list(self._jobs):
             self._start_jobs(connection)

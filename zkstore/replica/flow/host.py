@@ -1,4 +1,7 @@
-"""What flow control needs of the replica and the member, which are built on it and so cannot be imported here."""
+"""The parts of the replica and the member that flow control uses.
+
+They are protocols, because the real classes import this package, and so cannot be imported here.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,10 @@ from zkstore.replica.stats import Stats
 
 
 class FlowHost(GateHost, Protocol):
-    """A part of `ReplicaState`. Compiled code annotates what it takes from here, to get C calls."""
+    """The part of `ReplicaState` that flow control needs.
+
+    Compiled code copies these attributes into annotated variables, so that Cython can call their methods in C.
+    """
 
     gate: Gate
     limiter: Limiter
@@ -30,7 +36,7 @@ class FlowHost(GateHost, Protocol):
 
 
 class LoopHost(FlowHost, Protocol):
-    """A part of `Replica`."""
+    """The part of `Replica` that `TurnLoop` needs."""
 
     def receive_all(self, arrivals: Iterable[tuple[ClientConnection, bytes]]) -> None:
         """Process clients' bytes."""
@@ -40,7 +46,7 @@ class LoopHost(FlowHost, Protocol):
 
 
 class BatchingHost(Protocol):
-    """A part of `member.Member`."""
+    """The part of `member.Member` that `Batching` needs."""
 
     peer: Peer
 

@@ -1,10 +1,10 @@
 """Applies an operator's limits (`model.client_limits`) to one server's clients: who is refused, and who has to wait.
 
 Each rate is a token bucket with a queue. A request that finds a bucket empty waits there, and its connection's later
-requests wait behind it. A connection thus has one place in the queue, so that those under one limit take turns. A multi
-takes a token for each part. It may overdraw the bucket, because it could otherwise wait forever.
+requests wait behind it. A connection thus has one place in the queue, so that the connections under one limit take
+turns. A multi takes a token for each part. It may overdraw the bucket, because it could otherwise wait forever.
 
-A request under several limits passes them one after the other, so it holds no place in one while it waits in another.
+A request under several limits passes their buckets one after the other, so it is in only one queue at a time.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from zkstore.replica.stats import Stats
 from zkstore.replica.waiting import Hold
 
 _NS_PER_MS: Final[i64] = 1_000_000
-_BURST_NS: Final[i64] = 100_000_000  # A bucket saves the tokens of this long, so that a late timer loses none.
+_BURST_NS: Final[i64] = 100_000_000  # A bucket saves up tokens for this long, so that a late timer loses none.
 _RECENT_MS: Final = 3_000
 _FREE_PROBE_INTERVAL_MS: Final = 50
 
@@ -48,8 +48,8 @@ class Bucket:
 
     Attributes:
         count: the requests that it has delayed, or the connections that it has refused.
-        free_ns: from when it has a token again, on the replica's clock.
-        waiting: the connections that wait for one, in order.
+        free_ns: when the bucket has its next token, on the replica's clock.
+        waiting: the connections that wait for a token, in order.
     """
 
     __slots__ = ("count", "free_ns", "interval_ns", "limit", "waiting")
@@ -119,11 +119,11 @@ class Limiter:
         self._has_rates: bool = False
         self.on_delay: Callable[[], None] = lambda: None
         self._rated = self._refused = _Networks(())
-        self._by_subtree: dict[bytes, Bucket] = {}  # The root is b"", like any path up to a slash.
+        self._by_subtree: dict[bytes, Bucket] = {}  # Keys have no trailing slash, so the root is b"".
         self._subtree_bytes_max: i64 = -1
         self._by_connection: dict[ClientConnection, tuple[tuple[Identity, ...], list[Bucket]]] = {}
-        self._busy: dict[Bucket, None] = {}  # those with a queue
-        # The tokens that a delayed request still needs. It waits for the first, and an empty dict lets it pass.
+        self._busy: dict[Bucket, None] = {}  # the buckets at which connections wait
+        # The tokens that each delayed request still needs. It waits at the first bucket, and passes once none is left.
         self._owed: dict[ClientConnection, dict[Bucket, int]] = {}
         self._delayed_ms: dict[ClientConnection, int] = {}
         self._probed_ms: dict[ClientConnection, int] = {}
@@ -137,7 +137,10 @@ class Limiter:
             lifted.free_ns = lifted.interval_ns = 0
         rates = [bucket for (action, _), bucket in self.buckets.items() if action is Action.LIMIT]
         refusals = [bucket for (action, _), bucket in self.buckets.items() if action is Action.REFUSE]
-        self._rated, self._refused, self.has_refusals = _Networks(rates), _Networks(refusals), bool(refusals)
+        self._rated = _Networks(rates)
+        self._refused = _Networks(refusals)
+        self.has_refusals = bool(refusals)
+
         subtrees = [bucket for bucket in rates if bucket.limit.target.kind is Kind.SUBTREE]
         self._by_subtree = {bucket.limit.target.text.rstrip("/").encode(): bucket for bucket in subtrees}
         self._subtree_bytes_max = max(map(len, self._by_subtree), default=-1)
@@ -171,13 +174,14 @@ class Limiter:
         """Decide whether a request has to wait, and queue its connection if so. Otherwise it must be executed now."""
         if opcode in UNTHROTTLED:
             return False
-        if connection in self._owed:
+        if connection in self._owed:  # This request was delayed, and has got all its tokens since.
             del self._owed[connection]
             return False
-        known = self._by_connection.get(connection)
-        if known is None or known[0] is not connection.identities:
-            known = self._by_connection[connection] = connection.identities, self._limits_of(connection)
-        own: list[Bucket] = known[1]
+
+        identities, own = self._by_connection.get(connection, (None, None))
+        if own is None or identities is not connection.identities:  # A login can bring further limits.
+            own = self._limits_of(connection)
+            self._by_connection[connection] = connection.identities, own
         if not own and self._subtree_bytes_max < 0:
             return False
         owed = self._tokens(own, opcode, body)
@@ -192,7 +196,10 @@ class Limiter:
         return True
 
     def _is_free_probe(self, connection: ClientConnection, body: Reader, now_ms: int) -> bool:
-        """Return whether a multi is the probe, which is a lock holder's ping. A flood of probes is not free."""
+        """Return whether a multi needs no token because it is a probe, which a lock's holder sends instead of a ping.
+
+        Probes in quick succession need tokens like other requests.
+        """
         if not body.data.startswith(PROBE_BODY, body.offset, body.end):
             return False
         if connection in self._probed_ms and now_ms - self._probed_ms[connection] < _FREE_PROBE_INTERVAL_MS:
@@ -204,8 +211,10 @@ class Limiter:
         """Return the rates of a connection's session, identities and address."""
         users = [Target(Kind.IDENTITY, f"{each.scheme}:{acls.user_name(each)}") for each in connection.identities[1:]]
         targets = [Target(Kind.SESSION, hex_text(connection.session_id)), *users]
-        found = [self.buckets[key] for target in targets if (key := (Action.LIMIT, target)) in self.buckets]
-        return found + self._rated.containing(connection.peer[0])
+        keys = [(Action.LIMIT, target) for target in targets]
+        found = [self.buckets[key] for key in keys if key in self.buckets]
+        host, _ = connection.peer
+        return found + self._rated.containing(host)
 
     @compiled
     def _tokens(self, own: list[Bucket], opcode: int, body: Reader) -> dict[Bucket, int]:
@@ -217,6 +226,8 @@ class Limiter:
         tokens: dict[Bucket, int] = {}
         for bucket in own:
             tokens[bucket] = weight * len(paths)
+
+        # A limit on a subtree may be set on the path itself, or on any of its ancestors.
         path: bytes
         for path in paths:
             end: i64 = 0 if path else -1
@@ -252,10 +263,10 @@ class Limiter:
     @property
     def next_due_ms(self) -> int | None:
         """When `release` will have something to do, or None if nobody waits."""
-        return min((-(-bucket.free_ns // _NS_PER_MS) for bucket in self._busy), default=None)
+        return min(((bucket.free_ns + _NS_PER_MS - 1) // _NS_PER_MS for bucket in self._busy), default=None)
 
     def release(self, now_ms: int) -> list[ClientConnection]:
-        """Give the tokens that are due to those who wait. Return the connections that the gate has to release."""
+        """Give the due tokens to the waiting connections. Return the connections that the gate has to release."""
         released = []
         now_ns = now_ms * _NS_PER_MS
         for bucket in list(self._busy):
@@ -269,7 +280,8 @@ class Limiter:
                     paid.append(connection)
             if not bucket.waiting:
                 del self._busy[bucket]
-            released += paid[1:] + paid[:1]  # The first to resume may take all tokens that are left, so that rotates.
+            # The first connection to resume may take all remaining tokens, so the first place rotates.
+            released += paid[1:] + paid[:1]
         self._update_is_active()
         return released
 
@@ -287,8 +299,9 @@ class Limiter:
 
 
 def _first_paths(body: Reader) -> list[bytes]:
-    """Return the first paths of a very long multiRead. They stand for all, whose decoding would hold up the server."""
-    reader, paths = Reader(body.data, body.offset, body.offset + _SAMPLE_BYTES), []
+    """Return the first paths of a very long multiRead as a sample, because decoding all would hold up the server."""
+    reader = Reader(body.data, body.offset, body.offset + _SAMPLE_BYTES)
+    paths = []
     with suppress(RequestError, TruncatedRecordError):
         while True:
             opcode, _, _ = reader.int32(), reader.boolean(), reader.int32()

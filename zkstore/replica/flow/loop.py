@@ -1,9 +1,9 @@
 """The order of one turn. The client port, the simulator, the fuzzer and the tests all run this loop.
 
-1. All new input, so that its writes share one group commit. Reads are replied to at once.
-2. The reports of the disk and the peers, which commit earlier writes.
-3. The light clients' writes and replies go out. They need not wait for the next step.
-4. The fair queue of heavy clients and jobs, and then their writes and replies.
+1. Process all new input, so that its writes share one group commit. Reads are replied to at once.
+2. Handle the reports of the disk and the peers, which commit earlier writes.
+3. Propose the writes and send the replies so far, so that light clients need not wait for the next step.
+4. Serve the fair queue of heavy clients and jobs. Then propose their writes, and send their replies.
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ class TurnLoop:
     def finish(self, reports: Sequence[Callable[[], object]]) -> None:
         """Take the steps that follow the input."""
         replica = self._replica
-        is_busy = self._turns.is_busy  # Work that only a commit admits can wait until new input has been read.
+        # Read this before the reports. Queued work for which they make room can wait until new input has been read.
+        is_busy = self._turns.is_busy
         if reports and replica.window.holds_writers():
             self._propose()  # The disk can then sync new writes during a long commit.
         for report in reports:

@@ -41,6 +41,7 @@ class _Job:
 
 
 _Queue = list[tuple[int, int, "ClientConnection | _Job"]]
+"""A heap of (virtual time at which the next step would finish, number of arrival, connection or job)."""
 
 
 @compiled
@@ -84,7 +85,8 @@ class Turns:
         self.is_serving_queue: bool = False
         self.writer_count: i64 = 0
         self._charged_ns: i64 = clock()
-        self._virtual_ns = self._count = 0
+        self._virtual_ns = 0  # The work that each entry would have got so far, if all had run at equal speed.
+        self._count = 0
         # An entry gets its place only when the work that it has just done is known.
         self._entering: list[tuple[_Queue, int, ClientConnection | _Job]] = []
         self._queue: _Queue = []
@@ -103,14 +105,17 @@ class Turns:
     @compiled
     def enqueue(self, connection: ClientConnection, next_ns: int, needs_window: bool) -> None:
         """Let a held connection wait for its turn. Its next request takes about `next_ns`."""
-        self.writer_count += needs_window
-        self._entering.append((self._writers if needs_window else self._queue, next_ns, connection))
+        if needs_window:
+            self.writer_count += 1
+            self._entering.append((self._writers, next_ns, connection))
+        else:
+            self._entering.append((self._queue, next_ns, connection))
 
     @compiled
     def charge(self, connection: ClientConnection | None) -> None:
         """Count the time since the last call as work, which this connection has caused."""
         now_ns: i64 = self.clock()
-        spent_ns: i64 = now_ns - self._charged_ns or 1  # A coarse clock may not have moved.
+        spent_ns: i64 = (now_ns - self._charged_ns) or 1  # A coarse clock may not have moved.
         self._charged_ns = now_ns
         self.work_ns += spent_ns
         if connection is not None:
@@ -118,7 +123,10 @@ class Turns:
 
     @compiled
     def charge_ahead(self, forecast_ns: i64) -> None:
-        """Count work in this turn that its request leaves for later, so that new requests cannot outrun it."""
+        """Count the work that a request leaves for later as part of this turn.
+
+        Otherwise the server would accept requests faster than it can do their remaining work.
+        """
         self.work_ns += max(0, forecast_ns)
 
     @compiled
@@ -131,19 +139,28 @@ class Turns:
     def advance(self, resume: Callable[[ClientConnection], None]) -> None:
         """Finish a turn: serve the queue. `resume` executes a connection's held requests."""
         self._charged_ns = self.clock()
-        first_ns, end_ns = self.work_ns, self.work_ns + self.turn_ns
+        first_ns = self.work_ns
+        end_ns = self.work_ns + self.turn_ns
         self.is_serving_queue = True
-        while self.work_ns < end_ns and (queue := self._next_queue()) is not None:
-            flow: FlowState = queue[0][2].flow
-            next_ns = queue[0][0] - flow.finish_ns
+        while self.work_ns < end_ns:
+            queue = self._next_queue()
+            if queue is None:
+                break
+            step_finish_ns, _, entry = queue[0]
+            flow: FlowState = entry.flow
+            next_ns = step_finish_ns - flow.finish_ns
             if self.work_ns > first_ns and self.work_ns + next_ns > end_ns + SLICE_NS:
                 break  # A long step gets a turn of its own.
+
             sharing = len(self._queue) + (0 if self._window.is_full() else len(self._writers))
-            entry, began_ns = heappop(queue)[2], self.work_ns
-            self.end_ns, self.light_end_ns = min(end_ns, began_ns + SLICE_NS), began_ns + LIGHT_NS
+            heappop(queue)
+            began_ns = self.work_ns
+            self.end_ns = min(end_ns, began_ns + SLICE_NS)
+            self.light_end_ns = began_ns + LIGHT_NS
             if queue is self._writers:
                 self.writer_count -= 1
                 self._window.overtaken_ns = 0
+
             if isinstance(entry, _Job):
                 self._run(entry)
             else:
@@ -151,7 +168,8 @@ class Turns:
                 self.charge(entry)
             flow.finish_ns += self.work_ns - began_ns
             self._virtual_ns += (self.work_ns - began_ns) // sharing
-        self.end_ns, self.is_serving_queue = end_ns, False
+        self.end_ns = end_ns
+        self.is_serving_queue = False
 
     @compiled
     def _next_queue(self) -> _Queue | None:
@@ -159,11 +177,13 @@ class Turns:
         for queue, next_ns, entry in self._entering:
             self._count += 1
             flow: FlowState = entry.flow
-            # Being idle earns no credit, and past work no lasting debt.
+            # An entry that was idle does not start ahead of the others, and one that was busy not too far behind.
             flow.finish_ns = min(max(flow.finish_ns, self._virtual_ns), self._virtual_ns + _DEBT_NS_MAX)
             heappush(queue, (flow.finish_ns + next_ns, self._count, entry))
         self._entering.clear()
-        queue, writers = self._queue, self._writers
+
+        queue = self._queue
+        writers = self._writers
         if writers and not self._window.is_full() and (not queue or writers[0] < queue[0]):
             return writers
         return queue or None

@@ -1,15 +1,18 @@
-"""The window of one server's writes in flight. Each new write waits behind them, and their commit cannot pause.
+"""Limits one server's writes in flight, because each new write waits behind them, and their commit cannot pause.
+
+This *window* has three limits:
 
     count   `globalOutstandingLimit`, or `request_throttle_max_requests` if that is lower
     bytes   their memory; the server lowers the limit if it has little
     work    what `costs` forecasts for them, and for the reads and syncs that are served with their commit
 
-The request that passes a limit is still admitted, so one of any size fits. A light client's write has to wait for all
-of them, on each server. So while there are such writes, a connection that pipelines gets only a share of the window.
+The request that crosses a limit is still admitted, so a request of any size fits. A light client's write has to wait
+for all writes in flight, on each server. So while light clients write, a connection that pipelines gets only a share of
+the window.
 
 A slow disk or a distant quorum delays every write anyway, and a short window would only leave the link empty. So the
-limit on work grows with the base latency, which is that of a write with no queue before it. A window that never empties
-cannot see that rise, so the limit also follows a small part of the latency itself.
+limit on work grows with the base latency: the latency of a write with no queue before it. If the window never empties,
+a rise of the base latency cannot be measured. So the limit also grows, more slowly, with the actual latency.
 """
 
 from __future__ import annotations
@@ -23,7 +26,8 @@ from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.waiting import ConnectionState
 
 _BASE_MS_PER_WINDOW: Final[i64] = 16
-_LATENCY_MS_PER_WINDOW: Final[i64] = 36  # With less, the queue in a long window could justify that window.
+# With a smaller value, the latency that a long window itself causes could keep that window long.
+_LATENCY_MS_PER_WINDOW: Final[i64] = 36
 _PIPELINED_MIN: Final[i64] = 64  # Fewer writes would waste a slow sync. Large ones are bounded by the whole window.
 _SHARED_COMMITS: Final[i64] = 100  # For so many commits after a light write, another one is expected.
 _GROWTH_MAX: Final[i64] = 20
@@ -38,9 +42,10 @@ class WriteWindow:
     Attributes:
         count, work_ns: the writes of this server's connections, and their work.
         size_bytes: the memory of all proposals, including learners' at a leader.
-        overtaken_ns: the work that light clients have added ahead of those who wait for room.
+        overtaken_ns: the work that light clients have added ahead of the connections that wait for room.
         holds_pipeline: whether a connection has been held since the last commit, because it has enough in flight.
-        was_empty: whether the next commit had no queue before it. A leader also sets it for txns of no local client.
+        was_empty: whether the writes of the next commit had no queue before them. A leader also sets this for txns that
+            do not come from its own clients.
     """
 
     __slots__ = (
@@ -91,7 +96,7 @@ class WriteWindow:
 
     @compiled
     def has_had_share(self, connection: ClientConnection) -> bool:
-        """Return whether a connection has as much in flight as one may."""
+        """Return whether a connection has used up its share of the window."""
         return (
             self._shared_commits > 0
             and connection.flow.in_flight_count >= _PIPELINED_MIN

@@ -11,12 +11,13 @@ The tombstone is replicated state, so a later leader finishes the job. Otherwise
 session that has silently lost some of its locks. A leader of an older release would do just that, so a session ends in
 one txn while the ensemble has such a member.
 
-Every other write waits behind the txns in flight, so their total weight is limited. Deleting an ordinary znode has a
-weight of 1. A heavy close fills the room alone. Sessions that have to wait for room take turns.
+Every other write waits behind the txns in flight, so the total *weight* of the closes in flight is limited. Deleting an
+ordinary znode has a weight of 1. One heavy close can reach the limit alone. Sessions that have to wait for room under
+the limit take turns.
 
-The room is small while commits are quick. With a slow disk or a distant quorum, it gains the work by which the write
-window grows, so that a round trip carries as much as the servers can do meanwhile. It is counted apart from clients'
-writes, because a flood of those must not keep a dead session's locks alive.
+The limit is low while commits are quick. With a slow disk or a distant quorum, it grows with the write window, so that
+a round trip carries as much work as the servers can do meanwhile. Closes are counted apart from clients' writes,
+because a flood of writes must not keep a dead session's locks alive.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class _Closing:
     Attributes:
         proposal: that closeSession, with the client that waits for it.
         tombstone_id: the id of its tombstone, or 0 if it fits into one txn.
-        paths: the ephemerals that are still to be deleted, oldest first, from its first slice on.
+        paths: the ephemerals that are still to be deleted, oldest first. It is None before the first slice.
         afterwards: what has to wait until the closeSession is proposed.
     """
 
@@ -101,24 +102,31 @@ class SessionCloser:
         if session_id in self._closings:
             closing = self._closings[session_id]
             if closing.proposal.connection is None and proposal is not None:  # An earlier leader has begun it.
-                proposal.txn, closing.proposal = closing.proposal.txn, proposal
+                proposal.txn = closing.proposal.txn
+                closing.proposal = proposal
             else:
                 self.postpone(session_id, partial(self.close, session_id, proposal))
             return
+
         needs_slices = not self._fits_one_txn(session_id) and not replica.keeper.old_servers()
         if needs_slices and self._is_stopping:
-            return  # It stays whole, as if the request had come a moment later.
+            return  # The session keeps all its ephemerals, as if the request had come after the shutdown.
         replica.tracker.remove(session_id)
         self._opening.discard(session_id)
-        xid = XID_EXPIRY if proposal is None else proposal.xid
-        cxid = 0 if xid == XID_EXPIRY else xid or XID_EXPIRY  # The log has 0 for an expiry, which some clients send.
+
+        # In the log, a cxid of 0 means an expiry. Some clients send their close with xid 0, so 0 and XID_EXPIRY swap.
+        if proposal is None or proposal.xid == XID_EXPIRY:
+            cxid = 0
+        else:
+            cxid = proposal.xid or XID_EXPIRY
         proposal = proposal or self._unrequested()
+
         if needs_slices:
             self._enqueue(session_id, cxid, proposal, self._propose_tombstone(session_id, cxid))
             self._wake()
         elif self._may_close_now(weight := self._weight_of(session_id)):
             self._propose_close(session_id, cxid, proposal)
-            # Requests for light closes are not limited, so they must not take the room of the others.
+            # Light closes that clients request never wait, so they must not use up the room of the closes that do.
             self._note_proposed(weight if weight > self._light_weight_max or proposal.connection is None else 0)
         else:
             self._enqueue(session_id, cxid, proposal, 0)
@@ -152,7 +160,7 @@ class SessionCloser:
         self._wake()
 
     def abort(self, fail: Callable[[Proposal], None]) -> None:
-        """Fail the waiting closes, after all proposals were lost. Those with a committed tombstone go on later."""
+        """Fail the waiting closes, after all proposals were lost. A close with a committed tombstone goes on later."""
         closings, self._closings = self._closings, OrderedDict()
         self._in_flight.clear()
         self._in_flight_weight = 0
@@ -183,7 +191,7 @@ class SessionCloser:
         outstanding = replica.outstanding
         count_max: i64 = replica.settings.close_session_ephemerals_max
         if len(replica.tree.ephemerals.get(session_id, ())) - len(outstanding) > count_max:
-            return False  # This spares listing a million.
+            return False  # This avoids listing what may be a million ephemerals.
         paths = outstanding.ephemerals(session_id)
         size = _bytes_of(paths)
         return len(paths) <= count_max and (
@@ -250,9 +258,13 @@ class SessionCloser:
 
     @compiled
     def _drop_applied(self) -> None:
-        in_flight, applied_zxid = self._in_flight, self._replica.tree.zxid
-        while in_flight and in_flight[0][0] <= applied_zxid:
-            self._in_flight_weight -= in_flight.popleft()[1]
+        in_flight = self._in_flight
+        while in_flight:
+            last_zxid, weight = in_flight[0]
+            if last_zxid > self._replica.tree.zxid:
+                break
+            in_flight.popleft()
+            self._in_flight_weight -= weight
 
     @compiled
     def _note_proposed(self, weight: int) -> None:
@@ -295,12 +307,14 @@ class SessionCloser:
     @compiled
     def _delete_some(self, session_id: int, closing: _Closing) -> int:
         """Propose to delete a slice of a session's ephemerals, and return its weight."""
-        replica, queue = self._replica, self._queue
+        replica = self._replica
+        queue = self._queue
         weight: i64 = 0
         if closing.paths is None:
             held, proposed = replica.outstanding.ephemeral_candidates(session_id)
             closing.paths = [*held, *proposed]
-        paths, context = closing.paths, self._context(session_id, 0)
+        paths = closing.paths
+        context = self._context(session_id, 0)
         while paths and weight < self._slice_weight:
             path: bytes = paths.pop()
             watchers = replica.watches.count_listed(path)

@@ -127,7 +127,8 @@ class LeaderRole:
 
         A local session is upgraded first if the request needs that. A closeSession may get its zxid later.
         """
-        replica, session_id = self._replica, requester.session_id
+        replica = self._replica
+        session_id = requester.session_id
         is_local: bool = requester.is_local
         proposal = Proposal(UNKNOWN_TXN, requester, xid, opcode, replica.now_ms, body.end - body.offset)
         if isinstance(requester, ClientConnection):
@@ -135,11 +136,13 @@ class LeaderRole:
         if opcode == _CLOSE_SESSION:
             self.sessions.closer.close(session_id, proposal)
             return proposal
+
         if is_local and isinstance(requester, ClientConnection):
             self.sessions.upgrade_for(requester, opcode, body)
             is_local = requester.is_local
         if replica.audit is not None:
             proposal.request = body.rest()
+
         zxid = self.queue.proposed_zxid + 1
         context = RequestContext(session_id, xid, replica.time_ms, zxid, requester.identities, is_local)
         start: i64 = body.offset
@@ -155,33 +158,37 @@ class LeaderRole:
     @compiled
     def _prepare(self, requester: Requester, proposal: Proposal, context: RequestContext, body: Reader) -> Txn:
         """Decode a write and turn it into a txn. One that may grow the tree is refused if memory is too low."""
-        opcode, replica = proposal.opcode, self._replica
+        opcode = proposal.opcode
+        replica = self._replica
         if opcode == _RECONFIG:
             return self.queue.reconfiguration.prepare(context, ReconfigRequest.decode(body), self.queue.prepare)
+
         requests = request = costs = None
         if opcode == _MULTI:
             proposal.operations, requests = decode_parts(body, is_read=False)
         else:
             request = decode_operation(opcode, body)
+
         reserve = self.queue.memory_limit.reserve
         is_flooded = replica.window.size_bytes > _OVERLOAD_FACTOR * replica.window.bytes_max
         if opcode != _DELETE and (is_flooded or reserve is not None):
-            parts = (
-                list(map(Op, proposal.operations, requests))
-                if requests is not None
-                else [Op(opcode, cast("Operation", request))]
-            )
+            if requests is None:
+                parts = [Op(opcode, cast("Operation", request))]
+            else:
+                parts = list(map(Op, proposal.operations, requests))
             acl_sizes = self.queue.prepare.acl_sizes([op.request for op in parts], context.identities)
             # Backpressure goes by request size, and cannot see how far an ACL expands by `auth` or by inheritance.
             if is_flooded and sum(acl_sizes) > 2 * proposal.size + _SHORT_ACL_BYTES:
                 raise SystemFailureError
             if reserve is not None:
                 costs = reserve.check_costs(requester, parts, acl_sizes)
+
         prepare = self.queue.prepare
         if requests is None:
             txn = prepare.single(context, opcode, request)
         else:
             txn = prepare.multi(context, proposal.operations, requests)
+
         if context.acl_bytes:
             proposal.size += acls.MEMORY_PER_BYTE * context.acl_bytes
         if context.outcomes:
@@ -211,7 +218,8 @@ class LeaderRole:
         session_id = new_session_id(self._replica)  # No session has it. It lets the log attribute the write.
         requester = RemoteRequester(0, self._replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
         self.queue.log_origin(session_id, requester.identities, 0)
-        self.propose_request(requester, 0, opcode, Reader(body)).connection = None
+        proposal = self.propose_request(requester, 0, opcode, Reader(body))
+        proposal.connection = None
 
     def abort_proposals(self) -> None:
         """Fail all outstanding proposals because the disk was full, and send their clients errors.
@@ -231,7 +239,9 @@ class LeaderRole:
         self._reconfig_retry_ms = replica.now_ms + OWN_WRITE_RETRY_MS
 
     def _abort(self, proposal: Proposal) -> None:
-        replica, txn, connection = self._replica, proposal.txn, proposal.connection
+        replica = self._replica
+        txn = proposal.txn
+        connection = proposal.connection
         if isinstance(txn, CloseSessionTxn) and txn.session_id in replica.tree.sessions:
             replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.now_ms)
             if txn.session_id in replica.by_session:
@@ -284,7 +294,8 @@ class LeaderRole:
             for session_id in message.touched:
                 # Accept this from any server, because `owners` may be stale: a Revalidate from the server that the
                 # client left can arrive after the one from its current server.
-                self._replica.role.touch(session_id)  # It also tells the voters, which a server without leases cannot.
+                # This also tells the voters about the session, which a learner without leases does not do itself.
+                self._replica.role.touch(session_id)
         elif isinstance(message, SyncRequest):
             self._syncs.sync_learner(link, message)
         elif isinstance(message, Revalidate):
@@ -302,12 +313,13 @@ class LeaderRole:
 
         def tell(granted_ms: int) -> None:
             """Reply to the learner. A timeout of 0 is a refusal."""
-            if granted_ms and session_id in self._replica.by_session:
-                self._replica.by_session[session_id].end(f"its session has moved to server {server_id}")
+            zxid = 0
             if granted_ms:
+                if session_id in self._replica.by_session:
+                    self._replica.by_session[session_id].end(f"its session has moved to server {server_id}")
                 identities = tuple(Identity(*identity) for identity in message.identities)
                 self.queue.log_origin(session_id, identities, message.port)
-            zxid = self.sessions.mark_move(session_id) if granted_ms else 0
+                zxid = self.sessions.mark_move(session_id)
             is_understood = zxid and self._ensemble.speaks(server_id, RELEASE_0_6)
             self._ensemble.relay(
                 link, Revalidated(REVALIDATED, message.ticket, granted_ms, zxid if is_understood else None)
@@ -318,13 +330,16 @@ class LeaderRole:
     @compiled
     def _take_forward(self, link: int, server_id: int, forward: Forward) -> None:
         """Propose a write that a learner has forwarded. Raise PeerMessageError if no learner should send it."""
-        kind, ticket, session_id, xid, opcode, body, identities, port = forward
+        kind, ticket, session_id, xid, opcode, body, sent_identities, port = forward
         origin = self.queue.origins.logged.get(session_id)
-        if origin is None or origin != (identities, port):
-            origin = tuple([Identity(*identity) for identity in identities]), port
-            self.queue.log_origin(session_id, origin[0], port)
+        if origin is None or origin != (sent_identities, port):
+            identities = tuple([Identity(*identity) for identity in sent_identities])
+            self.queue.log_origin(session_id, identities, port)
+        else:
+            identities, _ = origin
+
         is_local = kind == FORWARD_LOCAL
-        remote = RemoteRequester(link, server_id, ticket, session_id, origin[0], is_local)
+        remote = RemoteRequester(link, server_id, ticket, session_id, identities, is_local)
         self.queue.has_remote = True
         if is_local and opcode == _CLOSE_SESSION:
             raise PeerMessageError("the end of a session that only the learner knows")
@@ -383,7 +398,10 @@ class LeaderRole:
         """Run a job in slices, for as long as this role lasts."""
 
         def while_leading() -> Iterator[None]:
-            while self._replica.role is self and not next(job, True):
+            while self._replica.role is self:
+                is_done = next(job, True)
+                if is_done:
+                    return
                 yield
 
         self._replica.turns.start(while_leading())
@@ -410,11 +428,13 @@ class LeaderRole:
         """Do the periodic work: check memory and membership, expire sessions, and reap container and TTL znodes."""
         replica = self._replica
         self.on_memory_changed()
-        at = self.queue.proposed_zxid + 1, replica.time_ms
-        change = self.queue.reconfiguration
         if replica.now_ms >= self._reconfig_retry_ms:
+            zxid = self.queue.proposed_zxid + 1
+            reconfiguration = self.queue.reconfiguration
             self._propose_members(
-                change.store_initial_members(*at) or change.adopt_configured_members(*at) or change.change_version(*at)
+                reconfiguration.store_initial_members(zxid, replica.time_ms)
+                or reconfiguration.adopt_configured_members(zxid, replica.time_ms)
+                or reconfiguration.change_version(zxid, replica.time_ms)
             )
             self._close_root()
         self._downgrade.tick()
@@ -422,7 +442,10 @@ class LeaderRole:
         self._reaper.tick()
 
     def _close_root(self) -> None:
-        """Carry out `close_root`. Its txns precede the first session's, also after a full disk has failed them."""
+        """Carry out the setting `close_root`: make the built-in znodes read-only, unless their ACLs were ever set.
+
+        These txns must precede the first session's txn, even if a full disk has failed them once.
+        """
         if self._must_close_root:
             self._must_close_root = False
             tree = self._replica.tree

@@ -37,7 +37,10 @@ class MemoryLimit:
 
     def _set_refuses_growth(self, refuses_growth: bool) -> None:
         self._replica.refuses_growth = refuses_growth
-        self.reserve = (self.reserve or Reserve(self._replica)) if refuses_growth else None
+        if not refuses_growth:
+            self.reserve = None
+        elif self.reserve is None:
+            self.reserve = Reserve(self._replica)
 
     def on_report(self, server_id: int, *, is_tight: bool) -> None:
         """Record whether a learner is at its memory limit."""

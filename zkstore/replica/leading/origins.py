@@ -31,7 +31,7 @@ class Origins:
     Attributes:
         logged: each session's origin as logged since the records were last repeated.
         notes: the records for the next segment. They are keyed by session and zxid, so a client that keeps reconnecting
-        between two txns gets only one.
+            between two txns gets only one.
     """
 
     __slots__ = ("_bytes", "_logged_before", "logged", "notes")

@@ -3,6 +3,21 @@
 This is where a write can fail; applying a txn cannot. Requests are validated against the tree as it will be once all
 earlier proposals are applied. The checks run in ZooKeeper's order, because the client sees the first failure. Each
 method either raises a RequestError with the error code, or returns the txn and records its effect in `outstanding`.
+
+Invariants:
+
+- A request that fails leaves `outstanding` as it was. A plain write runs all its checks before it records anything, and
+  a multi or one of Keeper's writes is rolled back. Otherwise later requests would be checked against a change that
+  never happens.
+- `Outstanding.change` is called before a change record is modified, because it keeps the copy that a rollback needs.
+- A txn states its result, such as the new version or the final name of a sequential znode. So every server applies it
+  in the same way, whatever its own settings and clock.
+
+For example, /a has version 3, and two clients each send a setData that expects version 3. The first request becomes a
+txn with version 4, and the change record of /a gets that version. The tree has version 3 until the txn commits. But the
+second request is checked against the change record, and fails with BadVersion. If it were checked against the tree,
+both writes would succeed.
+
 Start with `set_data`, the simplest write.
 
 ClickHouse Keeper's writes are checked in Keeper's order, and become the same txns as ZooKeeper's. One that changes
@@ -155,7 +170,7 @@ class TxnPreparer:
     Args:
         guards_config: refuse setData on /zookeeper/config even for super, because it holds the membership.
         may_overflow: called when a sequence counter reaches its maximum. It returns whether the counter may continue
-        with negative numbers.
+            with negative numbers.
     """
 
     __slots__ = ("_guards_config", "_may_overflow", "_multi_acl_bytes_max", "_outstanding", "_settings", "_tree")
@@ -185,6 +200,7 @@ class TxnPreparer:
         requested = _not_null(request.path)
         parent_path = paths.requested_parent(requested)
         acl = acls.fix_up(request.acl, context.identities, schemes=self._settings.acl_schemes)
+
         parent = self._outstanding.get(parent_path)
         if parent is None:
             raise NoNodeError(requested)
@@ -202,19 +218,25 @@ class TxnPreparer:
             acl = acls.inherited(parent.acl, context.identities, self._settings.sasl_any_user)
             if context.acl_bytes + acls.expanded_bytes(acl) > self._multi_acl_bytes_max:
                 raise InvalidAclError(path)
+
         kind: i64 = CREATE
         self._outstanding.change(parent_path, parent, context.zxid)
         parent.num_children += 1
         parent.created += 1
         parent.pzxid = context.zxid
-        if not parent.created & COUNTER_MAX:
+        if not parent.created & COUNTER_MAX:  # The counter's low 31 bits have wrapped to 0.
             kind, parent.created = self._overflow_counter(parent.created)
+
         znode = ChangeRecord(owner, acl)
         self._outstanding.change(path, znode, context.zxid)
-        znode.czxid, znode.pzxid, znode.ctime_ms = context.zxid, context.zxid, context.time_ms
+        znode.czxid = context.zxid
+        znode.pzxid = context.zxid
+        znode.ctime_ms = context.time_ms
         znode.set_data(request.data, context.time_ms)
         if owner == context.session_id:
+            # A closeSession that is prepared before this txn commits must find the znode, or it would stay forever.
             self._outstanding.add_ephemeral(owner, path)
+
         entries = None
         if acl is not OPEN_ACL:
             entries = acl
@@ -222,21 +244,31 @@ class TxnPreparer:
         return CreateTxn(kind, context.session_id, context.cxid, context.time_ms, path, request.data, entries, owner)
 
     def acl_sizes(self, requests: Sequence[object], identities: tuple[Identity, ...]) -> list[int]:
-        """Return the size of the ACL that each operation of a write would store. For inherited ones, it is a bound."""
+        """Return the size of the ACL that each operation of a write would store.
+
+        For an inherited ACL, the size is an upper bound.
+        """
         sizes = [stored_acl_bytes(request, identities) for request in requests]
         if not self._settings.inherit_acl:
             return sizes
-        heirs = {
-            index: (request.path or b"").rpartition(b"/")[0] or paths.ROOT
-            for index, request in enumerate(requests)
-            if isinstance(request, CreateRequest | CreateTtlRequest) and request.acl == OPEN_ACL
-        }
+
+        parent_by_index = {}  # for the creates that inherit their ACL
+        for index, request in enumerate(requests):
+            if isinstance(request, CreateRequest | CreateTtlRequest) and request.acl == OPEN_ACL:
+                parent_path, _, _ = (request.path or b"").rpartition(b"/")
+                parent_by_index[index] = parent_path or paths.ROOT
+
+        parent_acls = {}  # by id, so that an ACL which many parents share is measured once
+        for parent_path in set(parent_by_index.values()):
+            parent = self._outstanding.get(parent_path)
+            if parent is not None and parent.acl != OPEN_ACL:
+                parent_acls[id(parent.acl)] = parent.acl
+
         # An ACL is inherited from a znode that exists or from an earlier operation, perhaps through several creates.
-        parents = [parent.acl for path in set(heirs.values()) if (parent := self._outstanding.get(path)) is not None]
-        closed = {id(acl): acl for acl in parents if acl != OPEN_ACL}.values()
-        if largest := max([0, *sizes, *map(acls.expanded_bytes, closed)]):
+        largest = max([0, *sizes, *map(acls.expanded_bytes, parent_acls.values())])
+        if largest:
             largest += acls.expanded_bytes([(acls.ALL, "auth", "")], identities)
-        return [largest if index in heirs else size for index, size in enumerate(sizes)]
+        return [largest if index in parent_by_index else size for index, size in enumerate(sizes)]
 
     def _overflow_counter(self, created: int) -> tuple[int, int]:
         """Return the txn kind and the next counter for a create that takes its parent's counter past 31 bits."""
@@ -261,6 +293,7 @@ class TxnPreparer:
         _check_version(request.version, znode.version, path)
         if znode.num_children:
             raise NotEmptyError(path)
+
         self._record_deletion(context.zxid, path, znode, parent_path, parent)
         return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
 
@@ -270,16 +303,17 @@ class TxnPreparer:
         path: bytes = request.path or b""
         znode = self._outstanding.get(path)
         if znode is None:
-            paths.check(path)
+            paths.check(path)  # The path of an existing znode is valid, so only this case needs the check.
             raise NoNodeError(path)
         self._check_acl(_WRITE, znode.acl, context, path)
         if self._guards_config and path == CONFIG:
-            raise NoAuthError(path)
+            raise NoAuthError(path)  # Servers read their membership from this znode, so only a reconfig may change it.
         if self._settings.enforce_quota:
             record = self._tree.records.get(path)
             before_bytes: i64 = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
             self._check_quota(path, 0, len(request.data or b"") - before_bytes)
         _check_version(request.version, znode.version, path)
+
         version = next_version(znode.version)
         self._outstanding.change(path, znode, context.zxid)
         znode.version = version
@@ -295,8 +329,10 @@ class TxnPreparer:
             raise NoNodeError(path)
         self._check_acl(_ADMIN, znode.acl, context, path)
         _check_version(request.version, znode.aversion, path)
+
         self._outstanding.change(path, znode, context.zxid)
-        znode.aversion, znode.acl = next_version(znode.aversion), acl
+        znode.aversion = next_version(znode.aversion)
+        znode.acl = acl
         context.acl_bytes += acls.expanded_bytes(acl)
         return SetAclTxn(SET_ACL, context.session_id, context.cxid, context.time_ms, path, acl, znode.aversion)
 
@@ -381,6 +417,7 @@ class TxnPreparer:
         self._check_acl(_DELETE, parent.acl, context, top)
         if self._outstanding.get(top) is None:
             return
+
         self._record_lost_child(context.zxid, parent_path, parent)
         for path in reversed(self._record_subtree_deletion(context, top, request.znodes_max)):
             changes.append(DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path))
@@ -397,7 +434,7 @@ class TxnPreparer:
         context.removed_bytes += len(top)
         bytes_max: i64 = limits.REMOVE_RECURSIVE_BYTES_MAX
         path: bytes
-        for path in found:
+        for path in found:  # The list grows during the loop.
             znode = self._outstanding.get(path)
             assert znode is not None, "only existing znodes are listed"
             self._check_acl(_DELETE, znode.acl, context, path)
@@ -432,6 +469,7 @@ class TxnPreparer:
         for index, request in enumerate(requests):
             opcode: i64 = opcodes[index]
             try:
+                # The scheme `auth` expands to all of the client's logins, so a short multi could make a huge txn.
                 acl_bytes += stored_acl_bytes(request, context.identities)
                 if acl_bytes > self._multi_acl_bytes_max:
                     raise InvalidAclError(request.path)
@@ -497,12 +535,16 @@ class TxnPreparer:
         """Prepare the deletion of a closing session's ephemeral, or return None if the session no longer owns it."""
         znode = self._outstanding.get(path)
         if znode is None or znode.owner != context.session_id:
+            # Another client may have deleted the znode, and created its own at that path.
             return None
         self._record_deletion_of(context.zxid, path)
         return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
 
     def reap(self, context: RequestContext, path: bytes) -> DeleteTxn | None:
-        """Prepare the deletion of a container or TTL znode, or return None if an outstanding txn affects it."""
+        """Prepare the deletion of a container or TTL znode, or return None if an outstanding txn affects it.
+
+        The reaper has judged the znode by the committed tree. An outstanding txn may give it a child or new data.
+        """
         znode = self._outstanding.get(path)
         if znode is None or znode.zxid or znode.num_children:
             return None
@@ -514,7 +556,8 @@ class TxnPreparer:
     @compiled
     def _record_deletion_of(self, zxid: i64, path: bytes) -> None:
         parent_path = paths.parent_of(path)
-        znode, parent = self._outstanding.get(path), self._outstanding.get(parent_path)
+        znode = self._outstanding.get(path)
+        parent = self._outstanding.get(parent_path)
         assert znode is not None and parent is not None, f"{path!r} cannot be deleted, because it does not exist"
         self._record_deletion(zxid, path, znode, parent_path, parent)
 
@@ -540,9 +583,11 @@ class TxnPreparer:
         governed = quotas.governing(self._tree, path)
         if governed is None:
             return
-        allowed, used = quotas.limits(self._tree, governed), quotas.usage(self._tree, governed)
+        allowed = quotas.limits(self._tree, governed)
+        used = quotas.usage(self._tree, governed)
         if used is None:
             return
+        # A limit of -1 means that there is none.
         if count > 0 and -1 < allowed.znodes_hard < used.znodes + count:
             raise QuotaExceededError(path)
         if difference_bytes and -1 < allowed.data_bytes_hard < used.data_bytes + difference_bytes:
@@ -550,7 +595,7 @@ class TxnPreparer:
 
     @compiled
     def _check_acl(self, permission: i64, acl: tuple[Acl, ...], context: RequestContext, path: bytes) -> None:
-        # Servers obey super's znodes below /zookeeper, so not even skipACL opens those.
+        # Super's znodes below /zookeeper control the servers, as limits on clients do. So not even skipACL opens them.
         if acl is OPEN_ACL or (self._settings.skip_acl and not (acl == SUPER_ACL and paths.is_reserved(path))):
             return
         if not acls.allows(acl, permission, context.identities, self._settings.sasl_any_user):

@@ -160,8 +160,9 @@ class ProposalQueue:
         if not proposals:
             return None
         replica = self._replica
-        if replica.window.size_bytes > replica.window.bytes_max < replica.pending_bytes:
+        if replica.window.size_bytes > replica.window.bytes_max and replica.pending_bytes > replica.window.bytes_max:
             return None  # Wait for commits: a segment is a second copy of its txns, and every learner holds it too.
+
         if (
             len(proposals) > limits.SEGMENT_TXNS_MAX
             or replica.window.size_bytes > self._segment_bytes_max
@@ -175,6 +176,7 @@ class ProposalQueue:
         else:
             self._open = []
             self.new_members = None
+
         tree = replica.tree
         sealed = segment.encode(
             [proposal.txn for proposal in proposals],
@@ -206,10 +208,13 @@ class ProposalQueue:
         count = min(_count_within(proposals, self._segment_bytes_max), self._zxid_max - self._sealed_zxid)
         pending = self.reconfiguration.pending
         if pending is not None:
-            at = next((index for index, proposal in enumerate(proposals) if proposal.txn is pending[0]), None)
-            if at is not None:  # A reconfig gets its own segment, because later txns also need the new members' quorum.
-                count = min(count, max(at, 1))
-                self.new_members = pending[1] if not at else None
+            at = next((index for index, proposal in enumerate(proposals) if proposal.txn is pending.txn), None)
+            # A reconfig gets its own segment, because later txns also need the new members' quorum.
+            if at == 0:
+                count = min(count, 1)
+                self.new_members = pending.members
+            elif at is not None:
+                count = min(count, at)
         return count
 
     # --- origins ----------------------------------------------------------------------------------
@@ -223,7 +228,9 @@ class ProposalQueue:
         by_session = self._replica.by_session
         for session_ids in batches(list(by_session), SLICE_ITEMS // 2):
             for session_id in filter(by_session.__contains__, session_ids):
-                self.log_origin(session_id, by_session[session_id].identities, by_session[session_id].peer[1])
+                connection = by_session[session_id]
+                _, port = connection.peer
+                self.log_origin(session_id, connection.identities, port)
             yield
 
 

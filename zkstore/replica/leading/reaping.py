@@ -33,7 +33,7 @@ class Reaper:
         self._is_running = False
         self._paths: deque[bytes] = deque()
         self._unswept: list[dict[bytes, int]] = []  # The dicts of a large table are copied one at a time.
-        self._left = 0
+        self._left = 0  # How many more deletions the current sweep may attempt.
         self._next_sweep_ms = replica.now_ms + replica.settings.container_check_ms
 
     @property
@@ -74,8 +74,9 @@ class Reaper:
         replica = self._replica
         owner = replica.tree.reapable.get(path)
         if owner is not None and path not in replica.tree.children and _is_due(replica, path, owner):
-            if self._reap(path):
-                replica.stats.ttl_reaped += owner != CONTAINER_OWNER
+            is_proposed = self._reap(path)
+            if is_proposed and owner != CONTAINER_OWNER:
+                replica.stats.ttl_reaped += 1
             self._left -= 1
 
 

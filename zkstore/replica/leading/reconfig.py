@@ -7,6 +7,7 @@ committed it.
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import NamedTuple
 
 from zkstore import errors
 from zkstore.consensus import membership, reconfiguration
@@ -36,12 +37,19 @@ def members_in(tree: Tree) -> Membership | None:
     return membership.parse(data, CONFIG.decode()) if data else None
 
 
+class PendingReconfig(NamedTuple):
+    """A reconfig txn that is proposed but not yet applied, and the membership that it introduces."""
+
+    txn: ReconfigTxn
+    members: Membership
+
+
 class Reconfiguration:
     """The current membership, and the change that is in flight.
 
     Attributes:
         members: the current membership, or None for a standalone server.
-        pending: the txn that is proposed but not yet applied, and its new membership.
+        pending: the change that is in flight, if there is one.
     """
 
     __slots__ = ("_ensemble", "_replica", "_supported_since_ms", "members", "pending")
@@ -51,11 +59,12 @@ class Reconfiguration:
         self._ensemble = ensemble
         self._supported_since_ms: int | None = None
         self.members = members
-        self.pending: tuple[ReconfigTxn, Membership] | None = None
+        self.pending: PendingReconfig | None = None
 
     def prepare(self, context: RequestContext, request: ReconfigRequest, preparation: TxnPreparer) -> ReconfigTxn:
         """Validate a client's reconfig in ZooKeeper's order, and return its txn. Raises RequestError."""
-        settings, members = self._replica.settings, self.members
+        settings = self._replica.settings
+        members = self.members
         if not settings.reconfig_enabled:
             raise errors.ReconfigDisabledError
         if members is None:
@@ -64,6 +73,7 @@ class Reconfiguration:
             raise errors.ReconfigInProgressError
         if request.config_version not in (-1, members.version):
             raise errors.BadVersionError(CONFIG)
+
         voters_min = 2 if settings.standalone_enabled else 1
         try:
             if request.new_members is not None:
@@ -79,12 +89,13 @@ class Reconfiguration:
             self._replica.notice(f"reconfig refused: {error}")
             raise errors.BadArgumentsError from error
         wanted = replace(wanted, ensemble_version=members.ensemble_version)
-        # Current observers do not count, as in Apache's server, where they send no acks. One that was removed first
-        # does count.
+
+        # Current observers do not count, as in Apache's server, where they send no acks. An observer does count if an
+        # earlier reconfig has removed it.
         if not self._ensemble.has_synced_quorum(wanted, without=members.observers):
             raise errors.NewConfigNoQuorumError
         txn = preparation.reconfig(context, wanted.format().encode())
-        self.pending = txn, wanted
+        self.pending = PendingReconfig(txn, wanted)
         return txn
 
     def store_initial_members(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
@@ -128,7 +139,8 @@ class Reconfiguration:
         if self.members is None or not self.members.version or self.pending is not None:
             return None
         is_requested = downgrade_request.ORDER in self._replica.tree.records
-        version, now_ms = self._ensemble.attainable_version(goes_back=is_requested), self._replica.now_ms
+        version = self._ensemble.attainable_version(goes_back=is_requested)
+        now_ms = self._replica.now_ms
         present = self.members.ensemble_version
         if version == present or (version < present and self._has_overflowed()):
             self._supported_since_ms = None
@@ -137,15 +149,20 @@ class Reconfiguration:
             self._supported_since_ms = now_ms
         if version > present and now_ms - self._supported_since_ms < self._replica.settings.go_over_ms:
             return None
-        why = "all members speak it" if version > present else "all members have zkstore.upgradeHold=true"
-        why = "as ordered" if is_requested else why
+
+        if is_requested:
+            why = "as ordered"
+        elif version > present:
+            why = "all members speak it"
+        else:
+            why = "all members have zkstore.upgradeHold=true"
         self._replica.notice(f"{why}: the ensemble switches to version {version}")
         return self._own_change(replace(self.members, version=zxid, ensemble_version=version), time_ms)
 
     def _own_change(self, members: Membership, time_ms: int) -> ReconfigTxn:
         """Build the txn of a membership change that the server itself initiates, and mark it as pending."""
         txn = ReconfigTxn(RECONFIG, 0, 0, time_ms, members.format().encode())
-        self.pending = txn, members
+        self.pending = PendingReconfig(txn, members)
         return txn
 
     def may_write(self, version: int) -> bool:
@@ -154,9 +171,9 @@ class Reconfiguration:
         A standalone server has no peers to wait for, so this call switches it to that version.
         """
         if self.members is None:
-            return downgrade_request.ORDER not in self._replica.tree.records and self._ensemble.set_standalone_version(
-                version
-            )
+            if downgrade_request.ORDER in self._replica.tree.records:
+                return False
+            return self._ensemble.set_standalone_version(version)
         return version <= self.version
 
     def downgrade_standalone(self) -> None:
@@ -169,7 +186,7 @@ class Reconfiguration:
         if self.members is None:
             return FIRST
         reached = self.members.ensemble_version
-        return reached if self.pending is None else min(reached, self.pending[1].ensemble_version)
+        return reached if self.pending is None else min(reached, self.pending.members.ensemble_version)
 
     def downgrade_blockers(self) -> tuple[str, ...]:
         """Return the reasons that block a downgrade to 0.1.0. There are none if it is possible now or very soon."""
@@ -193,5 +210,6 @@ class Reconfiguration:
         """Make the pending membership current, now that its txn is applied. Return whether it lowered the version."""
         assert self.pending is not None, "no reconfig is pending"
         before = self.members
-        self.members, self.pending = self.pending[1], None
+        self.members = self.pending.members
+        self.pending = None
         return before is not None and self.members.ensemble_version < before.ensemble_version

@@ -2,8 +2,8 @@
 
 A client that fills the tree must not break other clients' locks and registrations. So each session may draw a small
 share of the remaining reserve, which is refunded when the znode is deleted. Replacing a small value with one of the
-same length is free. So is writing a value of any size back unchanged beside the create of an ephemeral: that is how a
-queue's consumer claims an item, and only consumers can make room.
+same length is free. A multi that creates an ephemeral may also write back an unchanged value of any size for free. That
+is how a queue's consumer claims an item, and only consumers can make room.
 
 Reconnecting gains a client little. Sessions created after the tree filled up share a separate half of the reserve, and
 get smaller shares of it. No single address can use up either half. Only persistent znodes outlive a session, so
@@ -81,8 +81,10 @@ class Reserve:
 
     def __init__(self, replica: ReplicaState) -> None:
         self._replica = replica
-        self._old, self._new, self._sessions = _Pool(), _Pool(), _Pool()
-        self._new_sessions: dict[int, str] = {}  # The address of each session created since then.
+        self._old = _Pool()  # for the writes of sessions that existed when the tree filled up
+        self._new = _Pool()  # for the writes of later sessions and of local ones
+        self._sessions = _Pool()  # for the later sessions themselves
+        self._new_sessions: dict[int, str] = {}  # The address of each later session.
         self._by_session: Counter[int] = Counter()
         self._by_path: dict[bytes, list[_Charge]] = {}
 
@@ -99,7 +101,8 @@ class Reserve:
         """Return the costs of one write's operations, for `charge`. Raise SystemFailureError if they are too high."""
         deletes = any(type(op.request) in (DeleteRequest, SubtreeRequest) for op in ops)
         claims = any(_creates_ephemeral(op.request) for op in ops)
-        costs, requests = [], []
+        costs = []
+        requests = []
         for (opcode, request), acl_size in zip(ops, acl_sizes, strict=True):
             is_there = opcode == Opcode.CREATE_IF_NOT_EXISTS and self._replica.outstanding.get(request.path or b"")
             if opcode in CHECKS or (is_there and not deletes):
@@ -108,6 +111,7 @@ class Reserve:
                 is_free = claims and self._keeps_value(request)
                 costs.append((0, 0) if is_free else self._cost(request, acls.MEMORY_PER_BYTE * acl_size))
                 requests.append(request)
+
         if not self._replica.reserve_bytes and any(type(each) is SetDataRequest for each in requests):
             raise SystemFailureError  # The server is over its limit, and a checkpoint may keep the old value in memory.
         if size := sum(size for size, _ in costs):
@@ -116,10 +120,8 @@ class Reserve:
             if all(map(_creates_ephemeral, requests)):
                 pool_bytes += pool_bytes // _EPHEMERAL_EXTRA_PARTS
             parts = _OLD_PARTS if pool is self._old else _NEW_PARTS
-            if (
-                self._by_session[requester.session_id] + size
-                > pool.left_bytes(pool_bytes, _host_of(requester)) // parts
-            ):
+            share_bytes = pool.left_bytes(pool_bytes, _host_of(requester)) // parts
+            if self._by_session[requester.session_id] + size > share_bytes:
                 raise SystemFailureError
         return costs
 
@@ -127,7 +129,8 @@ class Reserve:
         self, requester: Requester, done: Iterable[tuple[Op, tuple[Txn, ...]]], costs: Sequence[tuple[int, int]]
     ) -> None:
         """Charge for a write that has passed all checks. `done` has each operation with its changes."""
-        pool, host = self._pool_of(requester), _host_of(requester)
+        pool = self._pool_of(requester)
+        host = _host_of(requester)
         for (_, changes), (size, data_bytes) in zip(done, costs, strict=True):
             if size and changes:
                 [path] = paths_of(changes[0])
@@ -163,17 +166,22 @@ class Reserve:
         if isinstance(request, CreateRequest | CreateTtlRequest):
             data_bytes = len(request.data or b"")
             return _ZNODE_BYTES + len(request.path or b"") + data_bytes + acl_bytes, data_bytes
-        if isinstance(request, SetAclRequest):
-            return acl_bytes and _ENTRY_BYTES + len(request.path or b"") + acl_bytes, 0
+        if isinstance(request, SetAclRequest) and acl_bytes:
+            return _ENTRY_BYTES + len(request.path or b"") + acl_bytes, 0
         if not isinstance(request, SetDataRequest):
             return 0, 0
-        path, data_bytes = request.path or b"", len(request.data or b"")
-        more = data_bytes
+
+        path = request.path or b""
+        data_bytes = len(request.data or b"")
+        added_bytes = data_bytes
         if data_bytes <= limits.SMALL_VALUE_BYTES_MAX:
             record = self._replica.tree.records.get(path)
-            now = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
-            more -= max(now, *(charge.data_bytes for charge in self._by_path.get(path, ())), 0)
-        return (_ENTRY_BYTES + len(path) + more if more > 0 else 0), data_bytes
+            stored_bytes = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
+            charged_bytes = max((charge.data_bytes for charge in self._by_path.get(path, ())), default=0)
+            added_bytes -= max(stored_bytes, charged_bytes)
+        if added_bytes <= 0:
+            return 0, data_bytes
+        return _ENTRY_BYTES + len(path) + added_bytes, data_bytes
 
 
 def _creates_ephemeral(request: object) -> bool:

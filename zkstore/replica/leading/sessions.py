@@ -1,15 +1,15 @@
 """The leader's part in sessions: it opens and resumes them, and knows their owners. `closing` ends them.
 
 A session outlives its connections. It is created and closed by txns, so every server knows it. Only the leader knows
-which server owns it, and only the owner may forward its writes. So those that are still on their way when it moves
-fail, and cannot follow its next read.
+which server owns it, and only the owner may forward its writes. So writes that are still on their way when the session
+moves are refused. They cannot take effect after the client's next read.
 
 Where connections outlive an election, the previous owner could bring such a write to the next leader. So a move is also
 marked by a no-op of the session, and each server that applies it closes the session's older connection.
 
 A Revalidate can arrive after its client has given that server up and settled at another. With leases, a learner first
 announces the client in a Touch, and sends the Revalidate only if the client is still there when the reply comes. So the
-announcements arrive in the order of the client's attempts, and a move ends those that were announced before it.
+announcements arrive in the order of the client's attempts, and a move cancels the attempts announced before it.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class LeaderSessions:
     Attributes:
         owners: maps a session id to the server that its client is connected to, if known.
         opening: sessions whose creation is proposed but not yet applied here. A follower may already have committed it,
-        so their clients can already write.
+            so their clients can already write.
         closer: proposes the txns that end sessions.
     """
 
@@ -80,8 +80,9 @@ class LeaderSessions:
         self._replica = replica
         self._queue = queue
         self._syncs = syncs
-        self._undecided: dict[int, _PendingRevalidation] = {}  # The last one of each session.
-        self._announced: dict[int, tuple[int, ...]] = {}  # By session: the servers in order, from the last move on.
+        self._undecided: dict[int, _PendingRevalidation] = {}  # Each session's latest pending revalidation.
+        # For each session: the server that it last moved to, and then the servers that have announced its client since.
+        self._announced: dict[int, tuple[int, ...]] = {}
         self._attempts: Counter[int] = Counter()  # How many announced Revalidates each learner may still send.
         self.owners: dict[int, int] = {}
         self.opening: set[int] = set()
@@ -104,7 +105,8 @@ class LeaderSessions:
         if not self.touch(session_id) and session_id not in self.opening:
             # A client must not hear that its session has expired before that is so. "Moved" just disconnects it.
             return SessionMovedError.code if session_id in self.closer else SessionExpiredError.code
-        return 0 if self.owners.setdefault(session_id, server_id) == server_id else SessionMovedError.code
+        owner = self.owners.setdefault(session_id, server_id)
+        return 0 if owner == server_id else SessionMovedError.code
 
     def tick(self) -> None:
         """Expire sessions."""
@@ -126,7 +128,7 @@ class LeaderSessions:
         self._propose_session(connection, session_id, timeout_ms, self._replica.make_password())
 
     def open_again(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
-        """Propose a new or upgraded session of this server's that an earlier leader has not created."""
+        """Propose a new or upgraded session of a local client again, because its txn was lost with the last leader."""
         if connection.session_id:
             self._replica.tracker.add(lost.session_id, lost.timeout_ms, self._replica.now_ms)
         self._queue.log_origin(lost.session_id, connection.identities, connection.peer[1])
@@ -142,7 +144,8 @@ class LeaderSessions:
 
         The session is tracked at once, because its client keeps sending requests.
         """
-        replica, session_id = self._replica, connection.session_id
+        replica = self._replica
+        session_id = connection.session_id
         if not (replica.settings.local_sessions_upgrading and local_sessions.creates_ephemeral(opcode, body.rest())):
             return
         timeout_ms, password = sessions.upgrade(replica, connection)
@@ -178,7 +181,8 @@ class LeaderSessions:
         """Start tracking the session and record its owner, unless its close has already been proposed."""
         if session_id not in self.opening:
             return
-        replica, connection = self._replica, proposal.connection
+        replica = self._replica
+        connection = proposal.connection
         self.opening.remove(session_id)
         replica.tracker.add(session_id, timeout_ms, replica.now_ms)
         own_id = replica.settings.server_id
@@ -196,7 +200,9 @@ class LeaderSessions:
 
     def resume(self, connection: ClientConnection, request: ConnectRequest, timeout_ms: int) -> None:
         """Resume a session for a client of this server."""
-        replica, session_id, password = self._replica, request.session_id, request.password or b""
+        replica = self._replica
+        session_id = request.session_id
+        password = request.password or b""
         connection.state = _CONNECTING
 
         def tell(granted_ms: int) -> None:
@@ -212,7 +218,7 @@ class LeaderSessions:
         self.revalidate(session_id, password, timeout_ms, replica.settings.server_id, tell)
 
     def announce(self, session_ids: Sequence[int], server_id: int) -> None:
-        """Note that the clients of these sessions are connecting to a learner. It names an unknown session as 0."""
+        """Note that the clients of these sessions are connecting to a learner. The id 0 means an unknown session."""
         self._attempts[server_id] += len(session_ids)
         for session_id in filter(self._replica.tree.sessions.get, session_ids):
             others = (each for each in self._announced.get(session_id, ()) if each != server_id)
@@ -223,7 +229,7 @@ class LeaderSessions:
         if not self._attempts[server_id] or isinstance(self._replica.keep_alive, NoLeases):
             return False  # That learner has no leases, so it announces nothing.
         self._attempts[server_id] -= 1
-        is_elsewhere = server_id not in self._announced.get(session_id, (server_id,))
+        is_elsewhere = session_id in self._announced and server_id not in self._announced[session_id]
         return is_elsewhere and self._replica.tree.sessions[session_id].password == password
 
     def mark_move(self, session_id: int) -> int:
@@ -238,9 +244,9 @@ class LeaderSessions:
         The callback gets the timeout, or 0 if the session is gone or the password is wrong. It may be called later; see
         `_PendingRevalidation`. The client of a closing session is refused only once its ephemerals are gone.
         """
-        look = partial(self._touch_and_set_owner, session_id, password, timeout_ms, server_id)
+        try_resume = partial(self._touch_and_set_owner, session_id, password, timeout_ms, server_id)
         # An earlier request must not be overtaken, or it would take the session back to a server that it has left.
-        granted_ms = 0 if session_id in self._undecided else look()
+        granted_ms = 0 if session_id in self._undecided else try_resume()
         session = self._replica.tree.sessions.get(session_id)
         if granted_ms or (session is not None and session.password != password):
             tell(granted_ms)
@@ -252,7 +258,7 @@ class LeaderSessions:
         def decide() -> None:
             if self._undecided.get(session_id) is pending:
                 del self._undecided[session_id]
-            tell(look())
+            tell(try_resume())
 
         pending = self._undecided[session_id] = _PendingRevalidation(decide)
         if not self._syncs.queue_if_needed(pending):

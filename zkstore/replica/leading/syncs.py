@@ -21,11 +21,13 @@ class LeaderSyncs:
         self._replica = replica
         self._ensemble = ensemble
         self._queue = queue
+        # Each entry has the ticket of a leadership check, and a local waiter or the link and the reply for a learner.
         self._unconfirmed: deque[tuple[int, SyncWaiter | tuple[int, Synced]]] = deque()
 
     def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:
         """Start a sync, which completes once all proposals are applied and a quorum has confirmed this leader."""
-        sync = PendingSync(self._queue.newest_zxid, False, partial(reply_to_sync, self._replica, connection), xid, body)
+        on_done = partial(reply_to_sync, self._replica, connection)
+        sync = PendingSync(self._queue.newest_zxid, is_confirmed=False, on_done=on_done, xid=xid, body=body)
         return sync if self.queue_if_needed(sync) else None
 
     def sync_learner(self, link: int, message: SyncRequest) -> None:
@@ -38,7 +40,10 @@ class LeaderSyncs:
             self._ensemble.relay(link, reply)
 
     def queue_if_needed(self, waiting: SyncWaiter) -> bool:
-        """Queue `waiting` until all proposals are applied and leadership is confirmed. Return False if they are."""
+        """Queue `waiting` until all proposals are applied and leadership is confirmed.
+
+        Return False, and queue nothing, if there is nothing to wait for.
+        """
         ticket = self._ensemble.confirm_leadership()
         if not ticket and not self._queue.outstanding_count:
             return False
@@ -51,10 +56,14 @@ class LeaderSyncs:
 
     def on_confirmed(self, ticket: int) -> None:
         """Release the requests that waited for this leadership check or an earlier one."""
-        while self._unconfirmed and self._unconfirmed[0][0] <= ticket:
-            _, waiting = self._unconfirmed.popleft()
+        while self._unconfirmed:
+            needed_ticket, waiting = self._unconfirmed[0]
+            if needed_ticket > ticket:
+                break
+            self._unconfirmed.popleft()
             if isinstance(waiting, tuple):
-                self._ensemble.relay(*waiting)
+                link, reply = waiting
+                self._ensemble.relay(link, reply)
             else:
                 waiting.is_confirmed = True
         self._replica.syncs.complete_due(self._replica.tree.zxid)

@@ -6,7 +6,7 @@ session. Any two quorums share a voter, so a lease holds under any leader, and a
     keep_alive   the interface for all other code, and its implementation without leases
     renewal      the side of the client's server: it reports, and sends the client away if no quorum replies
     expiry       the voters' side: when each session was last active, and the leader's check
-    host         what these need of the replica and the ensemble
+    host         the parts of the replica and the ensemble that these modules use
 
 `zkstore manual consensus` has the rules, and the argument for them.
 """

@@ -1,4 +1,7 @@
-"""What leases need of the replica and the ensemble, which are built on them and so cannot be imported here."""
+"""The parts of the replica and the ensemble that leases use.
+
+They are protocols, because the real classes import this package, and so cannot be imported here.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ SESSIONS_PER_MESSAGE: Final = 4_096
 
 
 class LeaseHost(Protocol):
-    """A part of `ReplicaState`."""
+    """The part of `ReplicaState` that leases need."""
 
     by_session: dict[int, ClientConnection]
     connections: dict[ClientConnection, None]
@@ -37,7 +40,7 @@ class LeaseHost(Protocol):
 
 
 class Voters(Protocol):
-    """A part of `quorum_contact.QuorumContact`."""
+    """The part of `quorum_contact.QuorumContact` that leases need."""
 
     state: PeerState
 
@@ -49,5 +52,8 @@ class Voters(Protocol):
 
 
 def first_ticket(replica: LeaseHost) -> int:
-    """Return a number that this server has not used before its restart, so that a late reply matches nothing."""
+    """Return the first ticket for this process's messages, from the wall clock.
+
+    Tickets must not repeat after a restart. Otherwise a late reply to the previous process could confirm a new message.
+    """
     return max(0, replica.time_ms) << 12

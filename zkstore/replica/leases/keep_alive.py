@@ -20,7 +20,10 @@ from zkstore.replica.waiting import NEVER_MS, Hold
 @compiled
 @final
 class NoLeases:
-    """ZooKeeper's way: learners name their active sessions in Pongs, and the leader alone expires the others."""
+    """Keeps sessions alive as ZooKeeper does. `Leases` describes the methods.
+
+    Learners list their active sessions in Pongs, and the leader expires silent sessions without asking anybody.
+    """
 
     __slots__ = ("_replica", "rounding_ms")
 
@@ -38,7 +41,7 @@ class NoLeases:
         """Do nothing: the leader renews the session when it replies."""
 
     def hold(self, connection: ClientConnection, *, is_ping: bool = False) -> None:
-        """Hold nothing, and owe no reply."""
+        """Do nothing: without leases, no request or ping waits for a renewal."""
 
     def release(self, connection: ClientConnection) -> None:
         """Let a connection's held requests go on."""
@@ -64,7 +67,7 @@ class NoLeases:
 
     @compiled
     def send(self, voters: Voters, now_ms: i64) -> None:
-        """Send nothing: the next Pong has the news."""
+        """Send nothing: the next Pong lists the active sessions."""
 
     def take_for_pong(self) -> tuple[int, ...]:
         """Return the sessions that have been active since the last call."""

@@ -1,12 +1,27 @@
-"""Renews the leases of a server's own clients, and sends those away whose sessions it can no longer keep alive.
+"""Renews the leases of a server's own clients, and disconnects the clients whose sessions it cannot keep alive.
 
-A client gives its server up after two thirds of its timeout without a reply, and needs the last third to move. So,
-counted from the last report that a quorum has confirmed, plus the voters' grace:
+A reply tells a client that its session, and so its locks, are alive. A server that is cut off cannot know that. So each
+server sends the voters a *report* (a Touch) of its active sessions, and each voter grants them their timeout
+(`expiry`). Once a quorum has confirmed a report, the server holds a *lease* on its sessions, and may reply.
+
+A client gives its server up after two thirds of its timeout without a reply, and needs the last third to move. So these
+times apply, counted from the last confirmed report, plus the voters' grace:
 
     up to 1/3 of the timeout   the server replies at once (`ClientConnection.lease_ms`)
     after that                 new requests and pings wait for the next confirmation
     at 2/3                     a server that gets none closes the connection
     at 3/3                     the session may expire
+
+Invariants:
+
+- A lease counts from when its report was first sent, and a grant from when the report arrived. So a delay in the
+  network can only shorten the lease or lengthen the grant.
+- A lease whose grants may have run out is not renewed, because the leader may have decided on the expiry meanwhile.
+- A session is resumed only after a quorum has confirmed a report, and has shown that no newer leader exists.
+
+For example, the timeout is 12 s and the grace is 1 s. A report is sent at 0 s and confirmed, and then the server is cut
+off. It replies until 5 s, and closes the connection at 9 s. The grants last until 13 s. Even a client that misses the
+close gives up by then: 8 s after the last reply.
 """
 
 from __future__ import annotations
@@ -43,10 +58,17 @@ class _Newcomer(NamedTuple):
 
 @dataclass(slots=True)
 class _Report:
-    """A Touch in flight, and the promised epoch of each voter that has replied.
+    """A Touch in flight.
 
-    `tickets` has one for each time that it was sent, and `prompt` the voters that have answered the last one at once.
-    `pass_back` is set if a leader sends it for a learner, which repeats it itself.
+    Attributes:
+        sent_ms, repeated_ms: when the report was first sent, and when it was last sent.
+        timeouts_ms: the connections whose leases the report renews, with their timeouts.
+        newcomers: the connections that wait for this report to resume their sessions.
+        pass_back: replies to the learner, if the leader sends the report on a learner's behalf. The leader does not
+            repeat such a report, because the learner does.
+        epochs: the promised epoch of each voter that has replied.
+        tickets: one ticket for each time that the report was sent.
+        prompt: the voters that have answered the last ticket within `Expiry.round_ms`.
     """
 
     message: Touch
@@ -67,8 +89,10 @@ class Leases:
 
     Attributes:
         expiry: this server's side as a voter.
-        round_trip_ms: how long the last confirmed report has taken. A distant server is not cut off.
-        rounding_ms: to what the leader rounds deadlines up. The voters' grace and their check take most of the tick.
+        round_trip_ms: how long the last confirmed report has taken. Timeouts allow for it, so that a distant server
+            does not consider itself cut off.
+        rounding_ms: the leader rounds sessions' deadlines up to a multiple of this. It is small, because the voters'
+            grace and the check take most of the tick within which a session must expire.
     """
 
     __slots__ = (
@@ -81,20 +105,21 @@ class Leases:
         self._replica = replica
         self._touched: dict[int, None] = replica.touched
         self._due_ms: i64 = replica.now_ms
-        self._unconfirmed_since_ms = 0  # by the running clock, because it blames the voters
+        self._unconfirmed_since_ms = 0  # On the running clock, so that this server's own pause does not count.
         self._report_ms = replica.settings.tick_ms // _REPORTS_PER_TICK
         self.round_trip_ms = 0
         self.rounding_ms = max(1, self._report_ms // 2)
         self._tickets = count(first_ticket(replica))
-        self._reports: dict[int, _Report] = {}
+        # These three hold reports by their first tickets.
+        self._reports: dict[int, _Report] = {}  # No quorum has confirmed them yet.
         self._confirmed: dict[int, _Report] = {}  # Their newcomers still wait for the leader, however late it is.
-        self._passed_on: dict[int, _Report] = {}
+        self._passed_on: dict[int, _Report] = {}  # This leader has sent them for learners.
         self._newcomers: list[_Newcomer] = []
         self._connecting: dict[int, tuple[ClientConnection, int]] = {}  # By session, with the timeout.
         self._owed_pings: dict[ClientConnection, int] = {}
 
     def start(self) -> None:
-        """Give all connections a lease, because all members have come to keep connections through elections."""
+        """Give all connections a lease. Call this once all members keep their connections through elections."""
         for connection in self._replica.by_session.values():
             self.begin(connection, connection.timeout_ms, self._replica.now_ms)
 
@@ -112,21 +137,24 @@ class Leases:
 
     @compiled
     def begin(self, connection: ClientConnection, timeout_ms: int, since_ms: int) -> None:
-        """Give a connection a lease, because a quorum knows that its client was active at that time."""
+        """Give a connection a lease, because a quorum knows that its client was active at `since_ms`."""
         lease_ms = since_ms + self.expiry.grace_ms + timeout_ms // 3
-        # A later report may have come first.
-        if not (connection.is_local or lease_ms < connection.lease_ms < NEVER_MS):
+        # A later report may have been confirmed first. NEVER_MS means that the connection has no lease yet.
+        has_longer_lease: bool = lease_ms < connection.lease_ms < NEVER_MS
+        if not connection.is_local and not has_longer_lease:
             connection.lease_ms = lease_ms
 
     @compiled
     def renew_while_connecting(self, connection: ClientConnection, session_id: int, timeout_ms: int) -> None:
         """Keep a session alive while its handshake waits for the leader, because its client cannot ping yet."""
-        self.begin(connection, timeout_ms, self._replica.now_ms)  # A quorum will have confirmed that before the reply.
+        # No quorum backs this lease yet. That is safe, because the handshake gets its reply only after one does.
+        self.begin(connection, timeout_ms, self._replica.now_ms)
         self._connecting[session_id] = connection, timeout_ms
 
     def hold(self, connection: ClientConnection, *, is_ping: bool = False) -> None:
         """Ask for a renewal, and let the connection's new requests, or the reply to a ping, wait for `release`."""
-        self._touched[connection.session_id], self._due_ms = None, self._replica.now_ms
+        self._touched[connection.session_id] = None
+        self._due_ms = self._replica.now_ms
         if is_ping:
             self._owed_pings[connection] = self._owed_pings.get(connection, 0) + 1
         elif connection.flow.hold is None:
@@ -135,7 +163,8 @@ class Leases:
     @compiled
     def keep_request(self, proposal: Proposal, connection: ClientConnection, body: Reader) -> None:
         """Keep what `failover` needs to propose a write again."""
-        proposal.request, proposal.identities = body.rest(), connection.identities
+        proposal.request = body.rest()
+        proposal.identities = connection.identities
 
     @compiled
     def drop(self, connection: ClientConnection) -> None:
@@ -147,8 +176,10 @@ class Leases:
     ) -> None:
         """Call `proceed` once a quorum has the next report, and has shown that no later leader exists.
 
-        Otherwise a server that is cut off would tell a client that its session lives, while the others expire it. A
-        learner sends that report through the leader. On a stuck link, a Revalidate would outlast the client's patience.
+        Otherwise a server that is cut off would tell a client that its session lives, while the others expire it.
+
+        A learner sends that report through the leader, which also tests the link. A Revalidate on a stuck link could
+        arrive after the client has given up, and take the session away from the client's next server.
         """
         connection.state = ConnectionState.CONNECTING
         if session_id:
@@ -158,7 +189,8 @@ class Leases:
     def take_newcomers(self) -> list[_Newcomer]:
         """Remove and return the connections that wait to resume a session."""
         taken = [each for report in self._unanswered() for each in report.newcomers] + self._newcomers
-        self._newcomers, self._confirmed = [], {}
+        self._newcomers = []
+        self._confirmed = {}
         for report in self._reports.values():
             report.newcomers = []
         return taken
@@ -174,12 +206,13 @@ class Leases:
 
     @compiled
     def renew(self, timeouts_ms: dict[ClientConnection, int], since_ms: int) -> None:
-        """Renew the leases that a report of that time has asked for."""
+        """Renew these connections' leases, because a quorum has confirmed the report that was sent at `since_ms`."""
         now_ms = self._replica.now_ms
         connection: ClientConnection
         for connection, timeout_ms in timeouts_ms.items():
             before_ms = connection.lease_ms
-            if end_if_outdated(connection, timeout_ms, now_ms):  # The leader may have checked before this report.
+            # If the old grants have run out, a quorum may have agreed to the expiry before this report arrived.
+            if end_if_outdated(connection, timeout_ms, now_ms):
                 continue
             self.begin(connection, timeout_ms, since_ms)
             if now_ms > before_ms:
@@ -198,8 +231,9 @@ class Leases:
             replica.gate.release(connection)
 
     def send_away(self, thirds: int) -> None:
-        """Close the connections whose leases have ended so many thirds of their timeouts ago."""
-        replica, now_ms = self._replica, self._replica.now_ms
+        """Close the connections whose leases ended at least `thirds` thirds of their session timeout ago."""
+        replica = self._replica
+        now_ms = replica.now_ms
         late = [each for each in replica.by_session.values() if now_ms - each.lease_ms >= thirds * each.timeout_ms // 3]
         replica.close_all(late, "no quorum has renewed their sessions")
 
@@ -216,7 +250,7 @@ class Leases:
 
     def timeout_ms(self, session_id: int) -> int:
         """Return the timeout that a session's client has negotiated last."""
-        return self.expiry.last_active(session_id)[1]
+        return self.expiry.last_active(session_id).timeout_ms
 
     def expiry_wait_ms(self, session_id: int) -> int:
         """See `Expiry.wait_ms`."""
@@ -224,7 +258,7 @@ class Leases:
 
     @property
     def next_due_ms(self) -> int:
-        """When the next report is due. One in flight is repeated at the next tick, whenever that comes."""
+        """When the next report is due. A report in flight is repeated at the next tick, whenever that comes."""
         has_work = self._touched or self._newcomers or self._confirmed or self.unconfirmed_ms > self.expiry.round_ms
         return self._due_ms if has_work else NEVER_MS
 
@@ -235,7 +269,7 @@ class Leases:
 
     @compiled
     def send(self, voters: Voters, now_ms: i64) -> None:
-        """Send the report and the check that are due. Every turn passes here."""
+        """Send the report and the expiry check, if they are due. This is called in every turn, so it must be cheap."""
         # Newcomers need not wait for the next report, unless the leader is late: each report would add to its load.
         is_urgent = self._newcomers and len(self._confirmed) < _IN_FLIGHT_MAX
         is_due = is_urgent or (now_ms >= self._due_ms and (self._touched or self._newcomers))
@@ -245,38 +279,59 @@ class Leases:
             self.expiry.check_overdue(voters)
 
     def _report(self, voters: Voters) -> None:
-        replica, now_ms = self._replica, self._replica.now_ms
+        """Send the next report, which names the newcomers and the sessions that have been active."""
+        replica = self._replica
+        now_ms = replica.now_ms
+        newcomers = self._newcomers[:SESSIONS_PER_MESSAGE]
+        self._newcomers = self._newcomers[SESSIONS_PER_MESSAGE:]
+        by_timeout, timeouts_ms = self._take_active(newcomers)
+        if not (self._touched or self._newcomers):
+            self._due_ms = now_ms + self._report_ms
+        if not (by_timeout or newcomers):
+            return
+
+        sessions = tuple((timeout_ms, tuple(ids)) for timeout_ms, ids in by_timeout.items())
+        resumed = tuple(each.session_id for each in newcomers)
+        message = Touch(TOUCH, next(self._tickets), age_ms=0, sessions=sessions, resumed=resumed)
+        if not self._reports:
+            self._unconfirmed_since_ms = replica.running_ms()
+        self._reports[message.ticket] = report = _Report(message, now_ms, now_ms, timeouts_ms, newcomers)
+        report.tickets.append(message.ticket)
+
+        if newcomers and voters.state.role != LEADING:
+            voters.send_on_links(message)
+        self._broadcast(voters, message)
+
+    def _take_active(self, newcomers: list[_Newcomer]) -> tuple[dict[int, list[int]], dict[ClientConnection, int]]:
+        """Take the sessions for one report.
+
+        Return their ids by timeout, and the timeout of each connection whose lease the report will renew.
+        """
+        replica = self._replica
         by_timeout: defaultdict[int, list[int]] = defaultdict(list)
-        timeouts_ms = {}
-        newcomers, self._newcomers = self._newcomers[:SESSIONS_PER_MESSAGE], self._newcomers[SESSIONS_PER_MESSAGE:]
         for newcomer in newcomers:
             if newcomer.session_id:
                 self._touched.pop(newcomer.session_id, None)
                 by_timeout[newcomer.timeout_ms].append(newcomer.session_id)
+
+        timeouts_ms = {}
         for session_id in list(islice(self._touched, SESSIONS_PER_MESSAGE)):
             del self._touched[session_id]
             connection = replica.by_session.get(session_id)
-            client = self._connecting.get(session_id) if connection is None else (connection, connection.timeout_ms)
-            if client is not None and not client[0].is_local:
-                connection, timeout_ms = client
+            if connection is None:
+                connection, timeout_ms = self._connecting.get(session_id, (None, 0))
+            else:
+                timeout_ms = connection.timeout_ms
+
+            if connection is not None and not connection.is_local:
                 timeouts_ms[connection] = timeout_ms
                 by_timeout[timeout_ms].append(session_id)
             elif session_id in replica.tree.sessions:
                 by_timeout[self.timeout_ms(session_id)].append(session_id)
-        if not (self._touched or self._newcomers):
-            self._due_ms = now_ms + self._report_ms
-        if by_timeout or newcomers:
-            sessions = tuple((timeout_ms, tuple(ids)) for timeout_ms, ids in by_timeout.items())
-            message = Touch(TOUCH, next(self._tickets), 0, sessions, tuple(each.session_id for each in newcomers))
-            if not self._reports:
-                self._unconfirmed_since_ms = replica.running_ms()
-            self._reports[message.ticket] = report = _Report(message, now_ms, now_ms, timeouts_ms, newcomers)
-            report.tickets.append(message.ticket)
-            if newcomers and voters.state.role != LEADING:
-                voters.send_on_links(message)
-            self._broadcast(voters, message)
+        return by_timeout, timeouts_ms
 
     def _broadcast(self, voters: Voters, message: Touch) -> None:
+        """Send a report to the other voters, and answer it here too."""
         voters.send_to_voters(message)
         self.on_touched(voters, self._replica.settings.server_id, self.answer(voters, message))
 
@@ -286,14 +341,18 @@ class Leases:
         self._confirmed = {ticket: each for ticket, each in self._confirmed.items() if _still_waiting(each.newcomers)}
         for report in self._unanswered():
             if now_ms - report.repeated_ms >= self.expiry.round_ms:
+                # Without its age, each repeat would restart the timeouts of clients that may have died since.
                 message = report.message._replace(ticket=next(self._tickets), age_ms=now_ms - report.sent_ms)
-                report.repeated_ms, report.prompt = now_ms, set()
+                report.repeated_ms = now_ms
+                report.prompt = set()
                 report.tickets = [*report.tickets[-_TICKETS_MAX:], message.ticket]
                 voters.send_on_links(message)
                 self._broadcast(voters, message)
+
         since_ms = now_ms - voters.state.settings.sync_ms
         self._passed_on = {ticket: each for ticket, each in self._passed_on.items() if each.sent_ms >= since_ms}
         self._newcomers = _still_waiting(self._newcomers)
+
         for session_id, (connection, _) in list(self._connecting.items()):
             if connection.state is not ConnectionState.CONNECTING:
                 del self._connecting[session_id]
@@ -303,16 +362,21 @@ class Leases:
             self.forget_departed()
 
     def forget_departed(self) -> None:
-        """Report no client that has left. After a delay, it would pass for being active."""
+        """Leave clients that have disconnected out of the next report.
+
+        That report is late, so the voters would take their old activity for new, and prolong dead sessions.
+        """
         for session_id in self._touched.keys() - self._replica.by_session.keys():
             del self._touched[session_id]
 
     def pass_on(self, voters: Voters, learner: int, touch: Touch, reply: Callable[[Touched], None]) -> None:
         """As the leader, get a quorum for a learner that reaches none by itself, or that has newcomers.
 
-        The learner counts at once, which saves a round trip. Its link brings it the report ahead of the reply.
+        The learner's own grant is counted at once, which saves a round trip. That is safe, because the link delivers
+        the report to the learner before the leader's reply.
         """
-        message, now_ms = touch._replace(ticket=next(self._tickets)), self._replica.now_ms
+        message = touch._replace(ticket=next(self._tickets))
+        now_ms = self._replica.now_ms
         touched = Touched(TOUCHED, touch.ticket, voters.state.epoch)
         report = self._passed_on[message.ticket] = _Report(message, now_ms, now_ms, pass_back=lambda: reply(touched))
         report.epochs[learner] = voters.state.epoch
@@ -333,8 +397,10 @@ class Leases:
 
     def answer(self, voters: Voters, touch: Touch) -> Touched:
         """Grant the sessions of a report their timeout."""
-        tracker, now_ms = self._replica.tracker, self._replica.now_ms
-        self.expiry.withdraw(() if touch.age_ms else touch.resumed)
+        tracker = self._replica.tracker
+        now_ms = self._replica.now_ms
+        if not touch.age_ms:  # A repeated report must not withdraw the grants that were given since it was first sent.
+            self.expiry.withdraw(touch.resumed)
         for timeout_ms, session_ids in touch.sessions:
             self.expiry.grant(session_ids, timeout_ms, touch.age_ms)
             # Servers switch to leases one by one. A leader that has not yet done so goes by its tracker alone.
@@ -344,25 +410,30 @@ class Leases:
         return Touched(TOUCHED, touch.ticket, voters.state.promised_epoch, voters.state.newest_config_version)
 
     def on_touched(self, voters: Voters, server_id: int, touched: Touched, *, is_of_quorum: bool = False) -> None:
-        """Take a voter's reply, or with `is_of_quorum` that of a leader which has passed the report on.
+        """Count a voter's reply to a report. With `is_of_quorum`, the leader replies on behalf of a quorum.
 
         A voter that knows newer members does not count. Every quorum of the old voters includes one once the change is
         committed, so a server that has missed it renews no lease that the new voters would not honour.
         """
-        own = (each for each in self._unanswered() if touched.ticket in each.tickets)
-        report, state = next(own, None) or self._passed_on.get(touched.ticket), voters.state
+        state = voters.state
+        report = self._report_with(touched.ticket)
         if report is None or (touched.config_version or 0) > state.newest_config_version:
             return
+
         report.epochs[server_id] = touched.promised_epoch
-        if touched.ticket in report.tickets[-1:] and self._replica.now_ms - report.repeated_ms < self.expiry.round_ms:
+        is_last_ticket = touched.ticket in report.tickets[-1:]
+        if is_last_ticket and self._replica.now_ms - report.repeated_ms < self.expiry.round_ms:
             report.prompt.add(server_id)
+
+        # If a quorum has promised no newer epoch, no newer leader existed when the report was sent.
         is_current = state.has_quorum({each for each, epoch in report.epochs.items() if epoch <= state.epoch})
         if report.pass_back is not None:
             if is_current:
                 del self._passed_on[touched.ticket]
                 report.pass_back()
         elif is_of_quorum or _is_confirmed(state, report, is_current=is_current):
-            if self._confirmed.pop(report.message.ticket, None) is None:
+            earlier_confirmation = self._confirmed.pop(report.message.ticket, None)
+            if earlier_confirmation is None:
                 del self._reports[report.message.ticket]
                 self._unconfirmed_since_ms = self._replica.running_ms()
                 self.round_trip_ms = min(self._replica.now_ms - report.sent_ms, state.settings.sync_ms // 2)
@@ -371,6 +442,13 @@ class Leases:
                 self._admit(report.newcomers, report.sent_ms)
             elif report.newcomers:
                 self._confirmed[report.message.ticket] = report
+
+    def _report_with(self, ticket: int) -> _Report | None:
+        """Return the report that was sent with this ticket, if it still waits for replies."""
+        for report in self._unanswered():
+            if ticket in report.tickets:
+                return report
+        return self._passed_on.get(ticket)
 
 
 @compiled
@@ -387,10 +465,14 @@ def _still_waiting(newcomers: list[_Newcomer]) -> list[_Newcomer]:
 
 
 def _is_confirmed(state: PeerState, report: _Report, *, is_current: bool) -> bool:
-    """Return whether the grants for a report will last.
+    """Return whether a quorum has given grants for a report, and a voter's restart cannot have erased them.
 
-    Between two slow replies, the first voter may have restarted, and have heard from the second that nothing was
-    granted. That is harmless if the leader holds a grant too, because its successors restart all timeouts.
+    Suppose that voter A replies, restarts, and recovers its grants from voter B before the report reaches B. Then B
+    replies too, but A's grant is gone. So replies from two or more other voters count only in two cases:
+
+    - They came within one round, which is how long a restarted voter waits before it recovers.
+    - The current leader is among the voters. It expires nothing against its own grant, and a new leader restarts all
+      timeouts.
     """
     if len(report.epochs.keys() - {state.settings.server_id}) < 2:
         return state.has_quorum(set(report.epochs))

@@ -7,6 +7,7 @@ connection that ends is read at once. Paths are estimated from samples of the re
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
 from heapq import nlargest
 from itertools import islice
 from typing import Final, NamedTuple, Protocol, final
@@ -67,6 +68,16 @@ class Minute(NamedTuple):
     slowest: list[SlowRequest]
 
 
+@dataclass(slots=True)
+class _ShortUsage:
+    """The total usage of one client's short-lived connections."""
+
+    work_ns: int = 0
+    requests: int = 0
+    transferred_bytes: int = 0
+    events: int = 0
+
+
 class Namespaces:
     """The sampled bytes of reads and writes by namespace, which is a path's first name, for ZooKeeper's metrics."""
 
@@ -99,12 +110,12 @@ class Namespaces:
 @compiled
 @final
 class Load:
-    """One server's load. Nothing is closed into periods unless the server calls `tick`.
+    """One server's load. Periods end only if the server calls `tick`.
 
     Attributes:
         requests: samples requests by `Turns.work_ns`. The request path calls `sample_request` when that is due.
         recent: the periods of the last seconds, oldest first. They do not change any more.
-        minutes: those of the last hour, oldest first. The last one is still growing.
+        minutes: the minutes of the last hour, oldest first. The last minute is still growing.
     """
 
     __slots__ = (
@@ -125,9 +136,9 @@ class Load:
         self.minutes: tuple[Minute, ...] = ()
         self._open = Period(replica.time_ms)
         self._opened_ms = replica.now_ms
-        self._short: dict[tuple[str, str], list[int]] = {}
+        self._short: dict[tuple[str, str], _ShortUsage] = {}  # by host and identity
         self._slowest: list[SlowRequest] = []
-        self._figures = (0, 0, 0)
+        self._figures = (0, 0, 0)  # The totals of writes, their latency and slow requests when the last period ended.
         self._is_closing = False
 
     # --- paths ------------------------------------------------------------------------------------
@@ -138,10 +149,15 @@ class Load:
         weight = self.requests.weigh(begin_ns, replica.turns.work_ns)
         if not weight:
             return
-        work_ms, size = (replica.turns.work_ns - begin_ns) / _NS_PER_MS, body.remaining
-        if not sent and connection.waiting and type(last := connection.waiting[-1]) is Deferred:
-            sent = last.reply_bytes
-        parts, client = parts_of(opcode, body), Client.of(connection)
+        work_ms = (replica.turns.work_ns - begin_ns) / _NS_PER_MS
+        size = body.remaining
+        if not sent and connection.waiting:
+            last = connection.waiting[-1]
+            if type(last) is Deferred:  # The reply is not built yet, so its estimate counts.
+                sent = last.reply_bytes
+
+        parts = parts_of(opcode, body)
+        client = Client.of(connection)
         count = sum([part.times for part in parts])
         part_bytes = round((4 + connection.xid_bytes + size) / count), round(sent / count)
         for part in self.requests.thin(parts, weight):
@@ -155,8 +171,10 @@ class Load:
     def on_long_read(self, connection: ClientConnection, started_ms: int, begun_ms: int, work_ns: int) -> None:
         """Account for the work of `stats.last_request`, which was done after its turn. See `SlowLog.add_read`."""
         if frame := connection.stats.last_request:
-            self._add(Client.of(connection), describe(connection, frame)[0], (work_ns / _NS_PER_MS, 0, 0, 0, 0))
-            if (now_ms := self._replica.now_ms) - started_ms >= self.slow.threshold_ms:
+            part, _ = describe(connection, frame)
+            self._add(Client.of(connection), part, (work_ns / _NS_PER_MS, 0, 0, 0, 0))
+            now_ms = self._replica.now_ms
+            if now_ms - started_ms >= self.slow.threshold_ms:
                 self.slow.add_read(connection, frame, started_ms, begun_ms, now_ms)
 
     @compiled
@@ -188,20 +206,24 @@ class Load:
         if connection.stats.counted is not None or connection.stats.work_ns > _SHORT_WORK_NS_MAX:
             self._read(connection, 0.0)
             return
-        key = connection.peer[0], "" if len(connection.identities) == 1 else identity_text(connection)
-        sums: list[int] | None = self._short.get(key)
+
+        host, _ = connection.peer
+        identity = "" if len(connection.identities) == 1 else identity_text(connection)
+        key = host, identity
+        sums = self._short.get(key)
         if sums is None:
             if len(self._short) >= _CONNECTIONS_PER_SLICE:
                 self._add_short()
-            sums = self._short[key] = [0, 0, 0, 0]
-        sums[0] += connection.stats.work_ns
-        sums[1] += connection.stats.received
-        sums[2] += connection.stats.transferred_bytes
-        sums[3] += connection.stats.events
+            sums = self._short[key] = _ShortUsage()
+        sums.work_ns += connection.stats.work_ns
+        sums.requests += connection.stats.received
+        sums.transferred_bytes += connection.stats.transferred_bytes
+        sums.events += connection.stats.events
 
     def _add_short(self) -> None:
-        for (host, identity), (work_ns, *counts) in self._short.items():
-            self._open.clients.add(Client(host, identity, SHORT_SESSIONS), (work_ns / _NS_PER_MS, *counts, 0))
+        for (host, identity), sums in self._short.items():
+            usage = (sums.work_ns / _NS_PER_MS, sums.requests, sums.transferred_bytes, sums.events, 0)
+            self._open.clients.add(Client(host, identity, SHORT_SESSIONS), usage)
         self._short = {}
 
     def _read(self, connection: ClientConnection, watch_seconds: float) -> Usage:
@@ -226,12 +248,16 @@ class Load:
         return per_second(connection.stats.usage or NO_USAGE, self.recent[-1].duration_ms if self.recent else 0)
 
     def _sample_watches(self, connection: ClientConnection, distance: int, seconds: float) -> int:
-        """Sample one in `distance` of all connections' watches. Return this one's number of watches."""
+        """Sample a connection's watches, and return their number.
+
+        Across all connections, one watch in every `distance` is sampled.
+        """
         count = 0
         for held, some in self._replica.watches.held_by(connection):
             count += held
             wanted, self._watch_credit = divmod(self._watch_credit + held, distance)
-            for path in (paths := _spread(some, min(wanted, _WATCH_SAMPLES))):
+            paths = _spread(some, min(wanted, _WATCH_SAMPLES))
+            for path in paths:
                 usage = (0, 0, 0, 0, wanted * distance * seconds / len(paths))
                 self._add(Client.of(connection), Part("watch", shortened(path)), usage)
         return count
@@ -240,7 +266,8 @@ class Load:
 
     def tick(self, outstanding: int, cpu_s: float) -> list[SlowRequest]:
         """Start closing the period if it is due. `cpu_s` is the time since the last call. Return new slow requests."""
-        replica, period = self._replica, self._open
+        replica = self._replica
+        period = self._open
         period.cpu_s += cpu_s
         period.outstanding = max(period.outstanding, outstanding)
         period.connections = max(period.connections, len(replica.connections))
@@ -254,8 +281,10 @@ class Load:
 
     def _close_period(self) -> Iterator[None]:
         replica = self._replica
-        duration_ms, self._opened_ms = replica.now_ms - self._opened_ms, replica.now_ms
-        seconds, distance = duration_ms / 1000, 1 + replica.watches.watch_count // _WATCH_SAMPLES
+        duration_ms = replica.now_ms - self._opened_ms
+        self._opened_ms = replica.now_ms
+        seconds = duration_ms / 1000
+        distance = 1 + replica.watches.watch_count // _WATCH_SAMPLES
         for number, connection in enumerate(list(replica.connections), 1):
             if connection in replica.connections:
                 watches = self._sample_watches(connection, distance, seconds) + replica.mirrors.count_of(connection)
@@ -265,15 +294,18 @@ class Load:
             if not number % _CONNECTIONS_PER_SLICE:
                 yield
         self._add_short()
+
         period, self._open = self._open, Period(replica.time_ms)
-        period.duration_ms, period.znodes = duration_ms, len(replica.tree.records)
+        period.duration_ms = duration_ms
+        period.znodes = len(replica.tree.records)
         figures = replica.stats.update_count, replica.stats.update_total_ms, self.slow.count
         period.writes, period.write_latency_ms, period.slow_requests = (
             max(0, now - before) for now, before in zip(figures, self._figures, strict=True)
         )
         self._figures = figures
         self.adapt(seconds)
-        self.recent = (*self.recent, period)[-max(1, round(RECENT_MS / duration_ms)) :]
+        recent_count = max(1, round(RECENT_MS / duration_ms))
+        self.recent = (*self.recent, period)[-recent_count:]
         yield
         yield from self._add_to_minute(period)
         self._is_closing = False
@@ -283,14 +315,16 @@ class Load:
         middle_ms = self._replica.time_ms - period.duration_ms // 2
         start_ms = middle_ms - middle_ms % MINUTE_MS
         if not minutes or minutes[-1].period.time_ms != start_ms:
-            for table in minutes[-1].period.tables if minutes else ():
-                table.shrink(_LEADERS_OF_MINUTE)
-                yield
+            if minutes:
+                for table in minutes[-1].period.tables:
+                    table.shrink(_LEADERS_OF_MINUTE)
+                    yield
             # The wall clock may have been set, in either direction.
             kept = [each for each in minutes if 0 < start_ms - each.period.time_ms <= MINUTES * MINUTE_MS]
             self.minutes = (*kept, Minute(Period(start_ms), []))
         minute = self.minutes[-1]
-        minute.slowest[:], self._slowest = _slowest([*minute.slowest, *self._slowest]), []
+        minute.slowest[:] = _slowest([*minute.slowest, *self._slowest])
+        self._slowest = []
         for _ in minute.period.merge(period):
             yield
 
@@ -303,8 +337,10 @@ def per_second(usage: Usage, duration_ms: int) -> dict[str, float]:
 
 def _spread(paths: Collection[bytes], count: int) -> list[bytes]:
     """Return up to `count` of the paths, evenly spaced."""
-    step = max(1, len(paths) // count) if count else 0
-    return list(islice(paths, step // 2, step * count, step)) if count else []
+    if not count:
+        return []
+    step = max(1, len(paths) // count)
+    return list(islice(paths, step // 2, step * count, step))
 
 
 def _slowest(entries: list[SlowRequest]) -> list[SlowRequest]:

@@ -1,6 +1,7 @@
 """Folds paths into patterns such as `/tables/*/log`, so that many similar znodes are ranked as one.
 
-Numbers, UUIDs, hashes and addresses become `*` at once. Names become `*` once their parent is seen to have very many.
+Numbers, UUIDs, hashes and addresses become `*` at once. Other names become `*` once their parent is seen to have very
+many children.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ _DEPTH_MAX: Final = 12
 _NAMES_MAX: Final = 4_096
 _ANY: Final = b"*"
 _CUT: Final = b"..."
-# An id must stand apart from other letters, so that `cafe` and `node7` keep theirs.
+# An id must not touch other letters, so that names such as `cafe` and `node7` keep their letters.
 _ID: Final = re.compile(
     rb"(?<![a-z0-9])(?:"
     rb"(?=[-0-9a-f]{16})[0-9a-f]+(?:-[0-9a-f]+){2,}"  # a UUID
@@ -56,7 +57,8 @@ class Patterns:
     def fold(self, path: bytes) -> bytes:
         """Return the pattern of a path that is `shortened`, and remember its names."""
         if self._count > _NAMES_MAX:
-            self._root, self._count = {}, 0
+            self._root = {}
+            self._count = 0
         names = _ADJACENT.sub(_ANY, _ID.sub(_ANY, path)).split(b"/")
         if len(names) > _DEPTH_MAX:
             names[_DEPTH_MAX:] = [_CUT]
@@ -68,19 +70,27 @@ class Patterns:
             if name not in known:
                 known[name] = {}
                 self._count += 1
-            names[index], known = name, known[name]
+            names[index] = name
+            known = known[name]
         return b"/".join(names)
 
     def refold(self, pattern: bytes) -> bytes:
         """Fold the siblings that have become too many since `pattern` was made. Any thread may call this."""
-        names, known = pattern.split(b"/"), self._root
+        names = pattern.split(b"/")
+        known = self._root
         for index, name in enumerate(names):
             plain = _ADJACENT.sub(_ANY, _HEX_PREFIX.sub(_ANY, name))  # Some hex ids look like a name and a number.
-            names[index] = _ANY if _is_folded(known, name, index) else plain if plain in known else name
+            if _is_folded(known, name, index):
+                names[index] = _ANY
+            elif plain in known:
+                names[index] = plain
             known = known.get(names[index], {})
         return b"/".join(names)
 
 
 def _is_folded(siblings: _Names, name: bytes, depth: int) -> bool:
-    """/zookeeper keeps its name, because not everybody who sees the other paths may see those below it."""
+    """Return whether a name becomes `*` because it has too many siblings.
+
+    /zookeeper keeps its name, because a user who may see the other paths may not be allowed to see the paths below it.
+    """
     return len(siblings) >= SIBLINGS_MAX and (depth, name) != (1, b"zookeeper")

@@ -56,28 +56,33 @@ class Sampler:
         self._items += weight
         self._length += weight * (end - begin)
         self._samples_left -= 1
-        if self._samples_left < 0:  # A burst must not wait for `adapt`, and no sample may outweigh what came before.
+        if self._samples_left < 0:
+            # A burst has used up the samples before `adapt` could react. The distance grows only with the work so far,
+            # so that no single sample outweighs all earlier ones.
             self._distance = min(self._distance_max, max(self._distance, self._length / _BURST_DIVISOR))
         self.due = end + self._next_distance()
         return weight
 
     def thin(self, parts: list[Part], weight: float) -> list[Part]:
-        """Return a random run of a sample's parts, which stands for all of them.
+        """Return some consecutive parts of a sampled request, chosen at random and weighted to stand for all parts.
 
-        Accounting for a part costs more than executing it. The more requests a sample stands for, the fewer it needs.
+        Accounting for a part costs more than executing it. So the more requests a sample stands for, the fewer of its
+        parts are kept.
         """
         count = ceil(len(parts) / weight)
         if count >= len(parts):
             return parts
         start = int(self._next_random() * len(parts))
-        return [part._replace(times=part.times * len(parts) / count) for part in (parts + parts)[start : start + count]]
+        chosen = (parts + parts)[start : start + count]  # The run may wrap around.
+        return [part._replace(times=part.times * len(parts) / count) for part in chosen]
 
     def adapt(self, elapsed_s: float) -> None:
         """Set the distance between marks from the load since the last call."""
         wanted = SAMPLES_PER_S * elapsed_s
         self._distance = min(self._distance_max, self._length / wanted) if self._items > wanted else 0.0
         self._items = self._length = 0.0
-        self._samples_left, self.due = max(SAMPLES_PER_S, round(1.5 * wanted)), 0
+        self._samples_left = max(SAMPLES_PER_S, round(1.5 * wanted))
+        self.due = 0
 
     def _next_distance(self) -> int:
         """Return an exponentially distributed distance, so that no periodic load can stay between the marks."""
@@ -118,7 +123,11 @@ def parts_of(opcode: int, body: Reader) -> list[Part]:
 
 
 def _parts_of_multi(body: Reader) -> list[Part]:
-    """Decode the first operations. Their later half stands for the rest, because checks tend to come first."""
+    """Decode the first operations of a multi.
+
+    The second half of them is weighted to stand for the undecoded rest too. The first half is less typical, because
+    checks tend to come first.
+    """
     parts: list[Part] = []
     middle = body.offset
     try:
@@ -139,7 +148,9 @@ def _decode(opcode: int, body: Reader) -> Part:
     request = decode_operation(opcode, body)
     is_sequential = isinstance(request, CreateRequest | CreateTtlRequest) and request.flags in SEQUENTIAL_MODES
     path = request.path or b""
-    return Part(operation_name(opcode), shortened(path + b"*" if is_sequential else path) if path[:1] == b"/" else b"")
+    if not path.startswith(b"/"):
+        return Part(operation_name(opcode), b"")
+    return Part(operation_name(opcode), shortened(path + b"*" if is_sequential else path))
 
 
 use_compiled(__name__)

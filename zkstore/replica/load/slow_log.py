@@ -37,7 +37,10 @@ _TICK_MS_MAX: Final = 150  # If a tick takes longer to come, the server stands s
 
 
 class SlowRequest(NamedTuple):
-    """A slow request. `size` is that of the request, or of the unsent replies. `waits_ms` is by `CAUSES`."""
+    """A slow request.
+
+    `size` is the size of the request, or of the unsent replies. `waits_ms` has one duration for each of `CAUSES`.
+    """
 
     time_ms: int
     client: Client
@@ -98,7 +101,8 @@ class SlowLog:
         """Note that the server runs, and return the new entries."""
         if now_ms - self._ticked_ms > _TICK_MS_MAX:
             self._stalls.append((self._ticked_ms + _TICK_MS_MAX, now_ms))
-        self._ticked_ms, self._to_wall_ms = now_ms, time_ms - now_ms
+        self._ticked_ms = now_ms
+        self._to_wall_ms = time_ms - now_ms
         entries = list(self.unread)
         self.unread.clear()
         return entries
@@ -168,10 +172,15 @@ class SlowLog:
             self._add(connection, part, size, (0, 0, 0, duration_ms), now_ms)
 
     def _admits(self, connection: ClientConnection, duration_ms: int, now_ms: int) -> bool:
-        """Count a slow request, and return whether it gets an entry. One that is far slower than the others does."""
+        """Count a slow request, and return whether it gets an entry.
+
+        Beyond the limits for one second, it gets an entry only if it took over twice as long as that second's slowest.
+        """
         self.count += 1
         if now_ms // 1000 != self._second:
-            self._second, self._admitted, self._slowest_ms = now_ms // 1000, [], 0
+            self._second = now_ms // 1000
+            self._admitted = []
+            self._slowest_ms = 0
         admitted = self._admitted
         is_full = len(admitted) >= PER_SECOND_MAX or admitted.count(connection.session_id) >= PER_CLIENT_MAX
         if is_full and duration_ms <= 2 * self._slowest_ms:
@@ -196,13 +205,17 @@ class SlowLog:
 
 def describe(connection: ClientConnection, frame: bytes) -> tuple[Part, int]:
     """Return the operation, the first path and the size of the request at the start of `frame`, which may be cut."""
-    opcode, size = connection.opcode_at(frame, 0), int.from_bytes(frame[:4])
+    opcode = connection.opcode_at(frame, 0)
+    size = int.from_bytes(frame[:4])
     first = parts_of(opcode, Reader(frame, 8 + connection.xid_bytes, min(len(frame), 4 + size)))[0]
     return Part(operation_name(opcode), first.path), size
 
 
 def requested_path(proposal: Proposal) -> bytes:
-    """Return the first path of a failed write, whose txn has none. Every operation begins like a delete."""
+    """Return the first path in the request of a failed write, whose txn has no path.
+
+    Every operation starts with its path, so it can be parsed as a delete.
+    """
     start = _MULTI_HEADER_BYTES if proposal.opcode == Opcode.MULTI else 0
     return parts_of(Opcode.DELETE, Reader(proposal.request, start))[0].path
 

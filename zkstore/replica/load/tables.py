@@ -23,9 +23,9 @@ Usage = tuple[float, ...]
 NO_USAGE: Final[Usage] = (0.0,) * len(COLUMNS)
 
 SHORT_SESSIONS: Final = 0
-"""Stands for the session id in the row of an address's short connections."""
+"""The session id of the row that sums up an address's short-lived connections."""
 OTHER_SESSIONS: Final = -1
-"""The same for the sessions that have no room for a row of their own."""
+"""The session id of the row that sums up the sessions for which the table has no room."""
 
 _LEADERS: Final = 24  # The rows that are kept for each column.
 _IDENTITY_CHARACTERS_MAX: Final = 100
@@ -51,7 +51,7 @@ class Client(NamedTuple):
 
 
 class Target(NamedTuple):
-    """An operation on a znode. A coarser row has no `path`, and that of all other paths has no `pattern` either."""
+    """An operation on a znode. A merged row has no `path`, and the row for all other paths has no `pattern` either."""
 
     pattern: bytes
     operation: str
@@ -111,7 +111,9 @@ class Table(Generic[K]):
 
 
 def _largest(column: Sequence[float], count: int) -> list[int]:
-    return [at for at in sorted(range(len(column)), key=column.__getitem__)[-count:] if column[at]]
+    """Return the indexes of the `count` largest values, leaving out zeros."""
+    ascending = sorted(range(len(column)), key=column.__getitem__)
+    return [at for at in ascending[-count:] if column[at]]
 
 
 def _without_path(target: Target) -> Target:
@@ -127,11 +129,15 @@ def _paths() -> Table[Target]:
 
 
 def _senders() -> Table[tuple[Client, Target]]:
-    return Table(
-        lambda key: (key[0], _without_path(key[1])),
-        lambda key: (key[0].at_address(), key[1]),
-        lambda _: (OTHER_CLIENTS, OTHER_PATHS),
-    )
+    def without_path(key: tuple[Client, Target]) -> tuple[Client, Target]:
+        client, target = key
+        return client, _without_path(target)
+
+    def without_session(key: tuple[Client, Target]) -> tuple[Client, Target]:
+        client, target = key
+        return client.at_address(), target
+
+    return Table(without_path, without_session, lambda _: (OTHER_CLIENTS, OTHER_PATHS))
 
 
 @dataclass(slots=True, eq=False)
