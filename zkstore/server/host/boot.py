@@ -86,7 +86,7 @@ def _configured(config: Config, ensemble: EnsembleConfig, store: Store) -> start
             takes_lineages=not ensemble.is_apaches,
             keeps_connections=ensemble.settings.keep_connections and not ensemble.is_apaches,
         ),
-        runs_ahead_of_disk=not ensemble.is_apaches,  # There, see `disk.DeferredSegments`.
+        runs_ahead_of_disk=not ensemble.is_apaches,  # Under an Apache leader, `disk.DeferredSegments` does that.
     )
     to_skip = partial(restored_epochs.to_skip, store.log)
     return startup.Configured(settings, ensemble.membership, ensemble.is_apaches, to_skip)
@@ -122,7 +122,9 @@ def open_store(
 
     directory = directory_.locate(config.data_dir, config.data_log_dir)
     if history_archive.unfinished_move(directory) and not (directory.log / "data.mdb").exists():
-        history_archive.move(directory)  # A crash has interrupted a reset, or this server as it gave way.
+        # A crash has interrupted a reset, or this server's archiving of a forked history.
+        history_archive.move(directory)
+
     set_aside = quarantine.resume(directory)
     if set_aside is None:
         try:
@@ -137,6 +139,7 @@ def open_store(
                 damage,
                 set_aside.path,
             )
+
     store, recovered = _open_and_recover(config)
     try:
         quarantine.finish(set_aside, store.log)
@@ -165,7 +168,7 @@ def _open_and_recover(config: Config) -> tuple[Store, Recovered]:
         snapshots_kept=config.snapshots_kept,
         has_peers=config.ensemble is not None and any(member.is_voter for member in config.ensemble.others),
     )
-    # Only now that the directory is locked can no other server be using these.
+    # These leftovers may be removed only now. Before the directory was locked, another server could be using them.
     shutil.rmtree(config.data_dir / HTTP_SNAPSHOT, ignore_errors=True)
     with suppress(OSError):
         (config.data_dir / HTTP_RESTORE).unlink()
@@ -202,8 +205,12 @@ def last_crc(store: Store, recovered: Recovered) -> int:
 
 
 async def look_up_hosts(config: Config) -> None:
-    """Wait until the ports can be opened without a name server holding up the event loop, and so the health probes."""
-    own, others = [config.client_host, config.secure_client_host], []
+    """Resolve the host names that opening the ports needs.
+
+    Otherwise a slow name server would block the event loop at that point, and health probes would get no reply.
+    """
+    own = [config.client_host, config.secure_client_host]
+    others = []
     if config.ensemble is not None:
         own += [host for host, _ in config.ensemble.listen_addresses(config.ensemble.me)]
         others = config.ensemble.other_hosts
@@ -233,9 +240,9 @@ def open_peer_port(ensemble: EnsembleConfig, me: ServerLine, old: Sequence[Liste
                 if listener not in old:
                     listener.socket.close()
             listen_again(old, None)
+            hint = " Is another server running there?" if error.errno == errno.EADDRINUSE else ""
             raise ConfigError(
-                f"cannot listen for other servers on {ClientAddress(host, port)}: {error.strerror or error}."
-                f"{' Is another server running there?' if error.errno == errno.EADDRINUSE else ''}"
+                f"cannot listen for other servers on {ClientAddress(host, port)}: {error.strerror or error}.{hint}"
                 f" Correct the line server.{ensemble.server_id}, or give quorumListenOnAllIPs=true if its host is an"
                 " address of a proxy or NAT in front of this machine"
             ) from error
@@ -245,8 +252,14 @@ def open_peer_port(ensemble: EnsembleConfig, me: ServerLine, old: Sequence[Liste
 def _await_decision(
     ensemble: EnsembleConfig, damage: DamageError, find_voters: Callable[[EnsembleConfig], set[int] | None]
 ) -> Start:
-    decide, next_log_s = partial(startup.decide, damage, ensemble.server_id, ensemble.membership), time.monotonic()
-    while (start := decide(up := find_voters(ensemble))) is Start.WAIT:
+    """Block until `startup.decide` no longer says to wait for the other voters, and return its decision."""
+    next_log_s = time.monotonic()
+    while True:
+        up = find_voters(ensemble)
+        start = startup.decide(damage, ensemble.server_id, ensemble.membership, up)
+        if start is not Start.WAIT:
+            return start
+
         if time.monotonic() >= next_log_s:
             next_log_s += _LOG_INTERVAL_S
             logger.error(
@@ -257,7 +270,6 @@ def _await_decision(
                 damage,
             )
         time.sleep(_QUORUM_POLL_S)
-    return start
 
 
 def listening_voters(ensemble: EnsembleConfig) -> set[int] | None:

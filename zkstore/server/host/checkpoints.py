@@ -5,6 +5,16 @@ work, and a thread writes them. From time to time the checkpoint is copied to a 
 its budget. That does not happen after every checkpoint, because under full load they are only seconds apart. The larger
 the tree, the more log lies between two snapshots, so that copies stay a small part of what the disk has to write.
 
+Invariants:
+
+- A checkpoint is never ahead of the log. After a crash, the log would otherwise not continue the checkpoint.
+- If a checkpoint fails, its znodes are marked as changed again. Otherwise the next checkpoint would lack them.
+- Whatever writes, copies or replaces the checkpoint holds `Checkpoints.lock`, so no copy sees a half-written file.
+
+For example, /a and /b have changed when a capture begins at zxid 100. The first slice writes /a. Then txn 101 changes
+/b, so the tree saves the old record of /b for the capture, and the second slice writes that record. The checkpoint
+shows exactly zxid 100. A restart replays txn 101 from the log, and the next checkpoint writes /b again.
+
 A checkpoint also repairs the large files that are known to be damaged; see `storage.damage`.
 """
 
@@ -77,8 +87,9 @@ class Checkpoints:
         before_purge: runs in a thread before the log may lose its oldest segments.
         duration_ms: how long checkpoints took.
         lock: held while the checkpoint is written, copied or replaced.
-        scrubbed: what a scrub is reading. Routine work leaves that unchanged, unless the log grows too much.
-        skipped_zxid: where a snapshot was last left out to spare the disk. A learner should not get an older one.
+        scrubbed: the file that a scrub is reading. Routine work leaves that file alone, unless the log grows too much.
+        skipped_zxid: the zxid at which a snapshot was last skipped to spare the disk. A learner should not be sent an
+            older snapshot.
     """
 
     def __init__(
@@ -89,12 +100,13 @@ class Checkpoints:
         self.lock = machine.tree_lock
         self.scrubbed: Place | None = None
         self.skipped_zxid = 0
-        self._rest_until_s = -math.inf
+        self._rest_until_s = -math.inf  # A snapshot before this time would exceed `CHECK_SHARE`.
         self._is_paused = self._is_stopping = False
         self._tree = tree
-        self._machine, self._store, self._in_thread = machine, machine.store, machine.in_thread
+        self._machine = machine
+        self._store = machine.store
+        self._in_thread = machine.in_thread
         self._checkpoint_txns = checkpoint_txns
-        mark = self._store.checkpoint_mark
         self._snapshot_every_s = snapshot_every_s
         self._log_growth_max = self._store.history_bytes_max // retention.PURGE_DIVISOR
         self._log_bytes_at_checkpoint = 0
@@ -103,12 +115,14 @@ class Checkpoints:
         self._log_bytes_at_purge = self._log_bytes()
         self._znodes_at_checkpoint = len(tree.records)
         # Replayed txns count towards the next checkpoint; otherwise repeated crashes would make the replay ever longer.
+        mark = self._store.checkpoint_mark
         self._done_zxid = 0 if mark is None else mark.zxid
 
     async def run(self, sleep: Callable[[float], Awaitable[None]] | None = None) -> None:
-        """Write a checkpoint whenever one is due, until cancelled. `sleep` pauses between two looks."""
+        """Write a checkpoint whenever one is due, until cancelled. `sleep` waits between two polls."""
+        sleep = sleep or self._machine.sleep
         while True:
-            await (sleep or self._machine.sleep)(_POLL_INTERVAL_S)
+            await sleep(_POLL_INTERVAL_S)
             if self._is_due():
                 if not await self.write():
                     await self._machine.sleep(_RETRY_S)
@@ -135,9 +149,14 @@ class Checkpoints:
         return txns > 0 and self._log_bytes() - self._log_bytes_at_checkpoint > growth_max
 
     def _intervals(self) -> float:
-        """Return how many times `snapCount` a checkpoint waits. Changes all over a large tree rewrite most of it."""
+        """Return how many times `snapCount` txns the next checkpoint waits for.
+
+        Changes that are scattered over a large tree rewrite most of the file, so such checkpoints are made rarer.
+        """
         znodes = len(self._tree.records)
-        if self._tree.dirty_count - abs(znodes - self._znodes_at_checkpoint) < _MANY_ZNODES:
+        # Creations and deletions are left out, as far as the tree's size shows them.
+        rewritten_count = self._tree.dirty_count - abs(znodes - self._znodes_at_checkpoint)
+        if rewritten_count < _MANY_ZNODES:
             return 1
         return min(max(1, znodes / _ZNODES_PER_INTERVAL), _INTERVALS_MAX)
 
@@ -150,7 +169,10 @@ class Checkpoints:
         return self._snapshot_s is None or max(0, self._log_bytes() - self._log_bytes_at_snapshot) >= growth_min
 
     def _can_wait(self, log_bytes_then: int) -> bool:
-        """Return whether work may be put off for a check. That ends when the log has grown by half of its budget."""
+        """Return whether work may still be postponed for a scrub, or to save the CPU time of a snapshot's checks.
+
+        That ends when the log has grown by half of its budget since it had `log_bytes_then`.
+        """
         return self._log_bytes() - log_bytes_then < self._store.history_bytes_max // 2
 
     def _log_bytes(self) -> int:
@@ -171,7 +193,9 @@ class Checkpoints:
         self._throttle_copies()
         if tree is not self._tree:
             self._tree = tree
-            self._done_zxid, self._znodes_at_checkpoint, self.skipped_zxid = tree.zxid, len(tree.records), 0
+            self._done_zxid = tree.zxid
+            self._znodes_at_checkpoint = len(tree.records)
+            self.skipped_zxid = 0
 
     async def write(self, *, with_snapshot: bool = False) -> bool:
         """Bring the checkpoint up to the current tree.
@@ -183,10 +207,13 @@ class Checkpoints:
             self._machine.urgency.set()  # This also speeds up a copy that is already running.
         await self._in_thread(self.lock.acquire)
         try:
+            # An attempt that finds new damage is followed by another, which repairs it.
             for _ in range(_ATTEMPTS):
-                found = self._store.damage.counts.total()
-                is_written = not self._is_paused and await self._write(with_snapshot)
-                if self._store.damage.counts.total() == found:
+                damage_count = self._store.damage.counts.total()
+                is_written = False
+                if not self._is_paused:
+                    is_written = await self._write(with_snapshot)
+                if self._store.damage.counts.total() == damage_count:
                     break
             return is_written
         finally:
@@ -205,7 +232,10 @@ class Checkpoints:
             await self._await_log(zxid, _READER_TIMEOUT_S)
 
     async def copy_history(self, copy: Callable[[], Path]) -> Path:
-        """Run `copy` in a thread, when the files hold all committed history and stand still. Raises StorageError."""
+        """Run `copy` in a thread, once the files hold all committed history.
+
+        No checkpoint or purge runs meanwhile. Raises StorageError.
+        """
         self._machine.urgency.set()
         await self._in_thread(self.lock.acquire)
         try:
@@ -240,10 +270,12 @@ class Checkpoints:
             self._machine.urgency.clear()
 
     async def _write(self, with_snapshot: bool) -> bool:
+        """Write one checkpoint, and return whether that has succeeded. The caller holds `lock`."""
         started_s = self._precise_s()
         if not await self._in_thread(self._restore_files):
             return False
-        is_afresh = CHECKPOINT in self._store.damage
+
+        is_afresh = CHECKPOINT in self._store.damage  # A damaged checkpoint cannot be updated in place.
         try:
             if is_afresh:
                 await self._put_all_znodes()
@@ -255,8 +287,10 @@ class Checkpoints:
         if self._is_paused:  # Paused while the thread was running.
             self._store.abandon_checkpoint()
             return False
+
         failpoints.hit("checkpoints.captured")
-        capture, log_bytes = self._tree.begin_capture(), self._log_bytes()
+        capture = self._tree.begin_capture()
+        log_bytes = self._log_bytes()
         try:
             is_written = await self._write_capture(capture, is_afresh)
         except BaseException:
@@ -266,16 +300,20 @@ class Checkpoints:
         self._tree.end_capture()
         if not is_written:
             return False
-        self._done_zxid, self._znodes_at_checkpoint = capture.zxid, capture.tree_znodes
+
+        self._done_zxid = capture.zxid
+        self._znodes_at_checkpoint = capture.tree_znodes
         if is_afresh:
             self._store.report_repair(CHECKPOINT, "the whole tree was written again from memory")
         took_ms = (self._precise_s() - started_s) * 1000
         self.duration_ms.add(took_ms)
         logger.info("checkpoint at zxid %#x: %d changed znodes in %.0f ms", capture.zxid, capture.count, took_ms)
-        if capture.count >= _MANY_ZNODES:  # This frees one dict at a time, where a return would free them all.
+        if capture.count >= _MANY_ZNODES:
+            # This frees one dict at a time. Returning would free them all at once, and block the event loop.
             await self._in_thread(capture.paths.clear)
         self._log_bytes_at_checkpoint = log_bytes
         await self._update_history(needs_snapshot=with_snapshot or is_afresh)
+
         # Release memory only when idle, or after a repair. Under load, the next checkpoint reuses it.
         is_idle = capture.count >= _MANY_ZNODES and self._tree.dirty_count < _SLICE
         if (is_idle or is_afresh) and not self._is_stopping:
@@ -288,19 +326,7 @@ class Checkpoints:
         try:
             if not is_afresh:
                 await self._in_thread(self._store.begin_checkpoint)
-            is_limited = self._machine.batch_bytes_max() is not None
-            slice_, zxid, dirty_count = 1 if is_limited else _SLICE, self._tree.zxid, self._tree.dirty_count
-            while znodes := capture.take(slice_):
-                if self._precise_s() >= self._machine.urgency.until_s:
-                    raise GivenUpError("The server is stopping, and the next start replays the log")
-                await self._in_thread(self._store.put_checkpoint, znodes)
-                written = max(self._tree.zxid - zxid, self._tree.dirty_count - dirty_count)
-                slice_ = min(max(_SLICE, _SLICE_PER_CHANGE * written), _SLICE_MAX)
-                if is_limited:  # Without a limit there is only one batch, which keeps its records until the end.
-                    capture.release(znodes)
-                    size = sum([len(path) + len(record or b"") for path, record in znodes])
-                    slice_ = min(slice_, 1 + _SLICE_BYTES * len(znodes) // (1 + size))
-                zxid, dirty_count = self._tree.zxid, self._tree.dirty_count
+            await self._put_slices(capture)
             await self._await_log(capture.zxid)
             await self._in_thread(self._store.finish_checkpoint, capture.zxid, capture.digest, capture.sessions, counts)
         except _PASSING_ERRORS as error:
@@ -313,11 +339,34 @@ class Checkpoints:
         failpoints.hit("checkpoints.written")
         return True
 
+    async def _put_slices(self, capture: Capture) -> None:
+        """Pass the captured znodes to the store. The slices grow with the rate of writes, so that they keep up."""
+        is_limited = self._machine.batch_bytes_max() is not None
+        slice_size = 1 if is_limited else _SLICE  # Under a memory limit, the first znode shows how large they are.
+        zxid = self._tree.zxid
+        dirty_count = self._tree.dirty_count
+        while znodes := capture.take(slice_size):
+            if self._precise_s() >= self._machine.urgency.until_s:
+                raise GivenUpError("The server is stopping, and the next start replays the log")
+            await self._in_thread(self._store.put_checkpoint, znodes)
+
+            new_changes = max(self._tree.zxid - zxid, self._tree.dirty_count - dirty_count)
+            slice_size = min(max(_SLICE, _SLICE_PER_CHANGE * new_changes), _SLICE_MAX)
+            if is_limited:  # Without a limit there is only one batch, which keeps its records until the end.
+                capture.release(znodes)
+                size = sum([len(path) + len(record or b"") for path, record in znodes])
+                slice_size = min(slice_size, 1 + _SLICE_BYTES * len(znodes) // (1 + size))
+            zxid = self._tree.zxid
+            dirty_count = self._tree.dirty_count
+
     def _precise_s(self) -> float:
         return self._machine.precise_ns() / 1e9
 
     def _restore_files(self) -> bool:
-        """Return whether the directory is there. A server that stopped over this would give up the only copy."""
+        """Write deleted files of the data directory again, and return whether that has succeeded.
+
+        A failure must not stop the server, because its memory may hold the only copy of the data.
+        """
         try:
             self._machine.report_missing_checkpoint()
             self._machine.restore_files()
@@ -327,7 +376,11 @@ class Checkpoints:
         return True
 
     async def _put_all_znodes(self) -> None:
-        """Begin a checkpoint in a new file, with every znode. The next capture has all that change meanwhile."""
+        """Begin a checkpoint in a new file, and write every znode.
+
+        The znodes are not all from the same zxid. The capture that follows corrects that, because it has every znode
+        that changes meanwhile.
+        """
         try:
             await self._in_thread(self._machine.begin_checkpoint_afresh)
             for paths in batches(list(self._tree.records), _SLICE_MAX // 4):
@@ -398,7 +451,8 @@ class Checkpoints:
             case Step.TAKE_SNAPSHOT:
                 failpoints.hit("checkpoints.before_snapshot")
                 began_s = self._machine.loop_time_s()
-                checks_source = began_s >= self._rest_until_s  # One that cannot wait saves half.
+                # If the snapshot could not wait for its share of the CPU, only the copy is checked, at half the cost.
+                checks_source = began_s >= self._rest_until_s
                 used_s = await self._in_thread(self._machine.take_snapshot, checks_source)
                 self._rest_until_s = began_s + (used_s - _CHEAP_CHECK_S) / CHECK_SHARE
                 self._log_bytes_at_snapshot = self._log_bytes_at_checkpoint

@@ -16,13 +16,16 @@ from zkstore.replica.replica import Replica
 logger = logging.getLogger("zkstore.server.member.closing_sessions")  # Released configurations name it.
 
 _POLL_S: Final = 0.02
-_IDLE_POLLS_MAX: Final = 250  # Polls are counted, not seconds, so that a long step of this server is no standstill.
+_IDLE_POLLS_MAX: Final = 250  # Counting seconds instead would mistake one long step of this server for a standstill.
 
 
 async def finish_closing_sessions(
     replica: Replica, dispatch: Callable[[Callable[[], None]], None], sleep: Callable[[float], Awaitable[None]]
 ) -> None:
-    """Wait for as long as these closes advance. A follower waits too, because the leader may need it for its quorum."""
+    """Wait for the sessions that have begun to close, for as long as their closes make progress.
+
+    A follower waits too, because the leader may need it for its quorum.
+    """
     tombstones = tombstones_in(replica.tree.sessions)
     session_ids = {*tombstones, *tombstones.values()}
     if isinstance(replica.role, LeaderRole):
@@ -34,12 +37,14 @@ async def finish_closing_sessions(
         tree = replica.tree
         return sum(1 + len(tree.ephemerals.get(each, ())) for each in session_ids if each in tree.sessions)
 
-    left, idle_polls = count_left(), 0
+    left = count_left()
+    idle_polls = 0
     if left:
         logger.info("before it stops, this server waits for the sessions that have begun to close")
     while left and idle_polls < _IDLE_POLLS_MAX and replica.role.is_serving:
         await sleep(_POLL_S)
-        before, left = left, count_left()
+        before = left
+        left = count_left()
         idle_polls = idle_polls + 1 if left == before else 0
     if left and tombstones_in(replica.tree.sessions):
         logger.warning(

@@ -84,9 +84,11 @@ def _save(error: InvariantError, store: Store, recovered: Tree, member: Member |
     try:
         make_directory(path)
         if member is None:
-            tree, crc = recovered, store.log.crc_at(recovered.zxid) or 0
+            tree = recovered
+            crc = store.log.crc_at(recovered.zxid) or 0
         else:
-            tree, crc = member.replica.tree, member.replica.applied_crc
+            tree = member.replica.tree
+            crc = member.replica.applied_crc
         _write_tree(path, tree, crc)
         replace_file(path / "facts.json", json.dumps(_facts(error, tree, member), indent=2).encode() + b"\n")
     except StorageError as failure:
@@ -120,7 +122,8 @@ def _facts(error: InvariantError, tree: Tree, member: Member | None) -> dict[str
         facts["traceback"] = traceback.format_exception(error.__cause__)
     if member is None:
         return facts
-    state, pending = member.peer.state, member.peer.state.pending_config
+    state = member.peer.state
+    pending = state.pending_config
     return facts | {
         "server_id": state.settings.server_id,
         "promised_epoch": state.promised_epoch,

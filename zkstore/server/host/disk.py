@@ -16,8 +16,17 @@
 Segments that queue up share one commit. If deferred or held back segments find the disk full, the thread retries until
 they fit (`DeferredSegments`), and reports only a fatal error.
 
-After a task fails, every task submitted before `clear_failure` is dropped without a report, because it may depend on
-the failed one.
+Invariants:
+
+- A segment is reported before it is on this disk only if a quorum already has it. A report leads to an Ack, so a crash
+  could otherwise lose a write that a client was told is safe.
+- Only one thread writes at a time: the event loop writes inline only while the thread has nothing to do.
+- After a task fails, every task submitted before `clear_failure` is dropped without a report, because it may depend on
+  the failed one. For this, each task carries a *generation*, and `clear_failure` starts the next generation.
+
+For example, segment 5 finds the disk full, and segment 6 is submitted before the host learns of that. Segment 6 is
+dropped even if it would fit, because the log would have a gap. The host then calls `clear_failure`, and tells the
+member, which continues after segment 4.
 """
 
 from __future__ import annotations
@@ -51,8 +60,8 @@ _SPIKE_MS: Final = 4.0  # The most that one commit counts for. Even a fast disk 
 _STANDSTILL_MS: Final = 20.0  # After a single commit this slow, the loop stops waiting.
 _ON_TRIAL_MS: Final = 0.8  # The initial average of a trial. One commit of 3 ms ends the trial.
 _COMMITS_UNTIL_TRIAL: Final = 50
-# Beside the loop, timings include waiting for the GIL, which a long request holds for milliseconds. So a commit that is
-# slower than this does not count towards a trial, but it does not prevent one either.
+# While the event loop runs beside the thread, a commit's duration includes waiting for the GIL, which a long request
+# holds for milliseconds. So a commit that is slower than this does not count towards a trial, nor does it prevent one.
 _SLOW_MS: Final = 5.0
 
 
@@ -97,7 +106,8 @@ class Disk:
     )  # fmt: skip
 
     def __init__(self, machine: Machine, start_thread: Callable[[Disk], Thread], *, may_block: bool = False) -> None:
-        self._machine, self._may_block = machine, may_block
+        self._machine = machine
+        self._may_block = may_block
         self._is_closed: bool = False
         self.sync_ms = Summary()
         self.failure: tuple[str, int] | None = None
@@ -108,12 +118,13 @@ class Disk:
         self.await_ms = _AWAIT_MS
         self._commits: deque[list[TaskReport]] = deque()
         self._deferred_commits: deque[list[TaskReport]] = deque()
-        # Reports to release once this many of the tasks submitted to the thread have been reported.
+        # Reports of deferred segments. Each key is how many of the submitted tasks must have been reported first.
         self._held_back: dict[int, list[TaskReport]] = {}
         self._generation = 0
         self._failed_generation = -1
         self._taken = 0, False  # The generation of the tasks that the thread has taken, and whether they are deferred.
-        self._submitted = self._pending = 0
+        self._submitted = 0  # The number of tasks that were ever queued for the thread, not counting deferred ones.
+        self._pending = 0  # How many of them are not reported yet.
         self._thread = start_thread(self)
         self.descriptor = self._thread.descriptor
 
@@ -133,6 +144,7 @@ class Disk:
         """
         if self._is_closed:  # By now, the descriptors' numbers may belong to other files.
             return []
+
         is_quick = False
         if _ONLY_APPENDS.issuperset(map(type, tasks)):
             if are_safe and self.deferred.has_room:
@@ -140,10 +152,11 @@ class Disk:
             is_quick = self._latency.is_fast and not self._pending and not self.deferred
             if is_quick and self._may_block:
                 return self._record_latency(self._execute(tasks, self._generation))
+
         self._submitted += len(tasks)
         self._pending += len(tasks)
         for task in tasks:
-            self._queue.append(_QueuedTask(self._generation, task, False))
+            self._queue.append(_QueuedTask(self._generation, task, False))  # A keyword would be slower when compiled.
         if is_quick:
             return self._take_all() if self._thread.wake_and_wait(self.await_ms) else []
         self._thread.wake()
@@ -233,7 +246,10 @@ class Disk:
 
     @compiled
     def take(self) -> list[Task]:
-        """Take the oldest task, with the segments that can share its commit. Return none if they follow a failure."""
+        """Take the oldest task, with the segments that can share its commit.
+
+        Return an empty list if they are dropped because an earlier task has failed.
+        """
         first: _QueuedTask = self._queue.popleft()
         self._taken = first.generation, first.is_deferred
         if first.is_deferred:
@@ -268,7 +284,10 @@ class Disk:
         while True:
             reports = self.deferred.write(tasks)
             self._report(self._deferred_commits, reports)
-            if not (self.deferred.is_stuck and self._thread.pause(_RETRY_S)):
+            if not self.deferred.is_stuck:
+                break
+            is_closing = not self._thread.pause(_RETRY_S)
+            if is_closing:
                 break
         if reports[-1].error is not None:
             self._failed_generation = generation
@@ -279,8 +298,9 @@ class Disk:
 
     @compiled
     def _with_more_appends(self, first: _QueuedTask) -> list[Task]:
-        """Return a segment's task, and take those of the segments that are queued right behind it."""
-        tasks, size = [first.task], 0
+        """Return the first Append, together with the Appends that are queued right behind it."""
+        tasks = [first.task]
+        size = 0
         while self._queue and size < limits.SEGMENT_BYTES_MAX:
             next_ = self._queue[0]
             if not isinstance(next_.task, Append):
@@ -307,7 +327,7 @@ class SyncLatency:
 
     On a fast disk, working beside a commit costs more CPU than waiting for it, because the GIL changes hands at every
     system call. When the disk starts to stall, the loop stops waiting, so that it can still serve reads and pings.
-    From time to time it tries again.
+    From time to time it tries waiting again, which is called a trial here.
 
     Attributes:
         is_fast: the loop may wait for the next commit.

@@ -1,4 +1,11 @@
-"""The tasks that a member gives its disk, and the blocking code that applies each one to the store."""
+"""The tasks that a member gives its disk, and the blocking code that applies each one to the store.
+
+A task that fails without changing the stored data, as on a full disk, leaves the server running. Most other failures
+are fatal, because the server could otherwise acknowledge data that its disk does not have.
+
+The leader's snapshot is written beside the old data, and replaces it only after it has been loaded and its digest has
+matched. So a broken transfer loses nothing.
+"""
 
 from __future__ import annotations
 
@@ -55,11 +62,18 @@ class TaskReport:
     took_ms: float = 0.0
 
 
+class _Incoming(NamedTuple):
+    """A snapshot that is being received: the task that has begun it, and the tree that takes its rows."""
+
+    begin: effects.InstallBegin
+    tree: IncomingTree
+
+
 class Writer:
     """Writes a store's log, metadata and incoming snapshots.
 
-    A `SetEnsembleVersion` must be recorded before anything that follows it. If a full disk prevented that, the next
-    task records it first, or fails.
+    A `SetEnsembleVersion` must be recorded before anything that follows it, or an older release could start on data
+    that it cannot read. If a full disk prevented that, the next task records the version first, or fails.
 
     Attributes:
         free_tree: empties the in-memory tree before the next incoming snapshot is loaded. A failure after that is
@@ -69,50 +83,60 @@ class Writer:
     def __init__(self, machine: Machine, *, is_standalone: bool = False) -> None:
         self._is_standalone = is_standalone
         self.free_tree: Callable[[], None] | None = None
-        self._machine, self._store = machine, machine.store
-        self._incoming: tuple[effects.InstallBegin, IncomingTree] | None = None
+        self._machine = machine
+        self._store = machine.store
+        self._incoming: _Incoming | None = None
         self._pending_version: effects.SetEnsembleVersion | None = None
 
     def execute(self, tasks: Sequence[Task], *, is_retry: bool = False) -> list[TaskReport]:
         """Execute one task, or several appends that share a commit. On return, either all are on disk or none is."""
         started_ns = self._machine.precise_ns()
         recovered: Recovered | None = None
+        first = tasks[0]
         try:
-            if self._pending_version is not None and not isinstance(tasks[0], Metadata | effects.SetEnsembleVersion):
+            if self._pending_version is not None and not isinstance(first, Metadata | effects.SetEnsembleVersion):
                 self._record_version()
-            if type(tasks[0]) is effects.Append:
+            if type(first) is effects.Append:
                 failpoints.hit("write.before_append")
                 self._store.append([task.segment for task in tasks if type(task) is effects.Append])
             else:
-                recovered = self._apply(tasks[0])
+                assert len(tasks) == 1, "only appends share a commit"
+                recovered = self._apply(first)
         except StorageError as error:
-            if isinstance(error, MissingFileError) and not isinstance(tasks[0], _InstallTask):
-                if is_retry:
-                    return [TaskReport(tasks[0], LogRepairError("The log was deleted, and is being written again"))]
-                with suppress(StorageError):  # The scrubber tries again, and logs what hinders it.
-                    self._machine.restore_files()
-                return self.execute(tasks, is_retry=True)
-            if self._is_standalone and isinstance(error, DamageError) and type(tasks[0]) is effects.Append:
-                # The log is unchanged, as on a full disk. Stopping would give up the only whole copy of the data.
-                self._store.report_damage(error)
-                return [TaskReport(tasks[0], LogRepairError("The log is damaged, and is being repaired"))]
-            # A full disk leaves the log unchanged, and an incoming snapshot with a bad digest has replaced nothing.
-            return [TaskReport(tasks[0], error, is_fatal=self._is_fatal(tasks[0], error))]
+            return self._handle_failure(tasks, error, is_retry=is_retry)
         except MemoryError:
-            return [TaskReport(tasks[0], out_of_memory(self._machine.data_dir), is_fatal=True)]
+            return [TaskReport(first, out_of_memory(self._machine.data_dir), is_fatal=True)]
+
         took_ms = (self._machine.precise_ns() - started_ns) / 1e6
-        return [TaskReport(task, None, False, recovered, took_ms) for task in tasks]
+        return [TaskReport(task, recovered=recovered, took_ms=took_ms) for task in tasks]
+
+    def _handle_failure(self, tasks: Sequence[Task], error: StorageError, *, is_retry: bool) -> list[TaskReport]:
+        """Return the report of a failure. If a file was deleted, first restore it and try the tasks once more."""
+        first = tasks[0]
+        if isinstance(error, MissingFileError) and not isinstance(first, _InstallTask):
+            if is_retry:
+                return [TaskReport(first, LogRepairError("The log was deleted, and is being written again"))]
+            with suppress(StorageError):  # The scrubber tries again, and logs what hinders it.
+                self._machine.restore_files()
+            return self.execute(tasks, is_retry=True)
+
+        if self._is_standalone and isinstance(error, DamageError) and type(first) is effects.Append:
+            # The log is unchanged, as on a full disk. Stopping would give up the only whole copy of the data.
+            self._store.report_damage(error)
+            return [TaskReport(first, LogRepairError("The log is damaged, and is being repaired"))]
+        return [TaskReport(first, error, is_fatal=self._is_fatal(first, error))]
 
     def close(self) -> None:
         """Discard a partly received snapshot."""
         if self._incoming is not None:
-            self._incoming[1].abandon()
+            self._incoming.tree.abandon()
             self._incoming = None
 
     def _is_fatal(self, task: Task, error: StorageError) -> bool:
         if isinstance(task, _InstallTask):
+            # An incoming snapshot has replaced nothing until `_install` clears `_incoming`.
             return self._incoming is None and isinstance(task, effects.Install)
-        return not isinstance(error, DiskFullError)
+        return not isinstance(error, DiskFullError)  # A full disk leaves the log unchanged.
 
     def _apply(self, task: Task) -> Recovered | None:
         """Execute any task other than an append. Raises StorageError."""
@@ -136,14 +160,14 @@ class Writer:
                 log.truncate_after(task.zxid, task.crc)
             case effects.InstallBegin():
                 self.close()
-                self._incoming = task, self._store.begin_incoming()
+                self._incoming = _Incoming(task, self._store.begin_incoming())
             case effects.InstallRows():
-                assert self._incoming is not None, "rows of no tree"
-                self._incoming[1].put_incoming(task.rows)
+                assert self._incoming is not None, "InstallRows must follow InstallBegin"
+                self._incoming.tree.put_incoming(task.rows)
             case effects.InstallAll():
-                assert self._incoming is not None, "a tree that has not begun"
+                assert self._incoming is not None, "InstallAll must follow InstallBegin"
                 for rows in task.slices():
-                    self._incoming[1].put_incoming(rows)
+                    self._incoming.tree.put_incoming(rows)
             case effects.Install():
                 return self._install(task)
             case Probe():
@@ -156,7 +180,7 @@ class Writer:
                 with suppress(StorageError):  # The next task retries it.
                     self._record_version()
             case effects.Append():
-                raise AssertionError("segments go another way")
+                raise AssertionError("`execute` writes segments itself")
         return None
 
     def _record_version(self) -> None:
@@ -176,23 +200,30 @@ class Writer:
                 raise
 
     def _install(self, task: effects.Install) -> Recovered:
-        assert self._incoming is not None, "the end of no tree"
+        """Verify the received snapshot, and replace this server's data with it. Raises StorageError."""
+        assert self._incoming is not None, "Install must follow InstallBegin"
         begin, incoming = self._incoming
         sessions = {number: SessionRecord(timeout_ms, password) for number, timeout_ms, password in task.sessions}
         incoming.finish(ImageMark(begin.zxid, begin.digest, begin.crc, restarts_log=True), sessions)
+
         free_tree, self.free_tree = self.free_tree, None
         if free_tree is not None:
-            self._incoming = None
+            self._incoming = None  # Without its old tree, the server cannot go on after a failure.
             with self._machine.tree_lock:  # A running checkpoint still reads the old tree.
                 free_tree()
+
         failpoints.hit("incoming.before_load")
         # A digest mismatch fails here, before the old checkpoint is replaced.
         loaded = self._store.load_incoming(incoming)
+        tree, _ = loaded
+
+        # The version is recorded first. Otherwise a crash could leave new data under an older release's version.
         members = None
         with suppress(ConfigError):  # An observed Apache ensemble may have a configuration that zkstore cannot parse.
-            members = members_in(loaded[0])
+            members = members_in(tree)
         if members is not None:
             self._store.set_version(max(members.ensemble_version, self._store.version_state.version))
+
         with self._machine.tree_lock:
             if not task.continues:
                 self._keep_old_data(task.zxid)
@@ -203,7 +234,11 @@ class Writer:
             return recovered
 
     def _keep_old_data(self, zxid: int) -> None:
-        """Copy the data that a snapshot of perhaps another history replaces. Without room for that, refuse it."""
+        """Set a copy of this server's data aside, because the snapshot that replaces it may be from another history.
+
+        This server's acknowledged writes could otherwise be lost for good. If the copy does not fit, this raises
+        StorageError, and the snapshot is not installed.
+        """
         logger.warning(
             "the leader's snapshot of %#x replaces this server's data up to %#x, and does not provably continue it. The"
             " old data is set aside in %s. Delete it once you need none of that",

@@ -30,13 +30,14 @@ _RESIGN_POLL_S: Final = 0.005
 @compiled
 @final
 class EnsembleHost:
-    """The `HostPeers` of a member, except that its owner adds the handlers for role changes and log lines.
+    """Implements `HostPeers` for an ensemble's member. Its owner adds the handlers for role changes and log lines.
 
-    `lines` are its server lines. `dispatch` runs an event of the member, `record` stores metadata, and `start_soon`
-    starts a background task.
+    `lines` are the configured server lines. `dispatch` runs an event of the member, `record` stores metadata, and
+    `start_soon` starts a background task.
 
     Attributes:
-        backlog_bytes_max: while more waits for the disk, the leader's link is not read. Only a snapshot comes so fast.
+        backlog_bytes_max: while more than this waits for the disk, the leader's link is not read. A snapshot that
+            arrives faster than the disk writes could otherwise fill the memory.
     """
 
     __slots__ = (
@@ -57,9 +58,12 @@ class EnsembleHost:
         record: Callable[[Callable[[], None]], None],
         start_soon: Callable[[Callable[[], Coroutine[Any, Any, None]]], None],
     ) -> None:
-        self._member, self._machine, self._links = member, machine, links
+        self._member = member
+        self._machine = machine
+        self._links = links
         self._peer: Peer = member.peer
-        self._dispatch, self._record = dispatch, record
+        self._dispatch = dispatch
+        self._record = record
         self.snapshots = SnapshotSender(machine, checkpoints, links)
         self.role_metrics = RoleMetrics(member.replica.now_ms)
         self.backlog_bytes_max = 2 * member.peer.state.settings.window_bytes
@@ -67,7 +71,8 @@ class EnsembleHost:
         self._is_paused: bool = False
         self._lines_crc = None if member.peer.state.local_members is None else lines.members_crc
         self._stored_starts = machine.store.log.epoch_starts
-        member.were_old, member.send_now = machine.store.log.old_servers, self._send_now
+        member.were_old = machine.store.log.old_servers
+        member.send_now = self._send_now
         self.handlers: dict[type[Any], Callable[[Any], None]] = {
             Gossip: self._gossip,
             Notify: lambda effect: links.notify(*effect),
@@ -78,20 +83,29 @@ class EnsembleHost:
         }
 
     def tick(self) -> None:
-        """Record that the server lines no longer apply, and the lineage before a purge takes it."""
-        peer, log = self._peer, self._machine.store.log
+        """Store what has changed: that the configured server lines no longer apply, and where each epoch starts.
+
+        After a restart, outdated lines would otherwise count as an operator's edit. The epochs' starts (the lineage)
+        reveal a fork, and must be stored before a purge removes them from the log.
+        """
+        peer = self._peer
+        log = self._machine.store.log
         if peer.state.is_catching_up:
             self._stored_starts = ()  # A snapshot may be about to erase them.
             return
+
         if self._lines_crc is not None and peer.state.local_members is None:
             self._record(partial(log.set_overridden_members_crc, self._lines_crc))
             self._lines_crc = None
-        if peer.state.role != LOOKING and (starts := peer.state.committed_starts) != self._stored_starts:
-            self._stored_starts = starts
-            self._record(partial(log.set_epoch_starts, starts))
+
+        if peer.state.role != LOOKING:
+            starts = peer.state.committed_starts
+            if starts != self._stored_starts:
+                self._stored_starts = starts
+                self._record(partial(log.set_epoch_starts, starts))
 
     def note_old_servers(self) -> None:
-        """Remember which members are old, so that one that is down counts the same after a restart of this server."""
+        """Store which members run an old release. After a restart, this server cannot ask a member that is down."""
         old = self._member.old_servers()
         if old != self._member.were_old:
             self._member.were_old = old
@@ -100,7 +114,8 @@ class EnsembleHost:
     async def resign(self) -> None:
         """Before shutdown, hand over the leadership if possible."""
         self.tick()  # What has changed since the last tick must reach the disk.
-        peer, until_s = self._peer, self._machine.loop_time_s() + _RESIGN_S_MAX
+        peer = self._peer
+        until_s = self._machine.loop_time_s() + _RESIGN_S_MAX
         if peer.state.config.voters != {peer.state.settings.server_id}:
             self._dispatch(partial(self._member.hand_over, retires=True))
             while peer.state.role == LEADING and any(learner.votes for learner in peer.state.learners()):
@@ -121,15 +136,17 @@ class EnsembleHost:
 
     @compiled
     def send(self, disk_tasks: Sequence[Task]) -> None:
-        """See `HostPeers`."""
+        """Send all queued messages, and pause or resume the leader's link according to the disk's backlog."""
         self._links.flush()
         newest = disk_tasks[-1] if disk_tasks else None
         if type(newest) is Append and self._peer.state.role == LEADING:
             failpoints.hit("write.proposed")
             self.role_metrics.proposed(len(newest.segment.data))
+
         bytes_max = self.backlog_bytes_max // 2 if self._is_paused else self.backlog_bytes_max
-        if (self._peer.state.backlog_bytes > bytes_max) is not self._is_paused:
-            self._is_paused = not self._is_paused
+        should_pause: bool = self._peer.state.backlog_bytes > bytes_max
+        if should_pause != self._is_paused:
+            self._is_paused = should_pause
             self._links.pause(self._leader_link, self._is_paused)
 
     def _gossip(self, effect: Gossip) -> None:
@@ -139,7 +156,8 @@ class EnsembleHost:
     def dial(self, effect: Dial) -> None:
         """Open the link to a leader."""
         failpoints.hit("discovery.dial")
-        self._leader_link, self._is_paused = effect.link, False
+        self._leader_link = effect.link
+        self._is_paused = False
         self._links.dial(effect.link, effect.server_id)
 
     async def _send_snapshot(self, effect: SendSnapshot) -> None:

@@ -75,28 +75,34 @@ class ForgetWorker:
     async def _execute_next(self) -> None:
         """Execute the oldest pending request. Raises StorageError."""
         pending = forget_requests.find_requests(self._replica.tree, self._last.zxid)
+        if not pending:
+            return
+
         # Requests from before the log's start have only unused LMDB pages left to wipe. One pass covers them all.
         old = [request for request in pending if request.zxid <= self._store.log.start.zxid]
-        for request in old[-1:] or pending[:1]:
-            done = await self._execute(request)
-            if done is None:
-                return
-            report = ForgetReport(
-                done.versions, done.was_there, tuple(done.still_there), tuple(done.copies), is_alone=self._is_standalone
-            )
-            last = LastForgetRequest(request.zxid, request.name, forget_requests.encode_report(report))
-            await trio.to_thread.run_sync(self._store.log.set_last_forget_request, last)
-            self._last, self._report_s = last, 0.0
-            for invalidate in self.readers:
-                invalidate()
-            below = " and its subtree" if request.wanted.with_subtree else ""
-            logger.warning(
-                "erased the history of %s%s, as requested by %s; versions: %d",
-                request.wanted.path.decode(),
-                below,
-                request.who,
-                done.versions,
-            )
+        request = old[-1] if old else pending[0]
+        done = await self._execute(request)
+        if done is None:
+            return
+
+        report = ForgetReport(
+            done.versions, done.was_there, tuple(done.still_there), tuple(done.copies), is_alone=self._is_standalone
+        )
+        last = LastForgetRequest(request.zxid, request.name, forget_requests.encode_report(report))
+        await trio.to_thread.run_sync(self._store.log.set_last_forget_request, last)
+        self._last = last
+        self._report_s = 0.0
+        for invalidate in self.readers:
+            invalidate()
+
+        below = " and its subtree" if request.wanted.with_subtree else ""
+        logger.warning(
+            "erased the history of %s%s, as requested by %s; versions: %d",
+            request.wanted.path.decode(),
+            below,
+            request.who,
+            done.versions,
+        )
 
     async def _execute(self, request: ForgetRequest) -> ForgetResult | None:
         """Execute a request. Return None if that is not possible yet."""
@@ -115,7 +121,8 @@ class ForgetWorker:
 
     def _report(self) -> None:
         """Write this server's report on the last request into the tree, retrying until it appears there."""
-        records, now_s = self._replica.tree.records, trio.current_time()
+        records = self._replica.tree.records
+        now_s = trio.current_time()
         path = forget_requests.path_of(self._last.name)
         report = join(path, b"%d" % self._replica.settings.server_id)
         if not self._last.name or path not in records or report in records or now_s < self._report_s:

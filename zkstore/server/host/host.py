@@ -5,6 +5,17 @@
     acknowledge   it is on disk; once a quorum has it, the member applies it and replies to the clients
 
 A standalone server is an ensemble of one: it is the leader, and its own quorum.
+
+Invariants:
+
+- Disk tasks are executed and reported in the order in which the member has requested them.
+- The member learns of a finished disk task only from the disk's report. It requests an Ack only after that, so every
+  message that it has requested may be sent before the disk writes.
+- When a disk task fails, all later tasks that the member has requested by then are dropped (`_failed`).
+
+For example, a leader of three servers seals a segment. The member requests two Sends and an Append. The host sends
+first, so that all three disks sync at the same time. It then passes its disk's report to `Member.on_disk_done`. With
+that and one follower's Ack, two of the three servers have the segment, and the member commits it.
 """
 
 from __future__ import annotations
@@ -89,7 +100,7 @@ class HostPort(Protocol):
 
 
 class Marker(Protocol):
-    """Keeps the commit point on disk, some time after each call. See `RealMachine.open_marker`."""
+    """Stores the last committed zxid on disk, some time after each `set`. See `RealMachine.open_marker`."""
 
     def set(self, zxid: int, /) -> None: ...
     def close(self) -> None: ...
@@ -128,7 +139,8 @@ class Host:
         self._unchecked_bytes = self._incoming_bytes = 0
         self._member = member
         self._replica: ReplicaState = member.replica
-        self._machine, self._store = machine, machine.store
+        self._machine = machine
+        self._store = machine.store
         is_standalone = member.peer.state.settings.is_standalone
         self.disk = Disk(machine, start_thread, may_block=is_standalone)
         self._marker: Marker | None = None if is_standalone else open_marker()
@@ -170,6 +182,8 @@ class Host:
         """Finish the writes, close the port, and write a last checkpoint. Return whether the stop counts as clean."""
         if self._member.peer.state.logged_zxid < self._replica.tree.zxid:
             port.close()  # The disk is late, and may take long. The clients are better off at another server.
+
+        # A reply can release held requests, which bring new writes. So this repeats until nothing is left.
         while True:
             port.settle()
             self.batching.seal()
@@ -179,6 +193,7 @@ class Host:
             elif not self._replica.ready:
                 break
         port.close()
+
         if self.disk.deferred or self._store.log.end.zxid < self._replica.tree.zxid:
             return False  # The disk is too full for the last segments. The leader resends them after the restart.
         await self._checkpoints.write_final()
@@ -196,7 +211,7 @@ class Host:
         """Run all timers, and propose what they ask for. The member's clocks are already up to date."""
         self._member.tick()
         self._peers.tick()
-        self._store.needed_zxid = self._member.peer.state.needed_zxid
+        self._store.needed_zxid = self._member.peer.state.needed_zxid  # A purge should keep what learners still need.
         if self._probe_at_ms is not None and self._replica.now_ms >= self._probe_at_ms:
             self._probe_at_ms = None
             self.disk.submit([Probe()])
@@ -213,7 +228,9 @@ class Host:
     @compiled
     def run_effects(self) -> None:
         """Execute all of the member's effects. Segments go to the followers first, and then to the disk."""
-        member, tasks, marker = self._member, self._disk_tasks, self._marker
+        member = self._member
+        tasks = self._disk_tasks
+        marker = self._marker
         while True:
             if marker is not None and self._marked_zxid != self._replica.tree.zxid:
                 self._marked_zxid = self._replica.tree.zxid
@@ -223,10 +240,12 @@ class Host:
             if not tasks:
                 self._peers.send(tasks)
                 return
+
             failpoints.hit("write.before_send")
             self._peers.send(tasks)
             if self.headroom_bytes is not None:
                 self._count_written(tasks, self.headroom_bytes)
+
             failpoints.hit("write.before_disk")
             reports = self.disk.submit(tasks, are_safe=self._peers.learns_only_commits)
             tasks.clear()
@@ -253,7 +272,8 @@ class Host:
 
     @compiled
     def _take_effects(self) -> None:
-        member, handlers = self._member, self._handlers
+        member = self._member
+        handlers = self._handlers
         while member.effects:
             effects, member.effects = member.effects, []
             for effect in effects:
@@ -270,7 +290,7 @@ class Host:
         self._disk_tasks.append(effect)
 
     def _install(self, effect: Install) -> None:
-        self._checkpoints.pause()
+        self._checkpoints.pause()  # A checkpoint of the old tree must not be written over the new one.
         if self.headroom_bytes is not None and self._incoming_bytes > self.headroom_bytes and self._is_worth_emptying():
             logger.info("the leader's tree does not fit into memory beside this server's, which is dropped first")
             self._member.replica.set_tree_readable(False)
@@ -317,7 +337,7 @@ class Host:
             elif isinstance(task, Probe):
                 self._member.on_disk_ok()
             elif isinstance(task, Install):
-                assert report.recovered is not None, "an installed tree is a recovered one"
+                assert report.recovered is not None, "a successful Install reports its tree"
                 self._member.on_installed(task, report.recovered.tree, self._store.log.start.crc)
                 self._checkpoints.resume(report.recovered.tree)
 
@@ -330,26 +350,32 @@ class Host:
         if report.is_fatal:
             raise error
         failpoints.hit("write.failed")
+
+        # The tasks that the member has requested before it learns of the failure build on the failed one. Executing
+        # them could leave a gap in the log.
         self._take_effects()
-        self._disk_tasks.clear()  # Tasks requested before the member learns of the failure are dropped too.
+        self._disk_tasks.clear()
         self.disk.clear_failure()
+
+        # If an Install was among the dropped tasks, the old tree stays in use.
         self.disk.before_load(None)
         self._member.replica.set_tree_readable(True)
         self._is_failing = True
         if not isinstance(report.task, Probe | Metadata | SetEnsembleVersion):
             self._checkpoints.resume(self._replica.tree)
             self._member.on_disk_failed(report.task, isinstance(error, DiskFullError), str(error))
+
         now_ms = self._replica.now_ms
         if not self._member.peer.state.takes_part:
             self._probe_at_ms = now_ms + _PROBE_EVERY_MS
         if now_ms >= self._next_error_log_ms:
             self._next_error_log_ms = now_ms + _ERROR_LOG_INTERVAL_MS
-            until = "for a moment" if isinstance(error, LogRepairError) else "until there is space"
-            what = (
-                f"writes are refused {until}; reads are still served"
-                if self._replica.role.is_serving
-                else "this server is out of the quorum until its disk accepts writes"
-            )
+            if not self._replica.role.is_serving:
+                what = "this server is out of the quorum until its disk accepts writes"
+            elif isinstance(error, LogRepairError):
+                what = "writes are refused for a moment; reads are still served"
+            else:
+                what = "writes are refused until there is space; reads are still served"
             logger.error("%s. %s", what, error)
 
 

@@ -1,6 +1,7 @@
-"""All that the pure modules of the host need from below: a store, links to the peers, clocks and threads.
+"""The interfaces through which the host's pure modules use a store, links to peers, clocks and threads.
 
-A server has `Store`, `PeerLinks` and `RealMachine`, which document the methods. The simulator has its own of each.
+A real server implements them with `Store`, `PeerLinks` and `RealMachine`, which document the methods. The simulator has
+its own implementations.
 """
 
 from __future__ import annotations
@@ -32,6 +33,8 @@ Sessions: TypeAlias = dict[int, SessionRecord]
 
 
 class HostLog(Protocol):
+    """The part of `storage.log.Log` that the host uses."""
+
     start: SegmentEnd
     end: SegmentEnd
     rewritten: RewrittenRange | None
@@ -63,12 +66,16 @@ class HostLog(Protocol):
 
 
 class IncomingTree(Protocol):
+    """A snapshot that is being received from the leader."""
+
     def put_incoming(self, znodes: Sequence[Row]) -> None: ...
     def finish(self, mark: ImageMark, sessions: Sessions) -> object: ...
     def abandon(self) -> None: ...
 
 
 class OutgoingTree(Protocol):
+    """A snapshot that is open for sending to a learner."""
+
     mark: ImageMark
     sessions: Sessions
     size_bytes: int | None
@@ -78,6 +85,8 @@ class OutgoingTree(Protocol):
 
 
 class HostStore(Protocol):
+    """The part of `Store` that the host uses."""
+
     damage: KnownDamage
     needed_zxid: int | None
     history_bytes_max: int
@@ -134,10 +143,12 @@ class Machine(Protocol):
     def restore_files(self) -> None: ...
     def remove_damaged_snapshots(self) -> None: ...
     def rebuild_log(self) -> None: ...
-    def set_data_aside(self) -> object: ...  # The log shows the result: where the data is, and how to compare it.
+    def set_data_aside(self) -> object: ...  # The result is logged. It says where the data is, and how to compare it.
 
 
 class Links(Protocol):
+    """The part of `PeerLinks` that the host uses."""
+
     def gossip(self, to: int, vote: Vote) -> None: ...
     def notify(self, to: int, message: LeaseMessage) -> None: ...
     def dial(self, link: int, server_id: int) -> None: ...

@@ -16,7 +16,10 @@ _SLEEP_MS_MIN: Final = 5  # Waking up costs more than a request does.
 
 
 class LimitWorker:
-    """`dispatch` runs an event of the replica, and then wakes the client port if that has work."""
+    """Releases the connections that a rate limit has delayed, each when its token is due.
+
+    `dispatch` runs an event of the replica, and then wakes the client port if the port has work.
+    """
 
     def __init__(self, replica: Replica, dispatch: Callable[[Callable[[], None]], None]) -> None:
         self.enforcer = LimitEnforcer(replica)

@@ -49,9 +49,11 @@ def is_survivor(data_dir: Path, log_dir: Path | None, line: ServerLine) -> bool:
 
 def check(config: Config, log: Log, tree: Tree) -> None:
     """Raise ConfigError if this start would take a member out of its running ensemble. Warn if it begins a fork."""
-    ensemble, members = config.ensemble, None
+    ensemble = config.ensemble
     if log.ensemble_id is None or (ensemble is not None and len(ensemble.membership.members) > 1):
         return
+
+    members = None
     with suppress(ConfigError):  # An observed Apache ensemble may have lines that zkstore cannot parse.
         members = members_in(tree)
     if members and is_of_member(log) and (ensemble is None or local_config.is_moving(ensemble.membership, members)):
@@ -92,7 +94,10 @@ def _runs(member: ServerLine, ensemble_id: bytes) -> bool:
 
 
 def _ensemble_at(address: PeerAddress) -> bytes | None:
-    """Return the id of the ensemble at a peer port, b"" if it does not tell, as under TLS, or None if it is closed."""
+    """Return the id of the ensemble that answers at a quorum port.
+
+    Return b"" if the port is open but gives no id, as under TLS, and None if the port is closed.
+    """
     from zkstore.net.peers import frames
 
     if address.host in WILDCARDS:

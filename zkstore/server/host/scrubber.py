@@ -1,7 +1,8 @@
 """Schedules scrubs, which read all files back slowly, and has damage repaired while memory still holds the data.
 
 The slow read takes no lock. It only asks `Checkpoints` to put off its routine work on that file. If the file changes
-anyway, it may look damaged. So a file that fails is read a second time, quickly and under the lock, and that counts.
+anyway, it may look damaged. So a file that fails is read a second time, quickly and under the lock. Only damage that
+this second read finds is reported.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class Scrubber:
         self._store = store
         self._checkpoints = checkpoints
         self._status = status
-        self._interval_ms = interval_hours * _HOUR_MS or math.inf
+        self._interval_ms = interval_hours * _HOUR_MS if interval_hours else math.inf
         self._clock_ms = clock_ms
         self._file = store.directory.root / _PROGRESS_NAME
         status.damage = store.damage
@@ -84,18 +85,25 @@ class Scrubber:
         return (is_old or self._store.damage.is_suspected) and trio.current_time() >= self._rest_until_s
 
     def _is_repair_due(self) -> bool:
-        """Return whether there is damage, or it is time to look for missing files. An idle server touches none."""
+        """Return whether there is damage, or it is time to look for missing files.
+
+        An idle server writes nothing, so it would not notice otherwise that its files were deleted.
+        """
         return bool(self._store.damage.places) or trio.current_time() >= self._looked_s + _LOOK_INTERVAL_S
 
     async def scrub(self, share: float = CHECK_SHARE) -> bool:
         """Read all files with this share of a core, and repair them. Return False if one could not be checked."""
         from zkstore.storage import scrub  # The first scrub imports it.
 
-        status, damage = self._status, self._store.damage
+        status = self._status
+        damage = self._store.damage
         if status.is_requested or damage.is_suspected:
             self._done = []
         status.begin()
-        began_ms, began_s, found = self._clock_ms(), trio.current_time(), damage.counts.total()
+        began_ms = self._clock_ms()
+        began_s = trio.current_time()
+        damaged_before = damage.counts.total()
+
         failure = ""
         for place in await trio.to_thread.run_sync(scrub.places, self._store):
             if str(place) in self._done:
@@ -112,13 +120,15 @@ class Scrubber:
             if place not in damage and place not in SMALL_FILES:
                 self._done.append(str(place))
                 await self._save_progress()
+
         if not failure:
-            status.last_ms, self._done = began_ms, []
+            status.last_ms = began_ms
+            self._done = []
             await self._save_progress()
-            took_s, found = trio.current_time() - began_s, damage.counts.total() - found
-            logger.info(
-                "scrub: read all files in %.1f s; %s", took_s, f"{found} damaged" if found else "all are intact"
-            )
+            took_s = trio.current_time() - began_s
+            damaged = damage.counts.total() - damaged_before
+            result = f"{damaged} damaged" if damaged else "all are intact"
+            logger.info("scrub: read all files in %.1f s; %s", took_s, result)
         status.end(failure)
         return not failure
 
@@ -170,7 +180,10 @@ class Scrubber:
         return not damage.places
 
     async def _save_progress(self) -> None:
-        """Let the next start go on where this one has ended. On a full disk, it only repeats some work."""
+        """Record which files are checked, so that a restart can continue the scrub.
+
+        A failure, as on a full disk, is ignored. A restart then only checks some files again.
+        """
         content = checked_json.encode({"time_ms": self._status.last_ms or 0, "done": self._done})
         with suppress(StorageError):
             await trio.to_thread.run_sync(replace_file, self._file, content)
@@ -180,13 +193,17 @@ async def _repeat(is_due: Callable[[], bool], work: Callable[[], Awaitable[bool]
     """Do the work whenever it is due. Wait longer each time that it returns False."""
     pause_s = _POLL_INTERVAL_S
     while True:
-        await (sleep if pause_s == _POLL_INTERVAL_S else trio.sleep)(pause_s)
-        has_failed = is_due() and not await work()
-        pause_s = min(2 * pause_s, _RETRY_S_MAX) if has_failed else _POLL_INTERVAL_S
+        if pause_s == _POLL_INTERVAL_S:
+            await sleep(pause_s)
+        else:
+            await trio.sleep(pause_s)  # On an idle server, `sleep` would end at the next tick.
+
+        has_succeeded = await work() if is_due() else True
+        pause_s = _POLL_INTERVAL_S if has_succeeded else min(2 * pause_s, _RETRY_S_MAX)
 
 
 def _read_progress(file: Path) -> tuple[int | None, list[str]]:
-    """Return when the last complete scrub began, and the places that a later one has read."""
+    """Return when the last complete scrub began, and the files that an unfinished scrub has read since."""
     with suppress(OSError, ValueError, TypeError, KeyError):
         fields = checked_json.decode(file.read_bytes())
         return int(fields["time_ms"]) or None, list(fields["done"])

@@ -32,7 +32,9 @@ class SnapshotSender:
 
     def __init__(self, machine: Machine, checkpoints: Checkpoints, links: Links) -> None:
         self.batch_bytes = _BATCH_BYTES
-        self._machine, self._checkpoints, self._links = machine, checkpoints, links
+        self._machine = machine
+        self._checkpoints = checkpoints
+        self._links = links
         self._is_opening = False  # Senders share the outgoing snapshot, so only one thread may open it at a time.
 
     async def send(
@@ -53,7 +55,9 @@ class SnapshotSender:
             outgoing = await self._open(after_zxid)  # If the disk was full, the previous snapshot may still do.
         if outgoing is None:
             raise StorageError("no snapshot could be made for a learner", where=self._machine.data_dir)
-        mark, began_s = outgoing.mark, self._machine.loop_time_s()
+
+        mark = outgoing.mark
+        began_s = self._machine.loop_time_s()
         with closing(outgoing):
             if not await self.stream(link, outgoing, with_size):
                 return None
@@ -61,12 +65,18 @@ class SnapshotSender:
         return mark.zxid, mark.crc
 
     async def stream(self, link: int, outgoing: OutgoingTree, with_size: bool = False) -> bool:
-        """Send the mark, the rows and the sessions. Return False if the link broke. Raises DamageError."""
-        links, mark, rows = self._links, outgoing.mark, outgoing.rows()
-        sessions = tuple([(number, one.timeout_ms, one.password) for number, one in outgoing.sessions.items()])
+        """Send a snapshot's header, rows and sessions. Return False if the link broke. Raises DamageError."""
+        links = self._links
+        mark = outgoing.mark
+        rows = outgoing.rows()
+        sessions = tuple(
+            [(session_id, session.timeout_ms, session.password) for session_id, session in outgoing.sessions.items()]
+        )
         failpoints.hit("sync.tree.begin")
         size_bytes = outgoing.size_bytes if with_size else None
         links.send(link, SnapshotBegin(SNAPSHOT_BEGIN, mark.zxid, mark.crc, mark.digest, size_bytes))
+
+        # Without this wait, a slow learner would make the whole snapshot pile up in the link's queue.
         while await links.wait_for_queue_space(link):
             batch = await self._machine.in_thread(_next_batch, rows, self.batch_bytes)
             if not batch:
@@ -95,12 +105,13 @@ class SnapshotSender:
 
 
 def _next_batch(rows: Iterator[Row], bytes_min: int) -> tuple[Row, ...]:
-    """Return the next rows, until they have that size, or no rows at the end."""
+    """Return the next rows, until they add up to `bytes_min`. After the last row, the result is empty."""
     batch: list[Row] = []
     size = 0
     for row in rows:
         batch.append(row)
-        size += len(row[0]) + len(row[1]) + _ROW_BYTES
+        path, record = row
+        size += len(path) + len(record) + _ROW_BYTES
         if size >= bytes_min:
             break
     return tuple(batch)

@@ -46,16 +46,21 @@ class Start(Enum):
 def decide(damage: DamageError | None, server_id: int, lines: Membership, up: Set[int] | None) -> Start:
     """Decide about a directory in which recovery has found `damage`, or none.
 
-    `up` has the voters that listen, or is None if the ensemble does not depend on this server. They must form a quorum.
-    If a majority finds damage at the same time, the cause is far more often a wrong setting, a broken installation or a
-    shared disk than real data loss. If they all set their data aside, no server would be left to sync from. A server
-    listens only after recovery, so one that does has intact data.
+    `up` has the voters that listen, or is None if the ensemble does not depend on this server. A server listens only
+    after recovery, so these voters have intact data.
+
+    Damaged data is set aside only once those voters form a quorum. If a majority finds damage at the same time, the
+    cause is far more often a wrong setting, a broken installation or a shared disk than real data loss. If they all set
+    their data aside, no server would be left to sync from.
     """
     if damage is None:
         return Start.SERVE
-    if not lines.voters - {server_id} or isinstance(damage, MisplacedError):
+    other_voters = lines.voters - {server_id}
+    if not other_voters or isinstance(damage, MisplacedError):
         return Start.REFUSE
-    return Start.SET_ASIDE if up is None or lines.has_quorum({*up} - {server_id}) else Start.WAIT
+    if up is None or lines.has_quorum(set(up) - {server_id}):
+        return Start.SET_ASIDE
+    return Start.WAIT
 
 
 def standalone_member(
@@ -90,7 +95,8 @@ def ensemble_member(
         # The data was imported or comes from a standalone server. One server decided all of it, including its epochs.
         log.set_epochs(Epochs(epoch, epoch))
     settings, state = peer_state(configured, store, recovered.tree)
-    history, tail = store.catch_up_log(lambda: replica.pending), store.tail(recovered)
+    history = store.catch_up_log(lambda: replica.pending)
+    tail = store.tail(recovered)
     member = make(settings, configured.lines, state, history, replica, tail, names_members=not configured.is_apaches)
     record_version(store, member)
     return member
@@ -98,7 +104,8 @@ def ensemble_member(
 
 def peer_state(configured: Configured, store: HostStore, tree: Tree) -> tuple[PeerSettings, DurableState]:
     """Return a peer's settings and its durable state. `tree` must contain only committed txns."""
-    log, (settings, lines, is_apaches, epoch_to_skip) = store.log, configured
+    log = store.log
+    settings, lines, is_apaches, epoch_to_skip = configured
     wanted = None if is_apaches else _wanted_members(settings, lines, tree, log)
     return settings._replace(local_members=wanted), DurableState(
         promised_epoch=log.epochs.accepted,
@@ -114,15 +121,21 @@ def peer_state(configured: Configured, store: HostStore, tree: Tree) -> tuple[Pe
 
 
 def _epoch_starts(store: HostStore) -> lineage.EpochStarts:
-    """Return the log's lineage. Before a takeover, each server has logged the txns in its own way."""
+    """Return the log's lineage: where each of its epochs starts.
+
+    The log from before a takeover is left out. Each server has logged those txns in its own way, so they would look
+    like a fork.
+    """
     log = store.log
-    _, after_zxid = log.rewritten if log.rewritten and log.takeover_state is not None else (0, 0)
+    after_zxid = 0
+    if log.rewritten and log.takeover_state is not None:
+        _, after_zxid = log.rewritten
     return lineage.recover(log.epoch_starts, store.catch_up_log(), after_zxid)
 
 
 def record_lineage(store: HostStore) -> None:
     """Store the lineage of a standalone server's log, which shows a fork if the server meets an ensemble later."""
-    with suppress(StorageError):  # A full disk needs its purge more.
+    with suppress(StorageError):  # A purge follows, and a full disk must not prevent it.
         store.log.set_epoch_starts(_epoch_starts(store))
 
 
@@ -138,7 +151,8 @@ def record_version(store: HostStore, member: Member, *, is_ending: bool = False)
 
 def _wanted_members(settings: PeerSettings, lines: Membership, tree: Tree, log: HostLog) -> Membership | None:
     """Return the members in the server lines, or None if those lines are outdated. See `consensus.local_config`."""
-    configured, members_crc = lines, lines.members_crc
+    configured = lines
+    members_crc = lines.members_crc
     committed = members_in(tree) if log.ensemble_id else None
     if committed is not None:
         configured = local_config.with_own_address(configured, settings.server_id, committed)
@@ -153,7 +167,7 @@ def _wanted_members(settings: PeerSettings, lines: Membership, tree: Tree, log: 
 
 def has_run_alone(log: HostLog | StoredLog) -> bool:
     """Return whether the log's newest epoch is that of a standalone server, or of an observer of Apache's servers."""
-    return log.committed_epoch == log.epochs.current > 0
+    return log.epochs.current > 0 and log.committed_epoch == log.epochs.current
 
 
 def is_of_member(log: HostLog | StoredLog) -> bool:

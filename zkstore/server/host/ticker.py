@@ -1,4 +1,4 @@
-"""Runs a server's ticks at the times of its `TickSchedule`. While it is idle, its polling tasks wake only with those.
+"""Runs a server's ticks at the times of its `TickSchedule`. On an idle server, polling tasks wake only at these ticks.
 
 Work can reach a sleeping server through any task: a client, a peer, an HTTP request or a thread. So the ticker watches
 the event loop itself, as a trio instrument. That is installed only during sleep, and costs a busy server nothing.
@@ -15,7 +15,10 @@ from zkstore.replica.tick_schedule import TickSchedule
 
 
 class Ticker(trio.abc.Instrument):
-    """`read_clocks` updates the member's clocks and returns its `now_ms`. `stalls_ms` gets how late each tick is."""
+    """Calls `tick` whenever the schedule says so.
+
+    `read_clocks` updates the member's clocks and returns its `now_ms`. `stalls_ms` records how late each tick is.
+    """
 
     def __init__(
         self, schedule: TickSchedule, read_clocks: Callable[[], int], tick: Callable[[], None], stalls_ms: Summary
@@ -51,7 +54,7 @@ class Ticker(trio.abc.Instrument):
             await trio.sleep(seconds)
 
     def after_io_wait(self, timeout: float) -> None:
-        """Update the clocks. Tasks rely on frequent ticks for that."""
+        """Update the clocks before any task runs. While the server is awake, its frequent ticks keep them current."""
         self._read_clocks()
 
     def after_task_step(self, task: trio.lowlevel.Task) -> None:
@@ -68,4 +71,7 @@ class Ticker(trio.abc.Instrument):
     def _set_watching(self, is_watching: bool) -> None:
         if is_watching != self._is_watching:
             self._is_watching = is_watching
-            (trio.lowlevel.add_instrument if is_watching else trio.lowlevel.remove_instrument)(self)
+            if is_watching:
+                trio.lowlevel.add_instrument(self)
+            else:
+                trio.lowlevel.remove_instrument(self)
