@@ -88,8 +88,10 @@ class Acceptor:
             if not address:  # macOS returns a connection that was already reset, without its address.
                 accepted.close()
                 continue
-            if (host := unmapped(address[0])) != address[0]:
-                address = host, address[1]
+            reported_host, port, *_ = address
+            host = unmapped(reported_host)
+            if host != reported_host:
+                address = host, port
             yield accepted, address, listener.encryption
 
     def _pause(self, error: OSError, now_ms: int) -> None:

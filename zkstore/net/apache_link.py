@@ -168,13 +168,14 @@ def _closed_reason(proof: QuorumCredentials) -> str:
     # A proxy, such as Docker's, accepts connections even when the server behind it is not listening.
     if proof.were_accepted:
         return "it closes the connection without an answer: it does not lead"
-    reasons = [
-        "it wants TLS (sslQuorum)"
-        if proof.context is None
-        else "it does not accept this server's certificate (ssl.quorum.keyStore.location)",
-        *([] if proof.login else ["it wants a login (quorum.auth.enableSasl, zkstore.observeUser)"]),
-        "this is its client port or election port (use the first port of its server.N line)",
-    ]
+
+    if proof.context is None:
+        reasons = ["it wants TLS (sslQuorum)"]
+    else:
+        reasons = ["it does not accept this server's certificate (ssl.quorum.keyStore.location)"]
+    if proof.login is None:
+        reasons.append("it wants a login (quorum.auth.enableSasl, zkstore.observeUser)")
+    reasons.append("this is its client port or election port (use the first port of its server.N line)")
     return f"it closes the connection without an answer. Either {', or '.join(reasons)}"
 
 
@@ -190,10 +191,11 @@ def _wrong_protocol_reason(begin: bytes) -> str:
 
 
 def _timeout_reason(proof: QuorumCredentials) -> str:
-    reasons = [
-        *([] if proof.context is None else ["TLS (sslQuorum)"]),
-        *([] if proof.login is None else ["login (zkstore.observeUser)"]),
-    ]
+    reasons = []
+    if proof.context is not None:
+        reasons.append("TLS (sslQuorum)")
+    if proof.login is not None:
+        reasons.append("login (zkstore.observeUser)")
     unexpected = f", or expects no {' and no '.join(reasons)}" if reasons else ""
     return f"it accepts the connection but has not answered within {_REPLY_TIMEOUT_S:g} s: it hangs{unexpected}"
 
@@ -203,7 +205,9 @@ def break_reason(error: trio.BrokenResourceError) -> str:
     cause = error.__cause__
     if isinstance(cause, ssl.SSLError):
         return f"TLS: {PeerTls.describe_error(cause)}"
-    return reason(cause) if isinstance(cause, OSError) else str(error) or "it was cut off"
+    if isinstance(cause, OSError):
+        return reason(cause)
+    return str(error) or "it was cut off"
 
 
 async def _check_name(stream: trio.SSLStream[trio.abc.Stream], host: str) -> None:

@@ -40,7 +40,9 @@ class Listener(NamedTuple):
     def address(self) -> tuple[str, int]:
         """The bound host and port. The wildcard address of either family is reported as `ALL_INTERFACES`."""
         host, port, *_ = self.socket.getsockname()
-        return ALL_INTERFACES if host == "::" else host, port
+        if host == "::":
+            host = ALL_INTERFACES
+        return host, port
 
 
 def listen(host: str, port: int, backlog: int | None, encryption: Encryption = Encryption.NONE) -> list[Listener]:
@@ -49,9 +51,12 @@ def listen(host: str, port: int, backlog: int | None, encryption: Encryption = E
     `ALL_INTERFACES` includes IPv6 if the machine supports it, because a client of `localhost` may try ::1 first. As in
     Java, a name's IPv4 addresses are preferred: a client of 127.0.0.1 must reach a server on `localhost`.
     """
-    places = sorted(RESOLVER.resolve(host or ALL_INTERFACES, port), key=lambda place: place[0] != socket.AF_INET)
+    resolved = RESOLVER.resolve(host or ALL_INTERFACES, port)
+    places = [(family, address) for family, address in resolved if family == socket.AF_INET]
+    places += [(family, address) for family, address in resolved if family != socket.AF_INET]
     if host == ALL_INTERFACES and socket.has_dualstack_ipv6():
         places = [(socket.AF_INET6, ("::", port))]
+
     while True:
         family, address = places.pop(0)
         listening = socket.socket(family, socket.SOCK_STREAM)

@@ -36,14 +36,16 @@ def is_visible() -> bool:
 def tcp_sockets(port: int | None = None) -> set[TcpSocket]:
     """Return the sockets in this network namespace that a process holds, optionally only those bound to `port`."""
     sockets = set()
-    mark = ":" if port is None else f":{port:04X} "  # A cheap filter, because a busy machine has thousands of lines.
+    # A cheap filter, because a busy machine has thousands of lines.
+    wanted_text = ":" if port is None else f":{port:04X} "
     for table in ("tcp", "tcp6"):
         with suppress(OSError):
             for line in (_PROC / "net" / table).read_text().splitlines()[1:]:
-                if mark not in line:
+                if wanted_text not in line:
                     continue
                 _, own, remote, state, *_, inode = line.split()[:10]
-                own_port, remote_port = int(own[-4:], 16), int(remote[-4:], 16)
+                own_port = int(own[-4:], 16)  # An address is HOST:PORT, and the port has four hex digits.
+                remote_port = int(remote[-4:], 16)
                 if port in (None, own_port) and inode != "0":
                     name = f"socket:[{inode}]"
                     sockets.add(TcpSocket(_host(own[:-5]), own_port, remote_port, state == _LISTENING, name))
@@ -98,4 +100,6 @@ def _host(digits: str) -> str:
 
 
 def _unmapped(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    return (address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None) or address
+    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
+        return address.ipv4_mapped
+    return address

@@ -61,9 +61,10 @@ async def over_http(
     threads: trio.CapacityLimiter | None = None,
 ) -> Locality:
     """Return the locality of an HTTP request from `peer` to `own_port`."""
-    if names_a_proxy(headers) or not local_sockets.is_loopback(peer[0]):
+    host, _ = peer
+    if names_a_proxy(headers) or not local_sockets.is_loopback(host):
         return Locality.UNTRUSTED
-    if is_owner(token, shown, peer[0]):
+    if is_owner(token, shown, host):
         return Locality.OWNER
     # The header proves nothing. It only avoids searching /proc for browsers and scrapers.
     claims = headers.get("user-agent", "").lower().startswith(_DIRECT_CLIENTS)
@@ -73,14 +74,19 @@ async def over_http(
 
 
 def _is_direct(peer: tuple[str, int], own_port: int) -> bool:
+    """Return whether the client's socket belongs to a curl or wget that the server's user or root runs."""
     held = {
         name
         for program, process in local_sockets.processes()
         if program in _DIRECT_CLIENTS and local_sockets.runs_as(process, {0, os.geteuid()})
         for name in local_sockets.open_files(process)
     }
-    for _ in range(_TABLE_READS_MAX if held else 0):
-        ends = [end for end in local_sockets.tcp_sockets(peer[1]) if (end.host, end.remote_port) == (peer[0], own_port)]
+    if not held:
+        return False
+
+    host, port = peer
+    for _ in range(_TABLE_READS_MAX):
+        ends = [end for end in local_sockets.tcp_sockets(port) if end.host == host and end.remote_port == own_port]
         if ends:
             return all(end.name in held for end in ends)
     return False

@@ -53,8 +53,11 @@ class PeerStream:
                 await trio.sleep(_POLL_INTERVAL_S)
 
     async def _watch(self, source: int, on_data: Callable[[bytes], None], is_full: Callable[[], bool]) -> None:
-        self._source, self._on_data, self._is_full = source, on_data, is_full
-        self._is_over, self._error = False, None
+        self._source = source
+        self._on_data = on_data
+        self._is_full = is_full
+        self._is_over = False
+        self._error = None
         try:
             while not self._is_over:
                 self._pause = trio.Event()
@@ -91,7 +94,8 @@ class PeerStream:
         except BlockingIOError:
             return
         except OSError as error:
-            data, self._error = b"", error
+            data = b""
+            self._error = error
         if data:
             self._on_data(data)
         self._is_over = not data

@@ -1,7 +1,7 @@
 """Looks up the host names that this process dials or listens on, and remembers the answers.
 
-The system's look-up cannot be cancelled, and takes five seconds for each dead name server. So each runs in a thread of
-its own, one at a time for each name, and its answer is kept even if nobody waits for it any more.
+The system's look-up cannot be cancelled, and takes five seconds for each dead name server. So each look-up runs in its
+own thread, and its answer is kept even if nobody waits for it any more. Only one look-up of a name runs at a time.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _WARNING_INTERVAL_S: Final = 60.0
 
 
 class Resolver:
-    """Fills `hosts`. Any thread may call it."""
+    """Looks up names in the background, and keeps the results in `hosts`. Any thread may call its methods."""
 
     def __init__(self) -> None:
         self.hosts = HostCache()
@@ -41,7 +41,7 @@ class Resolver:
         self._next_warning_s = 0.0
 
     def look_up(self, hosts: Iterable[str]) -> None:
-        """Start to look up those names for which no look-up runs."""
+        """Start a look-up for each of these names, unless one is already running."""
         with self._changed:
             for host in filter(self.hosts.begin_lookup, hosts):
                 try:
@@ -71,7 +71,7 @@ class Resolver:
             return {host: entry.ips for host, entry in self.hosts.entries.items() if entry.ips}
 
     def restore(self, answers: Mapping[str, Sequence[str]]) -> None:
-        """Take over the `answers` of an earlier process, for the names that have none."""
+        """Adopt the `answers` of an earlier process, for the names that have no address yet."""
         with self._changed:
             for host in answers.keys() - self.answers().keys():
                 self.hosts.resolved(host, answers[host])
@@ -90,10 +90,12 @@ class Resolver:
 
     def _run(self, host: str) -> None:
         began_s = time.monotonic()
+        ips = []
+        problem = ""
         try:
-            ips, problem = [ip_of(each) for each in socket_addresses(host, 0)], ""
+            ips = [ip_of(each) for each in socket_addresses(host, 0)]
         except OSError as error:
-            ips, problem = [], reason(error)
+            problem = reason(error)
             if error.errno in (socket.EAI_AGAIN, socket.EAI_FAIL):
                 problem = f"the name servers (DNS) fail, do not answer, or do not know this name ({problem})"
                 self._warn(f"{host} cannot be looked up: {problem}")
@@ -115,7 +117,7 @@ class Resolver:
 
 
 RESOLVER: Final = Resolver()
-"""The one of this process, as all its parts have the same name servers."""
+"""The resolver that the whole process shares, because all its parts use the same name servers."""
 
 
 def connect_blocking(host: str, port: int, timeout_s: float) -> socket.socket | None:
@@ -133,7 +135,7 @@ def socket_addresses(host: str, port: int, flags: int = 0) -> list[SocketAddress
         resolved = socket.getaddrinfo(with_numeric_zone(host), port, type=socket.SOCK_STREAM, flags=flags)
     except ValueError as error:  # The name has an empty or overlong label.
         raise OSError(str(error)) from None
-    return list(dict.fromkeys((entry[0], entry[4]) for entry in resolved))
+    return list(dict.fromkeys((family, address) for family, _, _, _, address in resolved))
 
 
 def socket_address(ip: str, port: int) -> SocketAddress:
@@ -143,8 +145,12 @@ def socket_address(ip: str, port: int) -> SocketAddress:
 
 def ip_of(address: SocketAddress) -> str:
     """Format the IP address with its zone, if any. A link-local address is of no use without it."""
-    host, _, *more = address[1]
-    return f"{host}%{more[1]}" if more and more[1] else str(host)
+    _, (host, _, *ipv6_fields) = address
+    if ipv6_fields:
+        _, scope_id = ipv6_fields
+        if scope_id:
+            return f"{host}%{scope_id}"
+    return str(host)
 
 
 def reason(error: OSError) -> str:

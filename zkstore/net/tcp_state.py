@@ -17,12 +17,14 @@ PROBE_MS: Final = 6_000
 
 def is_open(sock: socket.socket) -> bool:
     """Return whether neither side has shut down the connection."""
-    return system.tcp_status(sock)[0]
+    is_established, _ = system.tcp_status(sock)
+    return is_established
 
 
 def silence_ms(sock: socket.socket) -> int:
     """Return the time since anything was last received."""
-    return system.tcp_status(sock)[1]
+    _, silent_ms = system.tcp_status(sock)
+    return silent_ms
 
 
 def unacknowledged_bytes(sock: socket.socket) -> int:

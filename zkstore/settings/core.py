@@ -13,7 +13,11 @@ from zkstore.settings.declaration import setting
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoreSettings:
-    """A new field here gets its flag, its variable and its help, and reaches the replica as `settings.NAME`."""
+    """The operator's settings for a replica.
+
+    A new field here automatically gets a command-line flag, an environment variable and a line of help. The replica
+    reads it as `settings.NAME`.
+    """
 
     # fmt: off
     # Sessions and requests.

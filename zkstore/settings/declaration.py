@@ -67,6 +67,9 @@ def settings_of(cls: type[Any]) -> tuple[Setting, ...]:
 
 
 def values_for(part: type[Any], *sources: object) -> dict[str, Any]:
-    """Return the values for a part's record of settings: those that a source has under the same name."""
+    """Return the values for the fields of the class `part`, from the sources' attributes of the same names.
+
+    A field that no source has is left out. If several sources have it, the last one wins.
+    """
     names = [name for base in part.__mro__ for name in get_annotations(base)]
     return {name: getattr(each, name) for each in sources for name in names if hasattr(each, name)}

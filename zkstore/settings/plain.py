@@ -61,7 +61,7 @@ def whole_number(lowest: int, highest: int = INT_MAX) -> ValueParser:
 
 
 def at_least(lowest: int, highest: int = INT_MAX) -> ValueParser:
-    """Return a parser for an integer that raises values below `lowest`, with a warning. Empty means unset."""
+    """Return a parser for an integer. A value below `lowest` becomes `lowest`, with a warning. Empty means unset."""
     number = whole_number(lowest, highest)
 
     def parse(text: str) -> int | Adjusted:
@@ -112,7 +112,9 @@ def limit(text: str) -> int | Adjusted:
     if not text:
         return Adjusted(UNSET, EMPTY)
     value = _number(text)
-    return 0 if value is not None and -INT_MAX - 1 <= value < 0 else int(whole_number(0)(text))
+    if value is not None and -INT_MAX - 1 <= value < 0:
+        return 0
+    return int(whole_number(0)(text))
 
 
 def timeout(text: str) -> int | Adjusted:
@@ -167,8 +169,10 @@ def name(text: str) -> str:
 def ratio(text: str) -> float:
     """Parse a decimal number from 0 to 1."""
     # Java allows the suffixes d and f on floating-point numbers.
-    if re.fullmatch(_DECIMAL, text) and 0.0 <= (value := float(text.rstrip("dDfF"))) <= 1.0:
-        return value
+    if re.fullmatch(_DECIMAL, text):
+        value = float(text.rstrip("dDfF"))
+        if 0.0 <= value <= 1.0:
+            return value
     raise ValueError("a number from 0 to 1, such as 0.02")
 
 
@@ -194,7 +198,7 @@ def keeper_features(text: str) -> frozenset[Feature]:
     found = {word.upper() for word in words(text)}
     if found - Feature.__members__.keys() - {"*"}:
         raise ValueError(f"* or a list of {', '.join(feature.name.lower() for feature in Feature)}")
-    return frozenset(feature for feature in Feature if found & {feature.name, "*"})
+    return frozenset(feature for feature in Feature if feature.name in found or "*" in found)
 
 
 def digest_algorithm(text: str) -> str:

@@ -1,4 +1,4 @@
-"""Lets clients that are in the middle of a conversation overtake a herd.
+"""Lets clients that keep sending requests overtake a *herd*: many clients that all wake up at once.
 
 One change can wake thousands of watchers, which all send a request at once. The poller reports sockets in order of
 arrival, so each request of another client would wait behind all of theirs. While the poller has such a queue, the port
@@ -24,7 +24,7 @@ _SERVING: Final = ConnectionState.SERVING
 @compiled
 @final
 class ActiveClients:
-    """The active ones among `clients`. If there are more than `count_max`, they are the herd, and none overtakes."""
+    """Tracks which of `clients` are active. If more than `count_max` are, they are a herd, and none overtakes."""
 
     __slots__ = ("_clients", "_count_max", "_descriptors", "_herd_until_ms")
 
@@ -37,11 +37,11 @@ class ActiveClients:
     @compiled
     def note(self, events: Sequence[Event], now_ms: i64) -> None:
         """Record the events that the poller has reported."""
-        for event in events:
-            client: ClientSocket | None = self._clients.get(event[0])
+        for descriptor, _ in events:
+            client: ClientSocket | None = self._clients.get(descriptor)
             if client is not None:
                 if now_ms - client.ready_ms < ACTIVE_MS:
-                    self._descriptors.add(event[0])
+                    self._descriptors.add(descriptor)
                 client.ready_ms = now_ms
 
     @compiled

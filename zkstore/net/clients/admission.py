@@ -47,13 +47,14 @@ class Admission:
         self._drop = drop
         self._count = 0
         self._by_host: dict[str, _Address] = {}
-        self._probed: dict[ClientSocket, tuple[int, int]] = {}  # until when, and its count of requests before
+        # For each probed client: when the probing ends, and how many requests it had sent when the probing began.
+        self._probed: dict[ClientSocket, tuple[int, int]] = {}
 
     @compiled
     def add(self, client: ClientSocket) -> None:
         """Count a newly opened connection."""
         self._count += 1
-        host = client.connection.peer[0]
+        host, _ = client.connection.peer
         if host not in self._by_host:
             self._by_host[host] = _Address()
         self._by_host[host].clients.add(client)
@@ -63,7 +64,7 @@ class Admission:
         """Stop counting a closed connection."""
         self._count -= 1
         self._probed.pop(client, None)
-        host = client.connection.peer[0]
+        host, _ = client.connection.peer
         clients = self._by_host[host].clients
         clients.remove(client)
         if not clients:
@@ -87,7 +88,8 @@ class Admission:
 
     @compiled
     def _too_many(self, host: str) -> str | None:
-        settings, count = self._settings, self._count
+        settings = self._settings
+        count = self._count
         limit = settings.connections_per_address_max
         if limit and host in self._by_host and len(self._by_host[host].clients) >= limit:
             return f"there are already {limit} connections from this address (maxClientCnxns)"
@@ -127,7 +129,8 @@ class Admission:
 def _dead_for_ms(client: ClientSocket) -> int:
     """Return how long a dead connection has been idle (at least 1), or 0 if it may still be alive."""
     silence_ms = tcp_state.silence_ms(client.socket)
-    is_silent = silence_ms > client.connection.timeout_ms * 2 // 3 > 0
+    limit_ms = client.connection.timeout_ms * 2 // 3  # It is 0 for a client without a session.
+    is_silent = limit_ms > 0 and silence_ms > limit_ms
     return max(silence_ms, 1) if is_silent or not tcp_state.is_open(client.socket) else 0
 
 

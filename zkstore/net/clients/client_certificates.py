@@ -1,4 +1,7 @@
-"""Remembers when the certificates of connected clients expire. Only a client's next handshake would notice that."""
+"""Remembers when the certificates of connected clients expire, so that the server can warn in time.
+
+An open connection outlives its certificate, so the client would notice the expiry only at its next handshake.
+"""
 
 from __future__ import annotations
 
@@ -44,11 +47,12 @@ class ClientCertificates:
                     self._ended.add(key)
 
     def expiring(self, before_ms: int, *, takes_ended: bool = False) -> list[tuple[int, str]]:
-        """Return those that expire before this time, the first one first.
+        """Return the certificates that expire before `before_ms`, earliest first.
 
-        `takes_ended` adds those whose clients have left since the last such call, so that the log misses no short job.
+        `takes_ended` adds the certificates whose clients have disconnected since the last such call. The log then also
+        covers programs that connect only briefly.
         """
         ended = set()
         if takes_ended:
             ended, self._ended = self._ended, set()
-        return sorted({key for keys in (self._counts, ended) for key in keys if key[0] < before_ms})
+        return sorted((expiry_ms, name) for expiry_ms, name in {*self._counts, *ended} if expiry_ms < before_ms)

@@ -11,7 +11,7 @@ Ready connections are served in batches: receive from all, process all, then sen
 code than the CPU's innermost caches hold, so batching is faster than serving one client at a time.
 
 `replica.flow.loop` has the order within a turn. The port's own heavy work takes turns too: long replies, events for
-thousands of sockets, and TLS handshakes. A turn takes as many sockets as fit at the speed of the one before.
+thousands of sockets, and TLS handshakes. The number of sockets in a turn follows from how fast the last turn was.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ _OUT: Final = system.WRITABLE
 
 
 class Proposer(Protocol):
-    """A part of `flow.batching.Batching`."""
+    """The part of `flow.batching.Batching` that the port needs."""
 
     is_waiting: bool
 
@@ -219,7 +219,11 @@ class ClientPort:
             wait_s = self._batching.before_wait()  # This may propose writes, which a fast disk syncs at once.
             if self._replica.ready or self._turns.is_busy or not may_wait:
                 return []
-            events = (self._had_only_reads and self._busy_poll()) or self._epoll.poll(wait_s, self._events_max)
+            if self._had_only_reads:
+                events = self._busy_poll()
+                if events:
+                    return events
+            events = self._epoll.poll(wait_s, self._events_max)
             if events or wait_s:
                 return events
 
@@ -230,6 +234,7 @@ class ClientPort:
         if not (events or self._replica.ready or self._has_work()):
             self._had_only_reads = False
             return False
+
         self._clock()
         reports: list[Callable[[], object]] = []
         if len(events) == self._events_max:  # The disk and the peers must not queue behind thousands of clients.
@@ -239,9 +244,14 @@ class ClientPort:
         elif len(self.clients) >= EVENTS_MAX and len(events) <= _BATCH_MIN:
             self._events_max = EVENTS_MIN  # The next herd begins with a short turn, as its cost is unknown.
         self._active.note(events, self._replica.now_ms)
+
         self._loop.begin()
-        if len(events) == 1 and events[0][0] in self._sources:
-            reports.append(self._sources[events[0][0]])
+        only_source = None
+        if len(events) == 1:
+            descriptor, _ = events[0]
+            only_source = self._sources.get(descriptor)
+        if only_source is not None:  # No client is ready.
+            reports.append(only_source)
         else:
             self._receive(events, reports)
         self._had_only_reads = not (reports or self._replica.role.unsealed_count or self._replica.window.count)
@@ -250,12 +260,16 @@ class ClientPort:
 
     @compiled
     def _receive(self, events: list[Event], reports: list[Callable[[], object]]) -> None:
-        """Receive from a batch of sockets, process it, and send to them, and so on. Other sources go to `reports`."""
+        """Serve the ready sockets in batches: receive from a batch, process its requests, and send the replies.
+
+        The callbacks of other ready sources, such as the disk, are added to `reports`.
+        """
         count: i64 = 0
         began_ns: i64 = self._turns.clock() if len(events) >= EVENTS_MIN else 0
         is_sampling = self._is_sampling and not self.clients.keys().isdisjoint(dict(events))
         if is_sampling:
             self.traffic.begin_turn(time.perf_counter())
+
         while count < len(events):
             batch = events[count : count + self._batch_size()] if len(events) > _BATCH_MIN else events
             count += len(batch)
@@ -271,6 +285,7 @@ class ClientPort:
                 self._handle_eof(client)
             if others:
                 self._handle_others(others, reports)
+
         if count >= EVENTS_MIN:
             fitting = count * limits.TURN_NS // max(1, self._turns.clock() - began_ns)
             self._events_max = max(EVENTS_MIN, min(EVENTS_MAX, fitting))
@@ -283,9 +298,8 @@ class ClientPort:
         memory = self._replica.memory
         if memory.bytes_max is None:
             return _BATCH_MAX
-        return max(
-            _BATCH_MIN, min(_BATCH_MAX, (memory.bytes_max - memory.counted_bytes) // (2 * limits.OUTPUT_BYTES_MAX))
-        )
+        fitting = (memory.bytes_max - memory.counted_bytes) // (2 * limits.OUTPUT_BYTES_MAX)
+        return max(_BATCH_MIN, min(_BATCH_MAX, fitting))
 
     @compiled
     def _busy_poll(self) -> list[Event]:
@@ -335,7 +349,10 @@ class ClientPort:
     def _receive_special(
         self, special: list[tuple[ClientSocket, bytes | int]], arrived: Arrivals
     ) -> list[ClientSocket]:
-        """Handle errors and the end of file, and add TLS's plaintext to `arrived`. Return those that TLS has closed."""
+        """Handle errors and the end of file, and add decrypted input to `arrived`.
+
+        Return the clients that have closed their TLS stream.
+        """
         closed = []
         for client, data in special:
             if isinstance(data, int):
@@ -389,7 +406,8 @@ class ClientPort:
         try:
             data = channel.decrypt(data)
         except ProtocolError as error:
-            self.traffic.failed_handshakes += connection.state is ConnectionState.HANDSHAKE
+            if connection.state is ConnectionState.HANDSHAKE:
+                self.traffic.failed_handshakes += 1
             connection.end(str(error))
             data = b""
         if channel.has_outgoing:
@@ -438,10 +456,11 @@ class ClientPort:
     @compiled
     def _set_interest(self, client: ClientSocket, interest: int) -> None:
         if interest != client.interest:
-            if interest & ~client.interest & _OUT:
-                client.full_since_ms, client.full_bytes = self._replica.now_ms, client.connection.out_bytes
+            if interest & _OUT and not client.interest & _OUT:  # The socket has become full.
+                client.full_since_ms = self._replica.now_ms
+                client.full_bytes = client.connection.out_bytes
                 client.full_logged_ms = 0
-            elif client.interest & ~interest & _OUT:
+            elif client.interest & _OUT and not interest & _OUT:
                 self._timeouts.log_if_full_for_long(client)
             client.interest = interest
             self._epoll.modify(client.socket.fileno(), interest)
@@ -449,7 +468,8 @@ class ClientPort:
     @compiled
     def _send(self, client: ClientSocket) -> bool:
         """Send as much as the socket and the turn allow, and return whether everything was sent."""
-        connection, turns = client.connection, self._turns
+        connection = client.connection
+        turns = self._turns
         has_progress = False
         turns.charge(None)
         try:
@@ -468,8 +488,9 @@ class ClientPort:
         except OSError as error:
             self._handle_error(client, error)
             return False
+
         if has_progress and connection.session_id and (client.interest & _OUT or connection.flow.hold is Hold.OUTPUT):
-            self._replica.role.touch(connection.session_id)  # Only a client that reads makes room for so much.
+            self._replica.role.touch(connection.session_id)  # A backlog moves only if the client reads, so it is alive.
         if not connection.out:
             connection.out_bytes = 0
         return not connection.out
@@ -478,15 +499,17 @@ class ClientPort:
         client.has_postponed_output = False
         if client.socket.fileno() >= 0:
             self._flush(client)
-        yield from ()
+        yield from ()  # A job must be a generator.
 
     # --- accepting ------------------------------------------------------------------------------
 
     @compiled
     def _accept(self, descriptor: int) -> None:
-        until_ns = self._turns.clock() + limits.TURN_NS // 2  # The rest is for the handshakes of earlier ones.
+        # The other half of the turn is for the handshakes of the clients that were accepted earlier.
+        until_ns = self._turns.clock() + limits.TURN_NS // 2
         for accepted, address, encryption in self._acceptor.accept(descriptor, self._replica.now_ms):
-            host, port = address[0].partition("%")[0], address[1]
+            host_with_zone, port = address[:2]
+            host, _, _ = host_with_zone.partition("%")
             fixed_bytes = limits.CONNECTION_BYTES if encryption is _PLAIN else limits.TLS_CONNECTION_BYTES
             if (refusal := self._refusal(host, fixed_bytes)) is not None:
                 if self._replica.client_log.admits(f"connections refused: {refusal}", host, _CLOSE_WINDOW_MS):
@@ -503,10 +526,14 @@ class ClientPort:
     def _refusal(self, host: str, fixed_bytes: int) -> str | None:
         replica = self._replica
         # Over loopback, only sessions are refused, because probes and `zkstore status` send four-letter words there.
-        if replica.limiter.has_refusals and not is_loopback(host) and (refusal := replica.limiter.refusal(host)):
-            return refusal
+        if replica.limiter.has_refusals and not is_loopback(host):
+            refusal = replica.limiter.refusal(host)
+            if refusal:
+                return refusal
+
         refusal = self._admission.refusal(host, replica.now_ms) or replica.memory.refusal_reason(fixed_bytes)
-        replica.stats.connections_rejected += refusal is not None
+        if refusal is not None:
+            replica.stats.connections_rejected += 1
         return refusal
 
     def refusal_of_all(self) -> str | None:
@@ -642,7 +669,8 @@ class ClientPort:
         self._acceptor.tick(now_ms)
         self._admission.tick(now_ms)
         sweep = self._timeouts.sweep(list(self.clients.values()))
-        if not next(sweep, True):
+        is_done = next(sweep, True)  # The first slice runs at once, and is usually the only one.
+        if not is_done:
             self._turns.start(sweep)
 
     def listen_on(self, listeners: Sequence[Listener]) -> None:

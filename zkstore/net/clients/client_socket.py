@@ -24,7 +24,7 @@ Event = tuple[int, int]
 
 _BATCHED_BYTES_MAX: Final = 64 << 10  # A whole batch is joined at once, and many clients may share a longer reply.
 _JOINED_BYTES_MAX: Final = 256 << 10
-_RESTS_BYTES_MAX: Final = 1 << 20  # what one batch reads beyond `RECEIVE_BYTES` a socket, to complete large requests
+_RESTS_BYTES_MAX: Final = 1 << 20  # One batch may read this much extra, to complete requests that exceed one read.
 _FRAMES_AT_ONCE: Final = 1024  # the most buffers that one sendmsg call accepts
 _LAST_RECEIVES_MAX: Final = 64  # enough to empty a socket's buffer; a client that sends even more is reset
 _BEFORE_REPLY: Final = (ConnectionState.CONNECTING, ConnectionState.REPORTING)
@@ -60,7 +60,7 @@ class ClientSocket:
         channel: the TLS state, or None for plaintext.
         may_be_plain: the first byte will show whether the client uses TLS.
         draining_until_ms: set once everything is sent and our side is shut down. Input is discarded until the client
-        closes or this deadline passes. Closing immediately could destroy the last reply in flight.
+            closes or this deadline passes. Closing immediately could destroy the last reply in flight.
         give_up_ms: the deadline for an ended connection whose client is not reading its last replies.
         unread_bytes: the unacknowledged bytes when `timeouts` last looked.
         sent_bytes: how much of the first queued frame has been sent.
@@ -100,12 +100,15 @@ class ClientSocket:
         Large frames are neither joined nor sliced: many clients may share them, and a slow reader would cause repeated
         copies.
         """
-        connection, channel, before = self.connection, self.channel, self.sent_bytes
+        connection = self.connection
+        channel = self.channel
+        before = self.sent_bytes
         out = connection.out
         if channel is not None:
             connection.out_bytes += channel.encrypt_next(out)
         elif not before and len(out) > 1 and connection.out_bytes <= _JOINED_BYTES_MAX:
             out[:] = [b"".join(out)]
+
         frames = out[: _FRAMES_AT_ONCE if channel is None else 1]
         first = memoryview(frames[0])[before:] if before else frames[0]
         sent: i64 = self.socket.send(first) if len(frames) == 1 else self.socket.sendmsg([first, *frames[1:]])
@@ -117,6 +120,8 @@ class ClientSocket:
             if channel is not None:
                 channel.sent()
             return sent, False
+
+        # The socket took only a part. Drop the frames that it took whole, and note how far it got in the next one.
         ends = [0, *accumulate(map(len, frames))]
         count = bisect_right(ends, before + sent) - 1
         del out[:count]
@@ -144,7 +149,9 @@ def receive_all(
 
     Return what needs the port's attention (TLS, the end of file, or an errno), the plain requests, and other events.
     """
-    readable, sockets, left = [], [], []
+    readable = []
+    sockets = []
+    left = []
     client: ClientSocket | None
     flags: i64
     for descriptor, flags in events:
@@ -154,12 +161,15 @@ def receive_all(
             sockets.append(client.socket)
         if client is None or flags & _OUT:
             left.append((descriptor, flags))
-    special, plain = [], []
+
+    special = []
+    plain = []
     index: i64
     size: i64 = limits.RECEIVE_BYTES
     room: i64 = _RESTS_BYTES_MAX
     for index, received in enumerate(receive_each(sockets, size) if sockets else []):
-        client, data = readable[index], received
+        client = readable[index]
+        data = received
         if isinstance(data, bytes):
             if len(data) == size and client.channel is None and is_steady(client):
                 data = _with_rest(client, data, room)
@@ -174,9 +184,16 @@ def receive_all(
 
 def _with_rest(client: ClientSocket, data: bytes, bytes_max: int) -> bytes:
     """Read on towards the end of a request that is longer than one read. That saves turns, and a copy in each."""
-    inbox, request = client.connection.inbox, client.connection.long_request
-    missing = 4 + int32_at(inbox[:4] + data[:4], 0) - len(inbox) if request is None else request.missing_bytes
-    if (wanted := min(missing - len(data), bytes_max)) > 0:
+    inbox = client.connection.inbox
+    request = client.connection.long_request
+    if request is None:
+        length = int32_at(inbox[:4] + data[:4], 0)  # The frame's length may be split between the two.
+        missing = 4 + length - len(inbox)
+    else:
+        missing = request.missing_bytes
+
+    wanted = min(missing - len(data), bytes_max)
+    if wanted > 0:
         with suppress(OSError):  # The next read finds the end of a lost connection.
             return data + client.socket.recv(wanted)
     return data
@@ -188,9 +205,13 @@ def send_all(
 ) -> list[tuple[ClientSocket, int]]:
     """Send the output of connections that have little of it, and are neither held nor closing.
 
-    Those that are done leave `ready`. Return the others, each with an errno or 0. No connection may be listed twice.
+    A connection whose output is all sent is removed from `ready`. Return the clients that need more attention, each
+    with an errno or 0. No connection may be listed twice.
     """
-    left, sending, sockets, outputs = [], [], [], []
+    left = []
+    sending = []
+    sockets = []
+    outputs = []
     connection: ClientConnection
     client: ClientSocket | None
     for connection in connections:
@@ -206,13 +227,16 @@ def send_all(
             sending.append(client)
             sockets.append(client.socket)
             outputs.append(connection.out[0] if len(connection.out) == 1 else b"".join(connection.out))
+
     index: i64
     sent: i64
     for index, sent in enumerate(send_each(sockets, outputs) if sockets else []):
         client = sending[index]
         connection = client.connection
-        code: i64 = -sent if sent < 0 else 0
-        sent += code
+        code: i64 = 0
+        if sent < 0:  # A failed send gives the negated errno.
+            code = -sent
+            sent = 0
         connection.stats.transferred_bytes += sent
         connection.out_bytes = len(outputs[index]) - sent
         if connection.out_bytes:
@@ -232,7 +256,8 @@ def split_off_replied(
     connections: list[ClientConnection], now_ms: i64
 ) -> tuple[list[ClientConnection], list[ClientConnection]]:
     """Return the connections that have just got a reply, and the others, which have only events."""
-    replied, others = [], []
+    replied = []
+    others = []
     connection: ClientConnection
     for connection in connections:
         if connection.stats.last_response_ms == now_ms:

@@ -86,9 +86,12 @@ class ClientTls(TlsChannel):
         """
         if self._is_head_encrypted:
             return 0
-        if len(first := out[0]) > _ENCRYPT_BYTES_MAX:
+        first = out[0]
+        if len(first) > _ENCRYPT_BYTES_MAX:
             out[:1] = [first[at : at + _ENCRYPT_BYTES_MAX] for at in range(0, len(first), _ENCRYPT_BYTES_MAX)]
-        count, size = 1, len(out[0])
+
+        count = 1
+        size = len(out[0])
         if len(out) > 1:
             ends = list(accumulate(map(len, out[:_ENCRYPT_FRAMES_MAX])))
             count = bisect_right(ends, _ENCRYPT_BYTES_MAX)

@@ -1,4 +1,4 @@
-"""Lets TLS handshakes take turns (`flow.turns`), because a crowd of them would take seconds."""
+"""Lets TLS handshakes take turns (`flow.turns`), because many at once would block the server for seconds."""
 
 from __future__ import annotations
 
@@ -41,7 +41,8 @@ class HandshakeQueue:
             if turns.work_ns < turns.end_ns:
                 client.has_begun_handshake = True
                 return True
-            # A handshake that has begun goes first. Otherwise no client of a crowd would finish before the last begins.
+            # A handshake that has begun goes first. Otherwise, if many clients connect at once, none would finish its
+            # handshake before all have begun theirs.
             first_ns = 0 if client.has_begun_handshake else SLICE_NS
             turns.start(self._step_later(client, self._replica.now_ms), first_ns=first_ns)
             self._traffic.queued_handshakes += 1
@@ -55,8 +56,8 @@ class HandshakeQueue:
         if not data or client.channel is None or client.socket.fileno() < 0:
             return
         if not client.has_begun_handshake and data[0] == TLS_FIRST_BYTE and not tcp_state.is_open(client.socket):
-            self._lose(client)  # It has given up, and signing for it would only delay the others.
+            self._lose(client)  # The client has given up, and its costly handshake would only delay the others.
             return
         client.has_begun_handshake = True
         self._resume(client, client.channel, data)
-        yield from ()
+        yield from ()  # A job must be a generator.

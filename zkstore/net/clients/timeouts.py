@@ -1,4 +1,4 @@
-"""Finds the clients that keep the port waiting for too long: for a handshake, for their reading, or for their close."""
+"""Finds the clients that take too long to send their handshake, to read their replies, or to close their socket."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Timeouts:
         self._traffic = traffic
         self._drop = drop
         self._log_end = log_end
-        self.are_running = False  # for any client, as of the last sweep
+        self.are_running = False  # Whether the last sweep found any client with a running timeout.
 
     def sweep(self, clients: list[ClientSocket]) -> Iterator[None]:
         """Check the timeouts of these clients in slices. Thousands may be due at once, as after a network's failure."""
@@ -51,23 +51,26 @@ class Timeouts:
                 self.are_running = True
                 if client.socket.fileno() >= 0:
                     self._check(client)
-                    if client.socket.fileno() < 0:
+                    if client.socket.fileno() < 0:  # The check has closed the socket, which ends the slice.
                         yield
 
     def log_if_full_for_long(self, client: ClientSocket) -> None:
         """Tell the slow log of a full socket. The client may never read, so do that whenever the wait has doubled."""
-        slow, now_ms = self._replica.load.slow, self._replica.now_ms
+        slow = self._replica.load.slow
+        now_ms = self._replica.now_ms
         waited_ms = now_ms - client.full_since_ms
         if waited_ms >= max(slow.threshold_ms, 2 * client.full_logged_ms):
             client.full_logged_ms = waited_ms
             slow.add_unsent(client.connection, max(client.full_bytes, client.connection.out_bytes), waited_ms, now_ms)
 
     def _check(self, client: ClientSocket) -> None:
-        now_ms, connection = self._replica.now_ms, client.connection
+        now_ms = self._replica.now_ms
+        connection = client.connection
         if client.interest & system.WRITABLE:
             self.log_if_full_for_long(client)
         if connection.session_id and connection.state is not _ENDED and (connection.out or client.unread_bytes):
             self._touch_if_reading(client)
+
         if client.draining_until_ms is not None:
             if now_ms >= client.draining_until_ms:
                 self._drop(client, None)
@@ -79,7 +82,8 @@ class Timeouts:
                 late = f"no ConnectRequest within {self._handshake_timeout_ms} ms of connecting"
                 self._drop(client, f"{late} (nio.sessionlessCnxnTimeout)")
         elif connection.flow.is_paused and not connection.out and not client.has_tcp_timeout:
-            # The gate keeps an unheard client's session alive, which must end if its machine has vanished.
+            # While the socket is not read, the gate keeps the session alive. So TCP has to notice if the client's
+            # machine has vanished.
             client.has_tcp_timeout = True
             tcp_state.fail_unless_acknowledged(client.socket, connection.timeout_ms)
         elif client.has_tcp_timeout and not connection.flow.is_paused:
@@ -87,17 +91,23 @@ class Timeouts:
             tcp_state.fail_unless_acknowledged(client.socket, 0)
 
     def _touch_if_reading(self, client: ClientSocket) -> None:
-        """Renew a slow reader's session. The poller reports a full socket only once megabytes of it are free."""
-        before, client.unread_bytes = client.unread_bytes, tcp_state.unacknowledged_bytes(client.socket)
+        """Renew the session of a client that reads slowly.
+
+        The poller would show that progress too late: a full socket becomes writable only once megabytes are free.
+        """
+        before = client.unread_bytes
+        client.unread_bytes = tcp_state.unacknowledged_bytes(client.socket)
         if client.unread_bytes < before:
             self._replica.role.touch(client.connection.session_id)
 
     def _drop_if_stalled(self, client: ClientSocket) -> None:
         """Drop an ended connection whose client has stopped reading its last replies."""
-        now_ms, connection = self._replica.now_ms, client.connection
+        now_ms = self._replica.now_ms
+        connection = client.connection
         unread_bytes = tcp_state.unacknowledged_bytes(client.socket)
         if client.give_up_ms is None or unread_bytes != client.unread_bytes:
-            client.give_up_ms, client.unread_bytes = now_ms + DRAIN_MS, unread_bytes
+            client.give_up_ms = now_ms + DRAIN_MS
+            client.unread_bytes = unread_bytes
         elif now_ms >= client.give_up_ms:
             unread = f"the client has not read {connection.out_bytes} bytes of replies"
             self._log_end(connection, connection.end_reason or unread)

@@ -63,18 +63,21 @@ class Traffic:
         Clients without a session are skipped. They are opening one or sending a four-letter word, whose reply may be
         larger than all others.
         """
-        arrived = [each for each in arrived if each[0].session_id]
+        last_bytes = 0
         for connection, data in arrived:
-            self._in_bytes += len(data)
-            self._out_bytes += connection.out_bytes
-        if arrived and arrived[-1][0].out_bytes:
-            self.last_reply_bytes = arrived[-1][0].out_bytes
-            self.reply_bytes.add(self.last_reply_bytes)
+            if connection.session_id:
+                self._in_bytes += len(data)
+                self._out_bytes += connection.out_bytes
+                last_bytes = connection.out_bytes
+        if last_bytes:
+            self.last_reply_bytes = last_bytes
+            self.reply_bytes.add(last_bytes)
 
     def end_turn(self, now_s: float) -> bool:
         """Finish a sample after the replies are sent. Return False if the turn had no requests to sample."""
         stats = self._replica.stats
-        requests, reads = stats.requests, stats.reads
+        requests = stats.requests
+        reads = stats.reads
         sampled = requests - self._began_requests
         if sampled <= 0:
             return False
@@ -83,5 +86,6 @@ class Traffic:
         self.replied_bytes += self._out_bytes * times // sampled
         if reads > self._seen_reads:
             self.reads_ms.add((now_s - self._began_s) * 1000, reads - self._seen_reads)
-        self._seen_requests, self._seen_reads = requests, reads
+        self._seen_requests = requests
+        self._seen_reads = reads
         return True

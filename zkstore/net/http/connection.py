@@ -48,7 +48,7 @@ class ConnectionLimits(NamedTuple):
     Attributes:
         idle_s: the timeout for each step, and between a response and the next request.
         age_s: the maximum lifetime. The connection then closes after the current response, and an endless response is
-        cut off. This keeps a caller from staying on one of several servers forever, or outliving its certificate.
+            cut off. This keeps a caller from staying on one of several servers forever, or outliving its certificate.
         head_bytes: the maximum size of the request line and headers.
     """
 
@@ -145,7 +145,8 @@ class HttpConnection:
             while (event := self._next_event()) is h11.NEED_DATA:
                 await self._receive()
             return event if isinstance(event, h11.Request) else None
-        if self._http.trailing_data[0]:
+        partial_head, _ = self._http.trailing_data
+        if partial_head:
             raise HttpError(408, _TIMEOUT_MESSAGE)
         return None
 
@@ -166,9 +167,12 @@ class HttpConnection:
             raise HttpError(431, f"the request's head is longer than {self._bounds.head_bytes} bytes")
         headers: dict[str, str] = {}
         for name, value in head.headers:
-            key, text = name.decode("ascii"), value.decode("latin-1")
+            key = name.decode("ascii")
+            text = value.decode("latin-1")
             headers[key] = f"{headers[key]}, {text}" if key in headers else text
-        method, (path, query) = head.method.decode("ascii"), parse_target(head.target.decode("ascii"))
+
+        method = head.method.decode("ascii")
+        path, query = parse_target(head.target.decode("ascii"))
         request = Request(method, path, query, headers, self._body(), *self._caller)
         self._body_left = await self._body_bytes_max(request)
         if int(headers.get("content-length", "0")) > self._body_left:
@@ -250,7 +254,8 @@ class HttpConnection:
         is_done = False
         while not is_done:
             async with producing:
-                gathered, begin_s = bytearray(), time.thread_time()
+                gathered = bytearray()
+                begin_s = time.thread_time()
                 for piece in pieces:
                     gathered += piece
                     took_s = time.thread_time() - begin_s
@@ -292,7 +297,8 @@ class HttpConnection:
 
     async def _flush(self) -> None:
         """Send the buffered output. Raises trio.BrokenResourceError if the client does not read it."""
-        data, self._unsent = memoryview(self._unsent), bytearray()
+        data = memoryview(self._unsent)
+        self._unsent = bytearray()
         for start in range(0, len(data), _SEND_BYTES):
             if self._is_broken:
                 raise trio.BrokenResourceError("the response was already interrupted")
@@ -323,7 +329,8 @@ def parse_target(text: str) -> Target:
             written, _, query = text.partition("?")
         else:  # the absolute form, as sent to a proxy
             whole = urlsplit(text)
-            written, query = whole.path or "/", whole.query
+            written = whole.path or "/"
+            query = whole.query
             if whole.scheme not in ("http", "https"):
                 raise HttpError(400, "the path of a request must begin with a slash")
         path = unquote(written, errors="strict")
@@ -332,4 +339,4 @@ def parse_target(text: str) -> Target:
         raise HttpError(400, f"the URL is not valid: {error}") from None
     if any(step in (".", "..") for step in path.split("/")) or _CONTROL.search(path):
         raise HttpError(400, "the path contains a . or .. segment, or a control character; remove it")
-    return Target(path, dict(reversed(fields)))
+    return Target(path, dict(reversed(fields)))  # If a parameter is repeated, its first value wins.

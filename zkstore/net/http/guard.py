@@ -110,7 +110,8 @@ def _is_own_address(address: str, request: Request) -> bool:
 
 
 def _is_browser(headers: Mapping[str, str]) -> bool:
-    agent, wanted = headers.get("user-agent", ""), headers.get("accept", "")
+    agent = headers.get("user-agent", "")
+    wanted = headers.get("accept", "")
     return (agent.startswith("Mozilla/") and "PowerShell" not in agent) or wanted.startswith("image/")
 
 

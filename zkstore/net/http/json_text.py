@@ -70,10 +70,12 @@ def _object(entries: Entries) -> Iterator[bytes]:
     yield b"{"
     for key, value in entries.pairs:
         start = b"%b%b: " % (separator, _text(key))
-        if not isinstance(value, Batches):
+        if isinstance(value, Batches):
+            has_items = yield from _batches(start + b"[", value)
+            if not has_items:
+                continue
+        else:
             yield start + _text(value)
-        elif not (yield from _batches(start + b"[", value)):
-            continue
         separator = b",\n    "
     yield b"}"
 
@@ -82,8 +84,12 @@ def _batches(start: bytes, value: Batches) -> Generator[bytes, None, bool]:
     """Yield a piece for each list, even an empty one, so that the sender can pause. Return whether there are items."""
     has_items = False
     for items in value.lists:
-        yield (b", " if has_items else start) + _text(items)[1:-1] if items else b""
-        has_items = has_items or bool(items)
+        if not items:
+            yield b""
+            continue
+        without_brackets = _text(items)[1:-1]
+        yield (b", " if has_items else start) + without_brackets
+        has_items = True
     yield b"]" if has_items else b""
     return has_items
 

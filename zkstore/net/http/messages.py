@@ -92,8 +92,12 @@ class Request:
     def set_cookie(self, name: str, value: str, same_site: str = "Strict") -> Mapping[str, str]:
         """Return the header that sets an HttpOnly session cookie. An empty `value` deletes the cookie."""
         is_secure = self.is_secure or self.headers.get("x-forwarded-proto") == "https"
-        more = ("; Secure" if is_secure else "") + ("" if value else "; Max-Age=0")
-        return {"Set-Cookie": f"{name}={value}; Path=/; HttpOnly; SameSite={same_site}{more}"}
+        cookie = f"{name}={value}; Path=/; HttpOnly; SameSite={same_site}"
+        if is_secure:
+            cookie += "; Secure"
+        if not value:
+            cookie += "; Max-Age=0"
+        return {"Set-Cookie": cookie}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,8 +106,8 @@ class Response:
 
     Attributes:
         content: the whole body, an iterator of chunks, or a function that streams it. Chunks are produced lazily, so a
-        large response does not block the server. An error while streaming breaks the connection, so a client cannot
-        mistake a partial body for a complete one.
+            large response does not block the server. An error while streaming breaks the connection, so a client cannot
+            mistake a partial body for a complete one.
         is_endless: the producer runs for as long as the client listens, and cancellation is its normal end.
     """
 

@@ -40,5 +40,5 @@ def clear_cookie(request: Request) -> Mapping[str, str]:
 
 def _cookie(request: Request) -> str:
     """Return the cookie's name. It includes the port, because several servers may be forwarded to one machine."""
-    port = request.headers.get("host", "").rpartition(":")[2]
+    _, _, port = request.headers.get("host", "").rpartition(":")
     return f"zkstore-owner-{port if port.isascii() and port.isdigit() else ''}"

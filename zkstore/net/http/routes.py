@@ -21,9 +21,9 @@ class Route(NamedTuple):
         path: an exact path, or a prefix that ends with `*`. The longest matching prefix wins.
         body_bytes_max: larger bodies are refused.
         changes: the route changes state, as any method but GET is assumed to. Links and images on other sites cannot
-        reach it.
+            reach it.
         takes_any_host: the route reveals only metrics, so it is served under any host name and never queues behind
-        other requests.
+            other requests.
         takes_any_origin: the route serves a static file, so any origin may request it.
         is_same_for_all: the handler does not need the caller's locality, which can take milliseconds to determine.
         is_stream: the response is endless.
@@ -80,7 +80,10 @@ class Routes:
             by_method = self._by_path[pattern]
         route = by_method.get("GET" if method in _READ_METHODS else method)
         if route is None:
-            allowed = sorted({*by_method, *(_READ_METHODS if "GET" in by_method else ())})
+            methods = set(by_method)
+            if "GET" in methods:
+                methods.update(_READ_METHODS)
+            allowed = sorted(methods)
             if method == "OPTIONS":
                 return Route(method, path, partial(_options, [*allowed, method]), takes_any_host=True)
             raise HttpError(405, f"{shorten(path)} accepts only {' or '.join(allowed)}", {"Allow": ", ".join(allowed)})

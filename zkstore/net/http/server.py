@@ -43,7 +43,7 @@ class HttpServer:
 
     `names` are the server's host names besides localhost. TLS listeners need `certificates`. Once `lender` is set,
     requests borrow their memory from it. `before_routing` is called with each request, and may add its route.
-    `after_handling` is called with each request whose caller matters, and with the status of its response.
+    `after_handling` is called with each request and the status of its response, unless the route `is_same_for_all`.
     """
 
     def __init__(
@@ -85,13 +85,15 @@ class HttpServer:
                 except OSError as error:
                     if error.errno not in _OUT_OF_RESOURCES:
                         raise
-                    if self._should_log(text := f"cannot accept HTTP connections: {error.strerror}"):
+                    text = f"cannot accept HTTP connections: {error.strerror}"
+                    if self._should_log(text):
                         logger.error("%s", text)
                     await trio.sleep(0 if self._slots.evict_one() else _PAUSE_S)
                     continue
                 with ExitStack() as closing, suppress(OSError):  # The client may have disconnected already.
                     closing.callback(stream.socket.close)
-                    slot = await self._slots.take(unmapped(stream.socket.getpeername()[0]))
+                    host, *_ = stream.socket.getpeername()
+                    slot = await self._slots.take(unmapped(host))
                     nursery.start_soon(self._serve, stream, listener.encryption, slot)
                     closing.pop_all()
 
@@ -103,7 +105,8 @@ class HttpServer:
             logger.debug("an HTTP connection broke: %s", gone.exceptions[0])
         except* Exception as error:
             # ZooKeeper clients do not depend on this server, so an unexpected error closes only this connection.
-            if self._should_log(text := f"an HTTP response was aborted: {error.exceptions[0]!r}"):
+            text = f"an HTTP response was aborted: {error.exceptions[0]!r}"
+            if self._should_log(text):
                 logger.exception("%s", text)
         finally:
             slot.close()
@@ -132,9 +135,11 @@ class HttpServer:
             if revoked is not None and revoked.breaks(slot.chain):
                 return
             is_open = True
+
         respond = partial(self._respond, slot) if is_open else _demand_tls
-        port, own_port = (name[1] for name in (socket_stream.socket.getpeername(), socket_stream.socket.getsockname()))
-        caller = Caller(slot.address, certificate, port, own_port, stream is not socket_stream)
+        _, port, *_ = socket_stream.socket.getpeername()
+        _, own_port, *_ = socket_stream.socket.getsockname()
+        caller = Caller(slot.address, certificate, port, own_port, is_secure=stream is not socket_stream)
         await HttpConnection(
             stream, caller, self._bounds, respond, self._body_bytes_max, slot, lambda: self.lender
         ).serve()
@@ -199,7 +204,8 @@ class HttpServer:
         return response
 
     async def _with_caller(self, request: Request) -> Request:
-        shown, peer = owner_link.presented_tokens(request), (request.address, request.port)
+        shown = owner_link.presented_tokens(request)
+        peer = request.address, request.port
         proved = await locality.over_http(
             self.token, shown, request.headers, peer, request.own_port, self._locality_threads
         )
@@ -224,7 +230,8 @@ class HttpServer:
         except HttpError:
             raise
         except Exception as error:
-            if self._should_log(text := f"{request.method} {route.path} failed: {error!r}"):
+            text = f"{request.method} {route.path} failed: {error!r}"
+            if self._should_log(text):
                 logger.exception("%s", text)
             if isinstance(error, ImportError):
                 raise HttpError(500, "a library cannot be loaded; if the installation has changed, restart") from error

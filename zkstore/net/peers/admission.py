@@ -39,7 +39,7 @@ _REDIAL_MS_MAX: Final = 6_000  # A refused server dials again well within this t
 _LINEAGE: Final = "lineage"
 _RUN_ID: Final = "run_id"
 _ONLY_BY_GOSSIP: Final = frozenset({Query, QueryReply, ExpiryCheck, ExpiryReply})
-_FLAGS: Final = VersionSupport._fields[1:]  # They are sent by name if they are true.
+_FLAGS: Final = VersionSupport._fields[1:]  # The fields after `versions`. Each flag that is set is sent by name.
 
 
 class PeerAdmission:
@@ -50,16 +50,17 @@ class PeerAdmission:
         ensemble_id: sent to other servers, and compared with theirs if both have one. It is b"" until one is agreed on.
         addresses: where this server can be dialled, announced because others may not know it.
         elders: members that have reported an ensemble id, whether or not they admitted this server.
-        lines: the other servers' addresses, by id. Each is sent its own line, which its configuration may lack.
-        learn_line: called with the line that another server has for this one.
+        lines: the other servers' addresses, by id. Each server is told its own line, which its configuration may lack.
+        learn_line: called with the line that another server has for this server.
         admits: says whether to admit a non-member. A server must sync with an ensemble before it can be added.
         secret: the shared secret that authenticates servers, or None if the ensemble has none.
         ability: the protocol versions that this server supports.
         abilities: the versions that other servers announced in a successful handshake, by id.
-        on_ability: called after each of them was recorded.
+        on_ability: called whenever an entry of `abilities` was recorded.
         ensemble_version: the ensemble's protocol version, which every server must support.
-        foreign_ids: the members that belong to another ensemble, with its id.
-        lineage_for, on_lineage: give and take the lineage in a Hello between such members, which get no votes.
+        foreign_ids: for each member that belongs to another ensemble, that ensemble's id.
+        lineage_for, on_lineage: supply and receive the lineage that a Hello to or from such a member carries. Votes
+            usually carry the lineage, but such members exchange no votes.
         run_id: random bytes that tell this process from a clone with the same server id.
         dialled_runs: the `run_id` that answers at each member's address. The owner removes those that have ended.
         clones: by server id, the `run_id` of the last process that was refused as a clone, and when.
@@ -96,7 +97,10 @@ class PeerAdmission:
         self._heard_ms: dict[int, int] = {}
 
     def note_heard(self, server_id: int) -> None:
-        """Record that a server has called or answered. It needs no proof, because that only prevents forcing."""
+        """Record that a server has called or answered.
+
+        Its id need not be proved, because the record only keeps this server from forcing a membership without it.
+        """
         self._heard_ms[server_id] = monotonic_ms()
 
     def heard_ids(self) -> set[int]:
@@ -116,8 +120,10 @@ class PeerAdmission:
 
     def hello(self, purpose: str, to: int) -> Hello:
         """Return the Hello for a dialled server."""
-        version, addresses = self.ability.versions.least, self.addresses[:ADDRESSES_MAX]
-        fields = {_LINEAGE: pack(lineage)} if to in self.foreign_ids and (lineage := self.lineage_for(to)) else {}
+        version = self.ability.versions.least
+        addresses = self.addresses[:ADDRESSES_MAX]
+        lineage = self.lineage_for(to) if to in self.foreign_ids else None
+        fields = {_LINEAGE: pack(lineage)} if lineage else {}
         return Hello(version, purpose, self.server_id, to, self.ensemble_id, addresses, self._with_ability(fields))
 
     def hello_reply(self, refusal: str, fields: Mapping[str, Any] | None = None) -> HelloReply:
@@ -136,11 +142,12 @@ class PeerAdmission:
 
     def fields_for(self, server_id: int, remote_host: str = "") -> dict[str, Any]:
         """Return the extra fields for a server: its line here, with `remote_host` filling in a missing address."""
-        addresses = [
-            each if is_routable(each.host) else each._replace(host=remote_host)
-            for each in self.lines.get(server_id, ())
-            if remote_host or is_routable(each.host)
-        ]
+        addresses = []
+        for address in self.lines.get(server_id, ()):
+            if is_routable(address.host):
+                addresses.append(address)
+            elif remote_host:
+                addresses.append(address._replace(host=remote_host))
         line = "|".join(map(str, addresses))
         return {_LINE: line} if line else {}
 
@@ -159,7 +166,9 @@ class PeerAdmission:
         mismatch = check_certificate(hello) if self._is_member(sender) or self._admits_non_member(sender) else ""
         if mismatch:
             return mismatch
-        run_id = (hello.fields or {}).get(_RUN_ID)  # Older releases send none.
+
+        fields = hello.fields or {}
+        run_id = fields.get(_RUN_ID)  # Older releases send none.
         if run_id is not None and self.dialled_runs.get(sender) not in (None, run_id):
             self.clones[sender] = run_id, monotonic_ms()
             self.on_clone(sender)
@@ -167,10 +176,13 @@ class PeerAdmission:
                 f"two servers seem to have the id {sender}, and the caller is not the one at the address of"
                 f" server.{sender}. Unless it has just restarted there, stop it or correct its myid"
             )
+
         self._update_elders(hello.sender, hello.ensemble_id)
         if hello.receiver != self.server_id:
             return f"the caller wants server {hello.receiver}, but this is server {self.server_id}"
-        if sender in self.foreign_ids and isinstance(packed := (hello.fields or {}).get(_LINEAGE), bytes):
+
+        packed = fields.get(_LINEAGE)
+        if sender in self.foreign_ids and isinstance(packed, bytes):
             with suppress(PeerMessageError):  # The caller is refused in any case.
                 self.on_lineage(sender, decode_lineage(Hello, unpack(packed)))
         return self._refusal(hello)
@@ -204,7 +216,8 @@ class PeerAdmission:
 
     def _refusal(self, message: Hello | HelloReply) -> str:
         """Return why the server is refused. If it is admitted, record its versions and return ""."""
-        server_id, ensemble_id = message.sender, message.ensemble_id
+        server_id = message.sender
+        ensemble_id = message.ensemble_id
         if server_id == self.server_id:
             return f"it says that it is server {server_id}, and so is this one; give each server a myid of its own"
         if not self._is_member(server_id) and not self._admits_non_member(server_id):

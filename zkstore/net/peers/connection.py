@@ -74,7 +74,8 @@ class Outbox:
         frame: tuple[bytes, bytes | memoryview]
         for frame in split(body):
             self._ordered.append(frame)
-            self.unsent_bytes += len(frame[0]) + len(frame[1])
+            header, part = frame
+            self.unsent_bytes += len(header) + len(part)
 
     def put_first(self, body: bytes) -> None:
         """Queue a short message ahead of the ordinary ones."""
@@ -88,9 +89,11 @@ class Outbox:
         taken: list[bytes | memoryview] = []
         size: i64 = 0
         while size < bytes_wanted and size < self.unsent_bytes:
-            frame = (self._urgent or self._ordered).popleft()
-            taken += frame
-            size += len(frame[0]) + len(frame[1])
+            queue = self._urgent or self._ordered
+            header, part = queue.popleft()
+            taken.append(header)
+            taken.append(part)
+            size += len(header) + len(part)
         self.unsent_bytes -= size
         return b"".join(taken)
 
@@ -165,8 +168,9 @@ class PeerConnection:
         self, connected: socket.socket, where: tuple[str, int], *, is_dialled: bool, tls: PeerTls | None
     ) -> None:
         self.socket = connected
-        self.host = where[0]
-        self.where = str(ClientAddress(where[0], where[1]))
+        host, port = where
+        self.host = host
+        self.where = str(ClientAddress(host, port))
         self.is_dialled = is_dialled
         self.target: Target | None = None
         self.may_be_plain: bool = False
@@ -236,7 +240,8 @@ class PeerConnection:
     def count_vote(self, now_s: float) -> None:
         """Count a vote. Raises ProtocolError if votes exceed the rate limit."""
         if now_s - self._votes_since_s >= 1:
-            self._votes, self._votes_since_s = 0, now_s
+            self._votes = 0
+            self._votes_since_s = now_s
         self._votes += 1
         if self._votes > limits.PEER_VOTES_PER_SECOND_MAX:
             raise ProtocolError(f"it has sent more than {limits.PEER_VOTES_PER_SECOND_MAX} votes in a second")
@@ -279,9 +284,12 @@ class PeerConnection:
     @compiled
     def flush(self) -> i64:
         """Send as much as the socket accepts, and return the poller events to wait for. `receive` reports errors."""
-        outbox, tls = self.outbox, self._tls
+        outbox = self.outbox
+        tls = self._tls
         while self._unsent or outbox.unsent_bytes or tls is not None:
-            unsent = self._unsent or (outbox.take(_SEND_BYTES) if tls is None else self._encrypt(tls))
+            unsent = self._unsent
+            if not unsent:
+                unsent = outbox.take(_SEND_BYTES) if tls is None else self._encrypt(tls)
             if not unsent:
                 break
             try:
@@ -296,6 +304,7 @@ class PeerConnection:
             self._unsent = memoryview(unsent)[sent:] if sent < len(unsent) else b""
             if self._unsent or outbox.unsent_bytes:
                 break
+
         if self._unsent or outbox.unsent_bytes:
             can_send = self._unsent or tls is None or tls.is_established
             return (0 if self.is_paused else IN) | (OUT if can_send else 0)

@@ -80,11 +80,14 @@ class Connector:
         tls = None
         if self._dials_tls:
             assert self._certificates is not None and self._certificates.dialling_context is not None, "no certificates"
-            hosts = (dialled.host,) if dialled.target.is_guess else (dialled.host, dialled.where[0])
+            ip, _ = dialled.where
+            hosts = (dialled.host,) if dialled.target.is_guess else (dialled.host, ip)
             wanted = dict.fromkeys(hosts) if self._certificates.checks_names else ()
             tls = PeerTls(self._certificates.dialling_context, dialled.host, tuple(wanted))
         connection = PeerConnection(dialled.socket, dialled.where, is_dialled=True, tls=tls)
-        connection.server_id, connection.link, connection.target = server_id, link, dialled.target
+        connection.server_id = server_id
+        connection.link = link
+        connection.target = dialled.target
         connection.purpose = GOSSIP if link is None else LINK
         connection.handshake = handshake = OutgoingHandshake(admission, connection.purpose, server_id)
         connection.outbox.put(handshake.hello_bytes)
@@ -121,10 +124,10 @@ class Connector:
                 self.reach.failures[connection.server_id] = f"{dialler.text}: {reason}"
 
     def refused(self, connection: PeerConnection, reason: str, admission: PeerAdmission) -> None:
-        """Record which server has shown that it runs, although either side has broken off the handshake."""
+        """Record that the other server is running, although one of the two sides has refused the handshake."""
         if connection.is_dialled and "answers there" not in reason:
             admission.note_heard(connection.server_id)
-        elif not connection.is_dialled and "TLS" in reason:  # It has sent no id, so its address must tell.
+        elif not connection.is_dialled and "TLS" in reason:  # The caller has sent no id, so its address identifies it.
             caller = address_of(unmapped(connection.host))
             for server_id in admission.lines:
                 dialler = self._gossip().member_dialler(server_id)
@@ -166,7 +169,8 @@ class HostnameVerifier:
         member = self._member_of(sender)
         if member is not None:
             wanted = [host for host, _ in member.addresses]
-            if any(map(names.matches, [*wanted, *(each for host in wanted for each in member.resolved.get(host, ()))])):
+            ips = [ip for host in wanted for ip in member.resolved.get(host, ())]
+            if any(map(names.matches, wanted + ips)):
                 return ""
             line = " or ".join(dict.fromkeys(wanted))
             return (

@@ -30,7 +30,8 @@ class Dialled(NamedTuple):
     @property
     def where(self) -> Address:
         """The remote address."""
-        return self.target.ip.partition("%")[0], self.target.port
+        ip, _, _ = self.target.ip.partition("%")  # The zone of a link-local address is left out.
+        return ip, self.target.port
 
     @property
     def host(self) -> str:
@@ -55,7 +56,8 @@ class Dialler:
     """Dials one server at one or more addresses. `timeout_s` limits a whole dial.
 
     Attributes:
-        destination: to be told whether the server has answered on a dialled socket.
+        destination: decides which address is tried first. The caller tells it whether the server has answered on a
+            dialled socket.
     """
 
     def __init__(self, addresses: Sequence[Address], timeout_s: float, connect: Connect = connect) -> None:

@@ -125,17 +125,22 @@ class FrameReader:
         return self._read_all(data)
 
     def _read_all(self, data: bytes) -> Iterator[bytes]:
-        at, rest = 0, self._rest
+        at = 0
+        rest = self._rest
         if len(rest) >= _HEADER_BYTES:  # Complete that frame alone, so that the others are not copied.
-            missing = _HEADER_BYTES + (_HEADER.unpack_from(rest)[0] & _LENGTH_MASK) - len(rest)
+            (header,) = _HEADER.unpack_from(rest)
+            missing = _HEADER_BYTES + (header & _LENGTH_MASK) - len(rest)
             if missing < len(data):
                 yield from self._read_all(data[:missing])
-                at, rest = missing, b""
+                at = missing
+                rest = b""
+
         data = rest + data
         end = len(data)
         while end - at >= _HEADER_BYTES:
             (header,) = _HEADER.unpack_from(data, at)
-            kind, size = header >> _LENGTH_BITS, header & _LENGTH_MASK
+            kind = header >> _LENGTH_BITS
+            size = header & _LENGTH_MASK
             self._check(kind, size)
             if end - at - _HEADER_BYTES < size:
                 break
@@ -144,7 +149,8 @@ class FrameReader:
                 yield data[at - size : at]
                 continue
             # A view keeps all of `data` alive, so a short part is copied.
-            self._parts.append((memoryview(data) if size == limits.PEER_PART_BYTES_MAX else data)[at - size : at])
+            source = memoryview(data) if size == limits.PEER_PART_BYTES_MAX else data
+            self._parts.append(source[at - size : at])
             self._part_bytes += size
             if kind == _LAST:
                 body = b"".join(self._parts)
@@ -211,8 +217,10 @@ def encode_hello(hello: Hello) -> bytes:
     """Encode the body of the dialling side's first frame."""
     *others, addresses, fields = hello
     if fields is not None:
+        # The map must follow the fourth address, so the address with the shortest host is repeated up to there.
         filling = min(addresses, key=lambda address: len(address[0]), default=_PADDING_ADDRESS)
-        addresses = (*addresses, *[filling] * (ADDRESSES_MAX - len(addresses)))
+        padding = [filling] * (ADDRESSES_MAX - len(addresses))
+        addresses = (*addresses, *padding)
     packed: bytes = msgpack.packb((MAGIC, *others, (*addresses, *_if_any(fields))))
     return packed
 
@@ -276,7 +284,8 @@ def decode_hello_reply(body: bytes, spoken: Versions = SUPPORTED) -> HelloReply:
 
 def decode_fields(body: bytes, spoken: Versions = SUPPORTED) -> Mapping[str, Any]:
     """Decode a handshake frame that follows the first two. Raises ProtocolError if it is invalid."""
-    named = _named_fields(_fields(body, spoken)[1])
+    _, items = _fields(body, spoken)
+    named = _named_fields(items)
     if named is None:
         raise ProtocolError("its handshake has an invalid continuation")
     return named

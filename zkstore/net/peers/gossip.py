@@ -1,7 +1,7 @@
 """Gossip: a persistent connection to every member of the ensemble, which carries votes.
 
-`dialling.gossip` decides, and this module gives it sockets and a clock. A member without a configured address is
-dialled at the address in its Hello.
+`dialling.gossip` decides when to dial and what to send, and this module gives it sockets and a clock. A member without
+a configured address is dialled at the address in its Hello.
 """
 
 from __future__ import annotations
@@ -127,8 +127,13 @@ class Gossiper:
     def opened(self, connection: PeerConnection, *, has_heartbeat: bool) -> PeerConnection | None:
         """Register an open gossip connection, and return the one that it replaces, if any."""
         self._alarm.wake()
-        server_id, is_dialled, now_s = connection.server_id, connection.is_dialled, trio.current_time()
-        return self.state.opened(connection, server_id, now_s, is_dialled=is_dialled, has_heartbeat=has_heartbeat)
+        return self.state.opened(
+            connection,
+            connection.server_id,
+            trio.current_time(),
+            is_dialled=connection.is_dialled,
+            has_heartbeat=has_heartbeat,
+        )
 
     def ended(self, connection: PeerConnection) -> None:
         """Unregister a gossip connection that has ended or failed its handshake."""

@@ -76,7 +76,8 @@ class OutgoingHandshake:
     def _take_proof(self, body: bytes) -> None:
         secret = self._admission.secret
         assert secret is not None, "only a server with a secret requests a proof"
-        fields, reply = decode_fields(body, self._versions), decode_hello_reply(self._reply_bytes, self._versions)
+        fields = decode_fields(body, self._versions)
+        reply = decode_hello_reply(self._reply_bytes, self._versions)
         refusal = str(fields.get("refusal", ""))
         transcript = (self.hello_bytes, self._reply_bytes, refusal.encode("utf-8", "replace"))
         is_proved = secret.matching([fields.get("proof")], authentication.WAS_DIALLED, *transcript) is not None
@@ -161,7 +162,8 @@ class IncomingHandshake:
         return HandshakeResult(encode_hello_reply(response), None if refusal else hello, refusal)
 
     def _take_proofs(self, body: bytes, hello_bytes: bytes, reply: bytes) -> HandshakeResult:
-        hello, secret = decode_hello(hello_bytes, self._versions), self._admission.secret
+        hello = decode_hello(hello_bytes, self._versions)
+        secret = self._admission.secret
         assert secret is not None, "only a server with a secret requests a proof"
         proofs = decode_fields(body, self._versions).get("proofs")
         shared = secret.matching(proofs if isinstance(proofs, list) else (), authentication.DIALLED, hello_bytes, reply)
@@ -174,9 +176,9 @@ class IncomingHandshake:
         refusal = self._refusal_of(hello, is_proved=is_proved) if is_proved or secret.is_optional else self.warning
         fields = {"refusal": refusal, **self._fields_for(hello, refusal)}
         if shared is not None:
-            [fields["proof"]] = shared.prove(
-                authentication.WAS_DIALLED, hello_bytes, reply, refusal.encode("utf-8", "replace")
-            )
+            transcript = (hello_bytes, reply, refusal.encode("utf-8", "replace"))
+            [proof] = shared.prove(authentication.WAS_DIALLED, *transcript)
+            fields["proof"] = proof
         return HandshakeResult(encode_fields(fields, self._versions), None if refusal else hello, refusal)
 
     def _fields_for(self, hello: Hello, refusal: str) -> dict[str, Any]:

@@ -60,8 +60,9 @@ _SWEEP_S: Final = 0.1
 _IDLE_SWEEP_S: Final = 10.0  # for the acceptor, while no connection has a deadline
 _DRAIN_S: Final = 1.0  # how long a closing connection may take to send its last messages
 _TCP_TIMEOUT_FACTOR: Final = 2  # Heartbeats decide when a connection is dead, and the kernel must not come first.
-_OLD_GOSSIP_DIVISOR: Final = 3  # Releases before 0.4.0 answer none, and an election must not wait for syncLimit.
-_REDIAL_INTERVAL_S: Final = 5.0  # how often a clone may cost the connection to the original
+# Releases before 0.4.0 answer no heartbeats. Their TCP timeout is shorter, so that no election waits for syncLimit.
+_OLD_GOSSIP_DIVISOR: Final = 3
+_REDIAL_INTERVAL_S: Final = 5.0  # The least time between two redials of a member whose id a second process uses.
 _RUN_ID_BYTES: Final = 8
 _EVENTS_PER_TURN: Final = 256
 _HANDSHAKE: Final = ConnectionStage.HANDSHAKE  # Looking up an enum member is slow.
@@ -114,7 +115,7 @@ class PeerLinks:
         admission: decides which servers are admitted. The owner sets the ensemble id and the allowed non-members on it.
         queries: asks the other servers for reports. The owner sets the function that answers theirs.
         on_partial_message: set by the owner. It gets the number of a link whose new bytes have completed no message.
-        on_lease_message: set by the owner. It gets a server's id, and what that has sent about sessions by gossip.
+        on_lease_message: set by the owner. It gets a server's id, and a lease message that the server sent by gossip.
     """
 
     __slots__ = (
@@ -259,8 +260,9 @@ class PeerLinks:
 
     @property
     def foreign_ids(self) -> dict[int, bytes]:
-        """The reachable members that belong to another ensemble, with its id."""
-        return {one: each for one, each in self.admission.foreign_ids.items() if one not in self.missing}
+        """For each reachable member that belongs to another ensemble, that ensemble's id."""
+        foreign_ids = self.admission.foreign_ids.items()
+        return {server_id: ensemble_id for server_id, ensemble_id in foreign_ids if server_id not in self.missing}
 
     @property
     def missing(self) -> Set[int]:
@@ -340,7 +342,8 @@ class PeerLinks:
             elif descriptor in self._acceptor:
                 self._sweeper.wake()
                 for accepted, address, encryption in self._acceptor.accept(descriptor, monotonic_ms()):
-                    self._accept(accepted, (address[0], address[1]), encryption)
+                    host, port = address[:2]
+                    self._accept(accepted, (host, port), encryption)
         self.flush()
         return bool(events)
 
@@ -372,8 +375,10 @@ class PeerLinks:
             self._acceptor.tick(monotonic_ms())
             for connection in self._reactor.overdue(trio.current_time()):
                 what = "handshake" if connection.stage is _HANDSHAKE else "first message"
-                why = ": that server stands still, or a proxy has accepted in its place" * connection.is_dialled
-                connection.fail(f"no {what} within {self._settings.handshake_timeout_ms} ms{why}")
+                reason = f"no {what} within {self._settings.handshake_timeout_ms} ms"
+                if connection.is_dialled:
+                    reason += ": that server stands still, or a proxy has accepted in its place"
+                connection.fail(reason)
 
     # --- dialling ---------------------------------------------------------------------------------
 
@@ -386,8 +391,13 @@ class PeerLinks:
         return dialled is not None
 
     def _dial_again(self, server_id: int) -> None:
-        """Find out who answers at a member's address now. After a power cut there, our connection only looks open."""
-        connection, now_s = self._gossip.state.dialled.get(server_id), trio.current_time()
+        """Dial a member again, to find out which process answers at its address now.
+
+        A caller that seems to be a clone may be the member itself after a power cut, which leaves the old connection
+        looking open.
+        """
+        connection = self._gossip.state.dialled.get(server_id)
+        now_s = trio.current_time()
         runs = self.admission.dialled_runs
         if not self._gossip.is_member(server_id):
             del runs[server_id]
@@ -405,8 +415,9 @@ class PeerLinks:
                 del self._links[link]
                 self._events.on_link_broken(link)
             return
-        # The dial is no longer wanted.
-        if not (self._gossip.is_member(server_id) if link is None else link in self._links):
+
+        is_still_wanted = self._gossip.is_member(server_id) if link is None else link in self._links
+        if not is_still_wanted:
             dialled.socket.close()
             return
         connection = self._connector.outgoing(dialled, server_id, link, self.admission)
@@ -452,7 +463,8 @@ class PeerLinks:
             if body is None and connection.link is not None:
                 self.on_partial_message(connection.link)
         except PeerGoneError as gone:
-            self._drop(connection, None if self._log.log_if_routine(connection, str(gone)) else str(gone))
+            is_routine = self._log.log_if_routine(connection, str(gone))
+            self._drop(connection, None if is_routine else str(gone))
         except ProtocolError as error:
             if connection.stage is _HANDSHAKE:
                 self._connector.refused(connection, str(error), self.admission)
@@ -474,6 +486,7 @@ class PeerLinks:
                 else:
                     connection.outbox.put(reply)
             return
+
         message = message_codec.decode(body)
         check_sender(message, connection.purpose, connection.server_id)
         if type(message) is Vote:
@@ -501,7 +514,9 @@ class PeerLinks:
             self._end(connection)
         if hello is None:
             return
-        connection.server_id, connection.purpose = hello.sender, hello.purpose
+
+        connection.server_id = hello.sender
+        connection.purpose = hello.purpose
         self._gossip.admitted(hello.sender, hello.addresses, connection.host)
         if hello.purpose == LINK:
             for link, other in list(self._links.items()):
@@ -516,14 +531,17 @@ class PeerLinks:
         failpoints.hit("peer.opened")
         if connection.handshake is not None and connection.handshake.warning:
             self._log.log(connection.handshake.warning)
-        connection.stage, connection.handshake = ConnectionStage.OPEN, None
+        connection.stage = ConnectionStage.OPEN
+        connection.handshake = None
         connection.deadline_s = None
         self._pending.remove(connection)
         self._connector.opened(connection)
+
         link = connection.link
         if link is None:
             ability = self.admission.abilities[connection.server_id]
-            has_leases, has_heartbeat = ability.versions.most >= RELEASE_0_6, ability.takes_queries
+            has_leases = ability.versions.most >= RELEASE_0_6
+            has_heartbeat = ability.takes_queries
             connection.reader.message_bytes_max = (
                 limits.PEER_LEASE_BYTES_MAX if has_leases else limits.PEER_VOTE_BYTES_MAX
             )
@@ -535,6 +553,7 @@ class PeerLinks:
                     self._log.replaced(replaced, connection)
                 self._drop(replaced, None)
             return
+
         connection.reader.message_bytes_max = limits.PEER_MESSAGE_BYTES_MAX
         if connection.is_dialled:
             self._events.on_dialled(link, connection.server_id)

@@ -41,16 +41,15 @@ class PeerLog:
         if now_s < next_s:
             self._seen[key] = (next_s, suppressed + 1)
             return
-        self._logger.log(
-            level, "%s%s", sentence, f" (and {suppressed} more times since the last report)" if suppressed else ""
-        )
+        repeats = f" (and {suppressed} more times since the last report)" if suppressed else ""
+        self._logger.log(level, "%s%s", sentence, repeats)
         self._seen[key] = (now_s + _REPEAT_INTERVAL_S, 0)
         # Evict the oldest entry, so that a flood from many addresses cannot exhaust memory.
         if len(self._seen) > _ENTRIES_MAX:
             del self._seen[next(iter(self._seen))]
 
     def info_once(self, text: str) -> None:
-        """Log an event of an attempt to find a leader. Its repeats would bury the reason why the attempts fail."""
+        """Log a line only once during a search for a leader. Repeats would bury the reason why the search fails."""
         if text not in self._said:
             self._said.append(text)
             self._logger.info("%s", text)
@@ -65,7 +64,8 @@ class PeerLog:
         The old connection may have broken unnoticed. If this keeps happening, two servers with the same id are
         displacing each other.
         """
-        server_id, now_s = now.server_id, self._clock()
+        server_id = now.server_id
+        now_s = self._clock()
         recent = [at_s for at_s in self._replaced_s.get(server_id, ()) if now_s - at_s < _REPLACEMENT_WINDOW_S]
         self._replaced_s[server_id] = [*recent, now_s][-_REPLACEMENTS:]
         if len(recent) + 1 >= _REPLACEMENTS:

@@ -1,4 +1,4 @@
-"""Queries between servers, by which one of them reports on all, and passes an operator's orders on.
+"""Queries between servers. With them, one server collects the others' reports, or passes on an operator's command.
 
 They travel on the gossip connections, so they need no leader and never delay a write. Their bodies are opaque here.
 """
@@ -55,7 +55,7 @@ class PeerQueries:
     which `is_member` holds gets an answer: the peer port may also admit servers that have yet to be added.
 
     Attributes:
-        answer: None until the owner has set it.
+        answer: the function that answers the other servers' queries. It is None until the owner has set it.
     """
 
     def __init__(
@@ -66,7 +66,9 @@ class PeerQueries:
         is_member: Callable[[int], bool],
     ) -> None:
         self.answer: Answer | None = None
-        self._connection_to, self._flush, self._abilities = connection_to, flush, abilities
+        self._connection_to = connection_to
+        self._flush = flush
+        self._abilities = abilities
         self._is_member = is_member
         self._tickets = count()
         self._waiters: dict[int, _Waiter] = {}
@@ -114,17 +116,20 @@ class PeerQueries:
             nursery.start_soon(self._reply, connection, message, self.answer)
 
     async def _reply(self, connection: PeerConnection, query: Query, answer: Answer) -> None:
+        refusal = ""
+        body = b""
         try:
-            refusal, body = "", await answer(query.body)
+            body = await answer(query.body)
         except QueryError as error:
-            refusal, body = str(error), b""
+            refusal = str(error)
         except Exception:  # No query may stop the server.
             logger.debug("a query of server %d has failed", connection.server_id, exc_info=True)
-            refusal, body = _NOT_UNDERSTOOD, b""
+            refusal = _NOT_UNDERSTOOD
         finally:
             self._answering -= 1
         if len(body) > limits.PEER_QUERY_REPLY_BYTES_MAX:
-            refusal, body = "has too much to report", b""
+            refusal = "has too much to report"
+            body = b""
         self._send(connection, QueryReply(QUERY_REPLY, query.ticket, refusal, body))
 
     def _send(self, connection: PeerConnection, message: Query | QueryReply) -> None:

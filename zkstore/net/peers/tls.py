@@ -72,7 +72,8 @@ class CertificateNames(NamedTuple):
     def __str__(self) -> str:
         names = [*self.hosts, *map(str, self.addresses)]
         more = f" and {len(names) - _NAMES_SHOWN_MAX} more" if len(names) > _NAMES_SHOWN_MAX else ""
-        return ", ".join(names[:_NAMES_SHOWN_MAX]) + more or "no host at all"
+        text = ", ".join(names[:_NAMES_SHOWN_MAX]) + more
+        return text or "no host at all"
 
 
 def address_of(host: str) -> IPv4Address | IPv6Address | None:

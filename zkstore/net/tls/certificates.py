@@ -118,7 +118,7 @@ class TlsSettings:
 
     Attributes:
         certificate_file: the server's certificate followed by its intermediates. It also holds the private key, unless
-        `key_file` is set.
+            `key_file` is set.
         key_password, key_password_file: the private key's password, or a file that holds it. The file takes precedence.
         ca_file: the trusted certificate authorities. None trusts no authority.
         ca_password, ca_password_file: the password of `ca_file`, if that is a Java key store.
@@ -126,7 +126,7 @@ class TlsSettings:
         ciphers: standard names, such as `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256`. Empty means OpenSSL's defaults.
         checks_names: whether a dialled server's certificate must match the dialled host.
         checks_callers: whether a connecting server's certificate must match its host; see
-        `peers.connector.HostnameVerifier`.
+            `peers.connector.HostnameVerifier`.
         names: the names of these settings, for error messages.
     """
 
@@ -157,8 +157,8 @@ class Trust(NamedTuple):
     """Whom a port admits, and until when.
 
     Attributes:
-        expiries: those of the certificate in use that expires first, and of the revocation lists.
-        authorities: those of all trusted authorities. Some may have no clients any more.
+        expiries: the earliest expiry among the certificates in use, and the expiries of the revocation lists.
+        authorities: the expiries of all trusted authorities. Some of these authorities may have no clients any more.
     """
 
     expiries: list[Expiry]
@@ -168,7 +168,7 @@ class Trust(NamedTuple):
 
     @property
     def revoked_hash(self) -> str:
-        """Equal for ports that refuse the same certificates."""
+        """A hash of the revoked certificates. It is equal for ports that refuse the same certificates."""
         return "" if self.revoked is None else self.revoked.hash
 
 
@@ -178,7 +178,7 @@ class Certificates:
     Attributes:
         context: the context for accepted connections.
         dialling_context: the context for outgoing connections, or None unless `dials` is set.
-        trust: what the files in use say.
+        trust: the expiries, authorities and revocations in the files that are in use.
         checks_names, checks_callers: copied from the settings. A connection makes these checks after its handshake.
         on_revocation: set by the port. It is called when the revocation lists have changed, to close connections.
     """
@@ -186,7 +186,8 @@ class Certificates:
     def __init__(self, settings: TlsSettings, *, dials: bool = False) -> None:
         self._settings = settings
         self._dials = dials
-        self.checks_names, self.checks_callers = settings.checks_names, settings.checks_callers
+        self.checks_names = settings.checks_names
+        self.checks_callers = settings.checks_callers
         self._files = FileWatch(settings.files)
         self.on_revocation: Callable[[Revocations], None] = lambda revoked: None
         self.context, self.dialling_context, self.trust = self._load()
@@ -215,7 +216,7 @@ class Certificates:
             self.on_revocation(self.trust.revoked)
 
     def _reload_revocations(self) -> None:
-        """Apply the revocation lists alone, so that a fault in the key store keeps no revoked client in."""
+        """Reload only the revocation lists, so that an invalid key store does not keep a revoked client connected."""
         if self.trust.revoked is None:
             return
         with suppress(ConfigError, ImportError):  # The caller has logged an error.
@@ -232,12 +233,14 @@ class Certificates:
         return context, dialling_context, self._trust_of(chain, authorities, context.revoked)
 
     def _trust_of(self, chain: list[Block], authorities: list[Block], revoked: Revocations | None) -> Trust:
-        expiries = [first] if (first := first_expiry(chain, authorities)) else []
+        first = first_expiry(chain, authorities)
+        expiries = [first] if first else []
         if self._settings.client_auth is ClientAuth.NONE and not self._dials:
             return Trust(expiries, [])
         if revoked is not None and self._settings.crl_file is not None:
             expiries += revoked.expiries
-        # A member with a self-signed certificate needs only those of the others in its trust store.
+        # A member with a self-signed certificate needs only the other members' certificates in its trust store. Its own
+        # is added here, so that all members get the same hash.
         own = chain[:1] if self._dials and is_self_signed(chain[0]) else []
         trusted = "".join(sorted({each.text for each in (*authorities, *own)}))
         return Trust(expiries, authority_expiries(authorities), hashlib.sha256(trusted.encode()).hexdigest(), revoked)
@@ -245,11 +248,12 @@ class Certificates:
 
 def load_context(settings: TlsSettings, *, dials: bool = False) -> RevokingContext:
     """Build a server context, or a client context if `dials` is set. Raises ConfigError."""
-    return _load_context(settings, dials=dials)[0]
+    context, _, _ = _load_context(settings, dials=dials)
+    return context
 
 
 def _load_context(settings: TlsSettings, *, dials: bool) -> tuple[RevokingContext, list[Block], list[Block]]:
-    """Also return the server's chain and the trusted authorities."""
+    """Build a context, and return it with the server's certificate chain and the trusted authorities."""
     names = settings.names
     context = RevokingContext(ssl.PROTOCOL_TLS_CLIENT if dials else ssl.PROTOCOL_TLS_SERVER)
     # Disable session resumption. Clients stay connected for hours, so it would save nothing, and it would let a TLS
@@ -279,9 +283,10 @@ def _load_context(settings: TlsSettings, *, dials: bool) -> tuple[RevokingContex
 
 
 def _load_trust(context: RevokingContext, settings: TlsSettings) -> list[Block]:
-    """Load the authorities and the revocation lists, and return the former."""
+    """Load the authorities and the revocation lists, and return the authorities."""
     names = settings.names
-    authorities, lists = [], []
+    authorities = []
+    lists = []
     if settings.ca_file is not None:
         file = _key_file(settings.ca_file, names.trust_store, names, settings.ca_password, settings.ca_password_file)
         authorities = load_trust(context, file)
@@ -301,7 +306,8 @@ def _load_trust(context: RevokingContext, settings: TlsSettings) -> list[Block]:
 
 
 def _load_key(context: ssl.SSLContext, settings: TlsSettings) -> list[Block]:
-    names, passwords = settings.names, (settings.key_password, settings.key_password_file)
+    names = settings.names
+    passwords = settings.key_password, settings.key_password_file
     certificate = _key_file(settings.certificate_file, names.key_store, names, *passwords)
     key = None if settings.key_file is None else _key_file(settings.key_file, names.key_file, names, *passwords)
     return load_identity(context, certificate, key)
@@ -312,10 +318,12 @@ def _key_file(
 ) -> KeyFile:
     """Describe the file that `setting` names, with the password settings of the store that it belongs to."""
     label = f"{setting}={path}"
-    is_trust_store = setting == names.trust_store
-    name, file_name = (
-        (names.trust_password, names.trust_password_file) if is_trust_store else (names.password, names.password_file)
-    )
+    if setting == names.trust_store:
+        name = names.trust_password
+        file_name = names.trust_password_file
+    else:
+        name = names.password
+        file_name = names.password_file
 
     def get_password() -> str:
         """Return the password. As in Java, a password file takes precedence."""

@@ -15,7 +15,7 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.net.tls.revocations import Revocations, verified_chain
 
 REVOKED: Final = "TLS: its certificate was revoked"
-"""Why such a connection is closed."""
+"""The reason that is logged when a connection is closed because its certificate was revoked."""
 
 TLS_FIRST_BYTE: Final = 0x16
 """The first byte of a TLS connection. In the ZooKeeper protocol, it would start a frame of 369 MB."""
@@ -41,11 +41,12 @@ class TlsChannel:
     __slots__ = ("_chain", "_incoming", "_outgoing", "_tls", "has_outgoing", "is_closed", "is_established")
 
     def __init__(self, context: ssl.SSLContext, dialled: str | None) -> None:
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(
             self._incoming, self._outgoing, server_side=dialled is None, server_hostname=dialled or None
         )
-        self._chain: list[bytes] = []  # OpenSSL withholds it once the connection has had an error.
+        self._chain: list[bytes] = []  # The other side's chain. OpenSSL no longer returns it after an error.
         self.is_established: bool = False
         self.is_closed: bool = False
         self.has_outgoing: bool = False
@@ -63,7 +64,8 @@ class TlsChannel:
                 self._check_certificate(self._tls.getpeercert(binary_form=True))
             # Each read takes a whole record. One more read would only raise an exception, which is slow.
             while self._incoming.pending and not self.is_closed:
-                plain.append(chunk := self._tls.read(_RECORD_BYTES_MAX))
+                chunk = self._tls.read(_RECORD_BYTES_MAX)
+                plain.append(chunk)
                 self.is_closed = not chunk
         except ssl.SSLWantReadError:
             pass
@@ -79,7 +81,10 @@ class TlsChannel:
         """Check the other side's DER certificate once the handshake is complete. May raise ProtocolError."""
 
     def is_revoked(self, revoked: Revocations) -> bool:
-        """Return whether the other side's certificate is revoked, or may be: its handshake uses the older lists."""
+        """Return whether the other side's certificate is revoked.
+
+        An unfinished handshake counts as revoked too, because it would still be checked against the older lists.
+        """
         return not self.is_established or revoked.breaks(self._chain)
 
     @compiled

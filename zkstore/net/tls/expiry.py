@@ -12,7 +12,11 @@ from zkstore.net.tls.pem import Block
 
 
 class Expiry(NamedTuple):
-    """When a certificate expires, and its subject, or what names it in place of one. Of a list, that is its issuer."""
+    """When a certificate or a revocation list expires.
+
+    `subject` is the certificate's subject, or another of its names if it has no subject. For a revocation list
+    (`is_list`), it is the list's issuer.
+    """
 
     time_ms: int
     subject: str
@@ -22,10 +26,11 @@ class Expiry(NamedTuple):
 def first_expiry(chain: Iterable[Block], authorities: Iterable[Block]) -> Expiry | None:
     """Return the first expiry in a server's chain and among the authorities that it needs, or None if none is readable.
 
-    A trust store often keeps old authorities beside their successors. So only the one that lasts longest counts, among
-    those that issued the server's chain or, if there are none, among all.
+    A trust store often keeps old authorities beside their successors. So among the authorities that have issued the
+    server's chain, only the one that lasts longest counts. If none has issued it, all authorities are considered.
     """
-    needed, trusted = list(_summaries(chain)), list(_summaries(authorities))
+    needed = list(_summaries(chain))
+    trusted = list(_summaries(authorities))
     issuers = [each for each in trusted if needed and each.subject == needed[-1].issuer]
     if trusted:
         needed.append(max(issuers or trusted, key=lambda each: each.not_after_ms))

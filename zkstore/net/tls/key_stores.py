@@ -118,9 +118,8 @@ def load_identity(context: ssl.SSLContext, certificate: KeyFile, key: KeyFile | 
             problem = f"the private key in it does not belong to the first certificate in {certificate.path}"
         elif reason in _TOO_WEAK:
             problem = f"OpenSSL considers the certificate too weak ({reason}); {_NEW_KEY_ADVICE}"
-        elif (
-            needed_password
-        ):  # The error may be anything: `ssl` mistakes an errno left by the password callback for OpenSSL's.
+        elif needed_password:
+            # The error may be anything: `ssl` mistakes an errno left by the password callback for OpenSSL's.
             problem = f"the password does not open the private key; correct {key.password_name}"
         else:
             problem = f"the certificate or the private key is damaged ({reason or error}); export them again"
@@ -230,10 +229,8 @@ def _command(program: str, path: Path) -> str:
 
 def _unused_path(path: Path, suffix: str) -> Path:
     """Return an unused name for the converted file, so that the suggested command overwrites nothing."""
-    names = (
-        f"{path.stem}{middle}{suffix}"
-        for middle in itertools.chain(["", "-new"], map("-{}".format, itertools.count(2)))
-    )
+    numbers = (f"-{number}" for number in itertools.count(2))
+    names = (f"{path.stem}{middle}{suffix}" for middle in itertools.chain(["", "-new"], numbers))
     return next(path.with_name(name) for name in names if not path.with_name(name).exists())
 
 
@@ -270,17 +267,20 @@ def _from_java(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
     keys = list(store.private_keys.values())
     if trusts:
         # As in Java, trust the imported certificates, and each key's own certificate without its chain.
-        trusted = [each.cert for each in store.certs.values()] + [key.cert_chain[0][1] for key in keys]
+        trusted = [each.cert for each in store.certs.values()]
+        for key in keys:
+            _, own_certificate = key.cert_chain[0]
+            trusted.append(own_certificate)
         return [_block("CERTIFICATE", each) for each in trusted]
+
     _require_one_key(len(keys), file)
     if not keys:
         return [_block("CERTIFICATE", each.cert) for each in store.certs.values()]
     [key] = keys
-    opened = (
-        _decrypt_without_parameters(content, password or "")
-        if lacks_parameters
-        else key.is_decrypted() and key.pkey_pkcs8
-    )
+    if lacks_parameters:
+        opened = _decrypt_without_parameters(content, password or "")
+    else:
+        opened = key.pkey_pkcs8 if key.is_decrypted() else None
     if not opened:
         raise ConfigError(
             f"{file.label}: the private key has another password than the store; give it the same one by "
@@ -339,10 +339,12 @@ def _from_pkcs12(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
             f"{_command('keytool -importkeystore -srckeystore', file.path)} "
             f"{_command('-destkeystore', _unused_path(file.path, '.new.p12'))} -deststoretype PKCS12"
         ) from None
+
     own = None if store.cert is None else store.cert.certificate
     additional = [each.certificate for each in store.additional_certs]
     if trusts and store.key is not None and additional:
-        if 0 < content.find(_SHROUDED_KEY) < content.find(_ENCRYPTED_PART):
+        is_written_by_java = 0 < content.find(_SHROUDED_KEY) < content.find(_ENCRYPTED_PART)
+        if is_written_by_java:
             additional = _imported(store.additional_certs)
         else:
             # Java would trust none of these, because they only complete the key's chain. The user may expect otherwise.
@@ -352,7 +354,13 @@ def _from_pkcs12(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
                 f"{_command('keytool -exportcert -rfc -alias NAME -keystore', file.path)} "
                 f"{_command('-file', _unused_path(file.path, '.pem'))}"
             )
-    certificates = additional if own is None else [own, *(additional if trusts else _issuers(own, additional))]
+
+    if own is None:
+        certificates = additional
+    elif trusts:
+        certificates = [own, *additional]
+    else:
+        certificates = [own, *_issuers(own, additional)]
     blocks = [Block("CERTIFICATE", each.public_bytes(Encoding.PEM).decode()) for each in certificates]
     if store.key is not None and not trusts:
         key = store.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())

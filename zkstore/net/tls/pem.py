@@ -34,7 +34,7 @@ class Block(NamedTuple):
 def blocks(content: bytes) -> list[Block]:
     """Return all PEM objects in a file, in order. Raises ValueError if one is truncated."""
     text = _ESCAPED_LINE_END.sub("\n", decoding.decode(content))
-    complete = [Block(match[1], _reformat(match[1], match[2])) for match in _BLOCK.finditer(text)]
+    complete = [Block(label, _reformat(label, inside)) for label, inside in _BLOCK.findall(text)]
     if text.count("-----BEGIN ") > len(complete):
         raise ValueError("a -----BEGIN line has no matching -----END line; copy the whole file again")
     return complete
@@ -50,8 +50,9 @@ def _reformat(label: str, inside: str) -> str:
     while match := _HEADER.match(inside):
         headers.append(match[1].strip())
         inside = inside[match.end() :]
+    if headers:
+        headers.append("")  # A blank line separates them from the body.
+
     body = "".join(inside.split())
     lines = [body[at : at + _COLUMNS] for at in range(0, len(body), _COLUMNS)]
-    return "\n".join(
-        [f"-----BEGIN {label}-----", *headers, *([""] if headers else []), *lines, f"-----END {label}-----\n"]
-    )
+    return "\n".join([f"-----BEGIN {label}-----", *headers, *lines, f"-----END {label}-----\n"])

@@ -43,15 +43,18 @@ class Revocations:
         self._parse = x509.load_der_x509_certificate
         self._revoked: dict[x509.Name, set[int]] = {}
         ends: dict[str, datetime] = {}
-        for each in (x509.load_der_x509_crl(block.der) for block in lists):
-            self._revoked.setdefault(each.issuer, set()).update(entry.serial_number for entry in each)
-            # cryptography 42 has renamed it.
-            due = each.next_update_utc if hasattr(each, "next_update_utc") else each.next_update
-            name, end = each.issuer.rfc4514_string(), due.replace(tzinfo=UTC) if due else _NEVER
+        for block in lists:
+            crl = x509.load_der_x509_crl(block.der)
+            self._revoked.setdefault(crl.issuer, set()).update(entry.serial_number for entry in crl)
+            # cryptography 42 has renamed this attribute.
+            due = crl.next_update_utc if hasattr(crl, "next_update_utc") else crl.next_update
+            name = crl.issuer.rfc4514_string()
+            end = due.replace(tzinfo=UTC) if due else _NEVER
             ends[name] = max(end, ends.get(name, end))
         self.expiries = [
             Expiry(int(end.timestamp()) * 1000, name, is_list=True) for name, end in ends.items() if end != _NEVER
         ]
+
         named = sorted((issuer.public_bytes(), sorted(serials)) for issuer, serials in self._revoked.items() if serials)
         self.hash = hashlib.sha256(repr(named).encode()).hexdigest() if named else ""
         self._revoked_issuers: set[x509.Name] = set()
@@ -62,7 +65,10 @@ class Revocations:
         return bool(self.hash) and any(map(self._is_revoked, self._parsed(chain)))
 
     def _find_revoked_issuers(self, authorities: Iterable[Block]) -> None:
-        """A verified chain ends at its first trusted authority, so follow the trust store for the rest of it."""
+        """Find the trusted authorities that are revoked, directly or through an authority above them.
+
+        A verified chain ends at its first trusted authority, so it does not show a revocation further up.
+        """
         trusted = self._parsed(block.der for block in authorities) if self.hash else []
         while True:
             sound = {each.subject for each in trusted if not self._is_revoked(each)}
@@ -103,12 +109,16 @@ class _CheckedConnection(ssl.SSLObject):
         if revoked is not None and revoked.breaks(verified_chain(self)):
             reason = "it, or an authority above it, was revoked"
             error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, reason)
-            error.reason, error.verify_message = "CERTIFICATE_VERIFY_FAILED", reason
+            error.reason = "CERTIFICATE_VERIFY_FAILED"
+            error.verify_message = reason
             raise error
 
 
 class RevokingContext(ssl.SSLContext):
-    """A context whose connections over memory buffers, as all ports have them, are checked against `revoked`."""
+    """A context that checks its connections against `revoked`.
+
+    That works only for connections over memory buffers, which all of the server's ports use.
+    """
 
     sslobject_class = _CheckedConnection
     revoked: Revocations | None = None
