@@ -26,12 +26,16 @@ class RealMachine:
     """The `Machine` of one open store. `tree_lock` is held while the checkpoint is written, copied or replaced."""
 
     def __init__(self, store: Store) -> None:
-        self.store, self.data_dir, self.urgency = store, store.directory.root, store.snapshots.urgency
+        self.store = store
+        self.data_dir = store.directory.root
+        self.urgency = store.snapshots.urgency
         self.tree_lock: Lock = threading.Lock()
         self.monotonic_ms = clock.monotonic_ms
         # A test may freeze `time.perf_counter_ns`, and a batch of writes would then wait for ever.
         self.precise_ns = system.clock_ns
-        self.loop_time_s, self.sleep, self.in_thread = trio.current_time, trio.sleep, trio.to_thread.run_sync
+        self.loop_time_s = trio.current_time
+        self.sleep = trio.sleep
+        self.in_thread = trio.to_thread.run_sync
         self.release_free_memory = memory.release_free_memory
         self.batch_bytes_max = lambda: store.checkpoint.batch_bytes_max
         self.begin_checkpoint_afresh = store.checkpoint.begin_afresh
@@ -58,8 +62,9 @@ class RealMachine:
     def open_marker(self) -> MarkerWriter:
         """Keep the file `committed` up to date, so that a member still knows its commit point after a crash.
 
-        The log records a commit only in a later segment. Consensus needs no more, but a forked majority could have the
-        last txns truncated. While commits follow each other closely, their segments do the job, so the file may lag.
+        The log records a commit only in a later segment. That is enough for consensus. But without this file, a
+        majority with a forked history could make this member truncate its last committed txns. While commits follow
+        each other closely, each segment records the earlier ones, so the file may lag.
         """
         write = partial(backup_markers.write_committed, self.data_dir)
         return MarkerWriter(self.data_dir / backup_markers.COMMITTED, write, pauses_max=10)
@@ -82,9 +87,12 @@ class WriterThread:
     )  # fmt: skip
 
     def __init__(self, disk: Disk) -> None:
-        self._has_tasks, self._has_reports, self._is_closing = system.Wakeup(), system.Wakeup(), threading.Event()
+        self._has_tasks = system.Wakeup()
+        self._has_reports = system.Wakeup()
+        self._is_closing = threading.Event()
         self.descriptor = self._has_reports.descriptor
-        self.wake, self.notify_loop = self._has_tasks.set, self._has_reports.set
+        self.wake = self._has_tasks.set
+        self.notify_loop = self._has_reports.set
         self.clear_notice = self._has_reports.clear
         run = failpoints.in_this_scope(partial(self._run, disk))
         self._thread = threading.Thread(target=run, name="log writer", daemon=True)
@@ -110,11 +118,17 @@ class WriterThread:
     def _run(self, disk: Disk) -> None:
         while True:
             if disk.has_work():
-                if (tasks := disk.take()) and disk.execute(tasks):
-                    may_sleep = not (disk.has_work() or self._is_closing.is_set())  # Its wake-up may be used up.
+                tasks = disk.take()
+                if not tasks:
+                    continue
+                has_reports = disk.execute(tasks)
+                if has_reports:
+                    # One call notifies the loop and waits. It must not block while there is work or the thread is to
+                    # end, because the wake-up for that may already have been consumed.
+                    may_sleep = not (disk.has_work() or self._is_closing.is_set())
                     wake_and_wait(self._has_reports.sink, self._has_tasks.descriptor, -1 if may_sleep else 0)
             elif not self._is_closing.is_set():
-                wake_and_wait(-1, self._has_tasks.descriptor, -1)
+                wake_and_wait(-1, self._has_tasks.descriptor, -1)  # This wakes nobody, and waits without a timeout.
             elif not disk.has_work():  # The last tasks may have come since the first look.
                 return
 
