@@ -107,6 +107,19 @@ async def test_a_certificate_that_was_revoked_is_not_accepted(
         )
 
 
+async def test_a_server_whose_authority_was_revoked_is_refused_and_the_others_go_on(
+    authority: Authority, tmp_path: Path, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
+) -> None:
+    stolen = Authority(tmp_path / "stolen", authority)
+    lists = tmp_path / "lists.pem"
+    lists.write_text(stolen.revoke(stolen.client("former")).read_text() + authority.revoke(stolen.ca_file).read_text())
+    watchful = server(1, certificates(authority, crl_file=lists))
+    others = server(2, certificates(authority, stolen.server_file)), server(3, certificates(authority))
+    async with ensemble_of(watchful, *others):
+        assert [watchful.port.reaches(each) for each in (2, 3)] == [False, True]
+        assert any("an authority above it, was revoked" in line for line in warnings_in(caplog))
+
+
 @pytest.mark.parametrize("dials", [1, 2], ids=["it answers", "it calls"])
 async def test_a_server_with_a_revoked_certificate_is_heard(
     authority: Authority, mock_clock: MockClock, dials: int

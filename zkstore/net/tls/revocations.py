@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from cryptography.x509 import Name
 
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
+_CERTIFICATE_REVOKED: Final = 23  # X509_V_ERR_CERT_REVOKED
 
 
 class _Certificate(NamedTuple):
@@ -110,6 +111,7 @@ class _CheckedConnection(ssl.SSLObject):
             reason = "it, or an authority above it, was revoked"
             error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, reason)
             error.reason = "CERTIFICATE_VERIFY_FAILED"
+            error.verify_code = _CERTIFICATE_REVOKED
             error.verify_message = reason
             raise error
 
