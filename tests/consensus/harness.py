@@ -75,7 +75,7 @@ class Disk:
 
     @property
     def end(self) -> LogPosition:
-        return (self.segments[-1].last_zxid, self.segments[-1].crc) if self.segments else self.start
+        return LogPosition(self.segments[-1].last_zxid, self.segments[-1].crc) if self.segments else self.start
 
     def prefetch(self, zxid: int, bytes_max: int) -> bool:
         """Return True: reads never block."""
@@ -84,8 +84,8 @@ class Disk:
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
         for one in reversed(self.segments):
             if one.last_zxid <= zxid:
-                return one.last_zxid, one.crc
-        return self.start if self.start[0] <= zxid else None
+                return LogPosition(one.last_zxid, one.crc)
+        return self.start if self.start.zxid <= zxid else None
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
         found: list[Segment] = []
@@ -121,7 +121,7 @@ class Disk:
             case fx.TruncateLog():
                 self.segments = [one for one in self.segments if one.last_zxid <= effect.zxid]
             case fx.InstallBegin():
-                self.arriving = ((effect.zxid, effect.crc), [])
+                self.arriving = (LogPosition(effect.zxid, effect.crc), [])
             case fx.InstallRows():
                 assert self.arriving is not None
                 self.arriving[1].extend(effect.rows)
@@ -133,7 +133,7 @@ class Disk:
                 self.start, self.segments = self.arriving[0], []
 
     def state(self) -> DurableState:
-        committed = max([self.start[0], *(one.digest_zxid for one in self.segments)])
+        committed = max([self.start.zxid, *(one.digest_zxid for one in self.segments)])
         state = DurableState(self.promised, self.adopted, *self.end, committed, self.ensemble_id, self.enrolment)
         return state._replace(epoch_starts=lineage.recover((), self))
 
@@ -207,7 +207,7 @@ class Node:
                 self.learned.append(effect.segment.last_zxid)
             case fx.Committed():
                 assert effect.zxid in self.learned, f"{effect.zxid:#x} is no end of what was learned"
-                assert effect.zxid <= self.disk.end[0] or self.is_slow, "committed and not on a healthy disk"
+                assert effect.zxid <= self.disk.end.zxid or self.is_slow, "committed and not on a healthy disk"
                 self.learned = [zxid for zxid in self.learned if zxid > effect.zxid]
                 self.applied = effect.zxid
                 self.world.check_committed(self, effect.zxid)

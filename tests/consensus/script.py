@@ -179,7 +179,7 @@ class LeaderScript(Script):
 
     def propose(self, count: int = 1, **options: object) -> Segment:
         end = self.core.end
-        first = end[0] + 1 if epoch_of(end[0]) == self.role.epoch else make(self.role.epoch, 1)
+        first = end.zxid + 1 if epoch_of(end.zxid) == self.role.epoch else make(self.role.epoch, 1)
         made = make_segment(end, first, count)
         self.role.propose(made, options.get("claims"), options.get("new_config"))
         return made

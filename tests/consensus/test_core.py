@@ -8,6 +8,7 @@ from tests.consensus.harness import make_chain, members
 from tests.consensus.script import Script
 from zkstore.consensus import effects as fx
 from zkstore.consensus.learning.validation import refuses_snapshot
+from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.reasons import Reason
 
 CHAIN = make_chain(1, 2, 3, 4)
@@ -21,7 +22,7 @@ def appended(script: Script, count: int) -> None:
 def test_the_durable_end_follows_the_disk_and_the_end_runs_ahead() -> None:
     script = Script()
     appended(script, 2)
-    assert script.core.end[0] == 2 and script.core.durable[0] == 0 and not script.core.is_disk_idle
+    assert script.core.end.zxid == 2 and script.core.durable.zxid == 0 and not script.core.is_disk_idle
     script.disk_step()
     assert script.core.durable == (1, CHAIN[0].crc)
     script.disk_step()
@@ -31,11 +32,11 @@ def test_the_durable_end_follows_the_disk_and_the_end_runs_ahead() -> None:
 def test_a_cut_after_appends_moves_the_durable_end_back_when_its_turn_comes() -> None:
     script = Script()
     appended(script, 3)
-    script.core.truncate((1, CHAIN[0].crc))
-    assert script.core.end[0] == 1
+    script.core.truncate(LogPosition(1, CHAIN[0].crc))
+    assert script.core.end.zxid == 1
     for durable in (1, 2, 3, 1):
         script.disk_step()
-        assert script.core.durable[0] == durable
+        assert script.core.durable.zxid == durable
     assert script.all(fx.Dropped) == [fx.Dropped(1)]
 
 
@@ -59,9 +60,9 @@ def test_what_the_disk_loses_is_dropped() -> None:
 
 def test_a_failed_truncation_leaves_the_log_as_it_was() -> None:
     script = Script(*CHAIN)
-    script.core.truncate((2, CHAIN[1].crc))
+    script.core.truncate(LogPosition(2, CHAIN[1].crc))
     script.core.fail(fx.TruncateLog(2, CHAIN[1].crc))
-    assert script.core.end[0] == 4 and script.all(fx.Dropped) == []
+    assert script.core.end.zxid == 4 and script.all(fx.Dropped) == []
     assert script.core.is_end(3)
 
 
@@ -118,7 +119,7 @@ def test_a_snapshot_is_the_state_once_it_is_installed() -> None:
     script = Script(*CHAIN)
     script.core.install_begin(9, 7, 0)
     script.core.install_rows(((b"key", b"value"),))
-    script.core.install((9, 7), ())
+    script.core.install(LogPosition(9, 7), ())
     assert script.core.backlog_bytes == 8
     script.disk_all()
     assert script.core.durable == (9, 7) and script.core.committed_zxid == 9 and script.core.backlog_bytes == 0
@@ -145,7 +146,7 @@ def test_two_configurations_decide_until_the_new_one_is_committed() -> None:
 def test_a_truncated_reconfiguration_is_discarded() -> None:
     script = Script(*CHAIN)
     script.core.config_logged(members(3, 4, 5, version=4), 4)
-    script.core.truncate((3, CHAIN[2].crc))
+    script.core.truncate(LogPosition(3, CHAIN[2].crc))
     assert script.core.pending is not None, "until it is off the disk it counts"
     script.disk_all()
     assert script.core.pending is None and script.core.has_quorum({1, 2})
@@ -156,7 +157,7 @@ def test_a_reconfiguration_replaced_by_a_snapshot_is_discarded() -> None:
     script = Script(*CHAIN)
     script.core.config_logged(members(3, 4, 5, version=4), 4)
     script.core.install_begin(9, 7, 0)
-    script.core.install((9, 7), ())
+    script.core.install(LogPosition(9, 7), ())
     script.disk_all()
     assert script.core.pending is None and script.core.config.version == 0 and script.core.has_quorum({1, 2})
 

@@ -8,6 +8,7 @@ from tests.consensus.harness import Disk, Node, World, members
 from tests.consensus.script import ENSEMBLE, LeaderScript, LearnerScript
 from zkstore.consensus import effects as fx
 from zkstore.consensus.enrolment import declared, describe_unenrolled
+from zkstore.consensus.log_reader import LogPosition
 from zkstore.protocol import messages as m
 from zkstore.protocol.messages import ENROLLED, FRESH, LEADING, LEARNING, LOST
 from zkstore.protocol.versions import DEFAULT_SUPPORT
@@ -125,7 +126,7 @@ def test_one_founder_begins_a_first_installation_once_all_voters_are_there() -> 
 def test_data_begins_an_ensemble_without_any_founder(restored: tuple[int, ...]) -> None:
     world = with_founders()
     for server_id in restored:
-        world[server_id].disk.start = (5, 77)
+        world[server_id].disk.start = LogPosition(5, 77)
     world.start(1, 2)
     world[1].peer.state.abilities = world[2].peer.state.abilities = dict.fromkeys((1, 2), DEFAULT_SUPPORT)
     world.run(6_000)
@@ -189,7 +190,7 @@ def test_a_wiped_server_is_synchronised_and_votes_after_the_next_commit() -> Non
     crash(world, 2)
     world.leader().propose()
     world.run()
-    assert world[1].applied == world[3].applied == world[3].disk.end[0], "its acknowledgement counts"
+    assert world[1].applied == world[3].applied == world[3].disk.end.zxid, "its acknowledgement counts"
 
 
 def test_the_acknowledgement_of_a_wiped_server_commits_nothing() -> None:
@@ -201,7 +202,7 @@ def test_the_acknowledgement_of_a_wiped_server_commits_nothing() -> None:
     crash(world, 2)
     proposed = world[3].propose().last_zxid
     world.run()
-    assert world[1].disk.end[0] == proposed > world[3].applied
+    assert world[1].disk.end.zxid == proposed > world[3].applied
     world.run(20_000)
     assert leaders(world) == [], "no quorum follows it"
 

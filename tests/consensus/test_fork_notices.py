@@ -59,7 +59,7 @@ class Meeting(World):
         self.data = disk.end
         disk.promised = disk.adopted = epoch
         if past == "restored":
-            disk.start, disk.segments, disk.promised = (make(1, 1), 5), [], 1_001
+            disk.start, disk.segments, disk.promised = LogPosition(make(1, 1), 5), [], 1_001
             self.data = disk.start
         elif past != "standalone":
             disk.ensemble_id, disk.enrolment = b"o" * 16, ENROLLED
@@ -110,7 +110,7 @@ class Meeting(World):
         for node in self.new:
             if node.is_up and node.peer.can_propose and not holds(node, self.data):
                 end = node.peer.state.end
-                made = a_segment(end, max(end[0] + 1, make(node.peer.state.epoch, 1)), WRITE)
+                made = a_segment(end, max(end.zxid + 1, make(node.peer.state.epoch, 1)), WRITE)
                 self.written.append((made.last_zxid, made.crc))
                 self._propose(node, made)
 

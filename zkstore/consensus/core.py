@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Mapping, Set
 from dataclasses import replace
 from itertools import chain
+from typing import NamedTuple
 
 from zkstore.consensus import enrolment, lineage, local_config
 from zkstore.consensus.effects import (
@@ -52,6 +53,13 @@ from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import VersionSupport
 
 
+class PendingConfig(NamedTuple):
+    """A reconfiguration that is logged but not known to be committed: the zxid of its txn, and the new members."""
+
+    zxid: int
+    config: Membership
+
+
 @compiled
 class Core:
     """The state of a peer that outlives its roles.
@@ -67,7 +75,7 @@ class Core:
         known_committed: The highest zxid known to be committed.
         committed_zxid: The commit point reported to the state machine. It is past `durable` only if the disk is late.
         config: The committed configuration.
-        pending: The (zxid, configuration) of a reconfiguration that is logged but not known to be committed.
+        pending: The reconfiguration that is logged but not known to be committed, if any.
         local_members: The members in the local configuration while that applies (see `local_config`), else None.
         given_up_zxid: Reconfigurations up to this zxid are ignored. `force_members` sets it.
         leaving, verdict: Those of the `Reason` to end the role after the current event. `leaving` is None without one.
@@ -106,11 +114,11 @@ class Core:
         self.adopted_epoch = state.adopted_epoch
         self.ensemble_id = state.ensemble_id
         self.enrolment = state.enrolment
-        self.end: LogPosition = (state.last_zxid, state.last_crc)
+        self.end = LogPosition(state.last_zxid, state.last_crc)
         self.durable = self.end
         self.known_committed = self.committed_zxid = state.committed_zxid
         self.config = config
-        self.pending: tuple[int, Membership] | None = None
+        self.pending: PendingConfig | None = None
         self.local_members = settings.local_members
         self.given_up_zxid = -1
         self.config_changes = 0
@@ -199,7 +207,7 @@ class Core:
     def is_backlog_full(self) -> bool:
         """Whether so many applied txns wait for the disk that a learner should take no more."""
         is_full = self.is_memory_tight or self.backlog_bytes >= self.settings.window_bytes
-        return is_full and self.committed_zxid > self.durable[0]
+        return is_full and self.committed_zxid > self.durable.zxid
 
     @property
     def is_replacing_log(self) -> bool:
@@ -241,7 +249,7 @@ class Core:
     @compiled
     def append(self, segment: Segment) -> None:
         """Append a segment to the log. The caller has checked that it follows the current end."""
-        self.end = (segment.last_zxid, segment.crc)
+        self.end = LogPosition(segment.last_zxid, segment.crc)
         self._ends.append(segment.last_zxid)
         if counter_of(segment.first_zxid) == 1:
             self.epoch_starts = lineage.with_segment(self.epoch_starts, segment)
@@ -250,7 +258,7 @@ class Core:
     def truncate(self, point: LogPosition) -> None:
         """Truncate the log to the end of a segment."""
         self.end = point
-        while self._ends and self._ends[-1] > point[0]:
+        while self._ends and self._ends[-1] > point.zxid:
             self._ends.pop()
         self._enqueue(TruncateLog(*point), point)
 
@@ -275,10 +283,10 @@ class Core:
         is_proved = not self.committed_zxid or bool(source and lineage.has_commits_of(source, self.lineage))
         # Apache's servers know no lineage. Their observer has kept its history before any snapshot begins.
         continues = is_proved or not self.settings.ability.takes_lineages
-        self._incoming_starts = lineage.up_to(source.starts if source else (), point[0])
+        self._incoming_starts = lineage.up_to(source.starts if source else (), point.zxid)
         self.end = point
         self._ends.clear()
-        self._enqueue(Install(point[0], sessions, continues), point)
+        self._enqueue(Install(point.zxid, sessions, continues), point)
 
     @compiled
     def finish(self, effect: DiskEffect) -> None:
@@ -296,16 +304,16 @@ class Core:
                 if self.committed_zxid < self.known_committed:
                     self.report_committed()
             elif isinstance(asked, TruncateLog):
-                self._drop(point[0])
+                self._drop(point.zxid)
             else:
-                self.known_committed = self.committed_zxid = point[0]
+                self.known_committed = self.committed_zxid = point.zxid
                 self.epoch_starts, self._incoming_starts = self._incoming_starts, ()
                 if self.pending:
                     # The reconfiguration was in the discarded log. The snapshot shows whether it was committed.
                     self.pending = None
                     self.config_changes += 1
                 self.forked.on_log_replaced()
-                self.effects.append(Replaced(point[0]))
+                self.effects.append(Replaced(point.zxid))
         elif isinstance(asked, Promise):
             self.promised_epoch = asked.epoch
         elif isinstance(asked, Adopt):
@@ -325,17 +333,17 @@ class Core:
         self.end, was_appending = self.durable, False
         while self._disk:
             last, point, size = self._disk[-1]
-            if type(last) is Append and point is not None and point[0] <= self.committed_zxid:
+            if type(last) is Append and point is not None and point.zxid <= self.committed_zxid:
                 self.end = point
                 break
             was_appending = was_appending or type(last) is Append
             self._disk.pop()
             self._queued_ms.pop()
             self.backlog_bytes -= size
-        self.known_committed = min(self.known_committed, self.end[0])  # The leader may send a snapshot in between.
+        self.known_committed = min(self.known_committed, self.end.zxid)  # The leader may send a snapshot in between.
         self._ends.clear()  # `is_end` now queries the log, which may still hold segments that were to be truncated.
         if was_appending:
-            self._drop(self.end[0])
+            self._drop(self.end.zxid)
 
     def retry(self) -> None:
         """Request the effects again that `fail` has left in the queue."""
@@ -346,7 +354,7 @@ class Core:
         self.effects.append(Dropped(zxid))
         self.forked.on_log_replaced()
         self.epoch_starts = lineage.up_to(self.epoch_starts, zxid)
-        if self.pending and self.pending[0] > zxid:
+        if self.pending and self.pending.zxid > zxid:
             self.pending = None
             self.config_changes += 1
 
@@ -358,19 +366,19 @@ class Core:
         ends = self._ends
         if ends and ends[0] <= zxid:
             return zxid in ends
-        if zxid > self.durable[0]:
+        if zxid > self.durable.zxid:
             return False
         point = self.history.end_at_or_before(zxid)
-        return point is not None and point[0] == zxid
+        return point is not None and point.zxid == zxid
 
     @compiled
     def commit_to(self, zxid: int) -> None:
         """Advance the commit point to `zxid`, which must be the end of a segment in this log."""
         if zxid > self.known_committed:
-            assert zxid <= self.end[0], "what is not in the log cannot be committed in it"
+            assert zxid <= self.end.zxid, "what is not in the log cannot be committed in it"
             self.known_committed = zxid
-            if self.pending and self.pending[0] <= zxid:
-                self._commit_config(self.pending[1])
+            if self.pending and self.pending.zxid <= zxid:
+                self._commit_config(self.pending.config)
                 self.pending = None
             self.report_committed()
 
@@ -378,9 +386,9 @@ class Core:
     def report_committed(self) -> None:
         """Report commits up to the durable end, and beyond it if the disk is late."""
         zxid = self.known_committed
-        if zxid > self.durable[0]:
+        if zxid > self.durable.zxid:
             runs_ahead = self._ends and self.settings.runs_ahead_of_disk and self.disk_latency_ms >= LATE_DISK_MS
-            zxid = min(zxid, self._ends[-1] if runs_ahead else self.durable[0])
+            zxid = min(zxid, self._ends[-1] if runs_ahead else self.durable.zxid)
         if zxid > self.committed_zxid:
             self.committed_zxid = zxid
             ends = self._ends
@@ -393,7 +401,7 @@ class Core:
     @property
     def lineage(self) -> Lineage:
         """The outline of this history. It leaves out the txns that a failure of the disk could still take back."""
-        last_zxid = max(self.durable[0], self.committed_zxid)
+        last_zxid = max(self.durable.zxid, self.committed_zxid)
         is_moving = local_config.is_moving(self.local_members, self.config)
         return Lineage(
             lineage.up_to(self.epoch_starts, last_zxid),
@@ -432,13 +440,13 @@ class Core:
     def count_own_writes(self) -> None:
         """Go on counting the writes that forked peers lack."""
         if self.forked.by_id:
-            self.forked.count(self.history, self.lineage, self.end[0])
+            self.forked.count(self.history, self.lineage, self.end.zxid)
 
     # --- the configuration ------------------------------------------------------------------------
 
     def has_quorum(self, ids: set[int]) -> bool:
         """Return whether these servers are a quorum of the committed configuration and of the pending one, if any."""
-        return self.config.has_quorum(ids) and (self.pending is None or self.pending[1].has_quorum(ids))
+        return self.config.has_quorum(ids) and (self.pending is None or self.pending.config.has_quorum(ids))
 
     @property
     def waits_to_join(self) -> bool:
@@ -463,20 +471,22 @@ class Core:
     @property
     def voters(self) -> frozenset[int]:
         """The voters of the committed configuration and of a pending one."""
-        return self.config.voters if self.pending is None else self.config.voters | self.pending[1].voters
+        return self.config.voters if self.pending is None else self.config.voters | self.pending.config.voters
 
     @compiled
     def is_voter(self, server_id: int) -> bool:
         """Return whether the server votes in the committed or the pending configuration."""
-        return server_id in self.config.voters or (self.pending is not None and server_id in self.pending[1].voters)
+        return server_id in self.config.voters or (self.pending is not None and server_id in self.pending.config.voters)
 
     def has_weight(self, server_id: int) -> bool:
         """Return whether the server's acknowledgement adds to a quorum. A server without weight cannot be elected."""
-        return self.config.weight(server_id) > 0 or (self.pending is not None and self.pending[1].weight(server_id) > 0)
+        return self.config.weight(server_id) > 0 or (
+            self.pending is not None and self.pending.config.weight(server_id) > 0
+        )
 
     def is_member(self, server_id: int) -> bool:
         """Return whether the server is in the committed or the pending configuration."""
-        configs = [self.config] if self.pending is None else [self.config, self.pending[1]]
+        configs = [self.config] if self.pending is None else [self.config, self.pending.config]
         return any(server_id in config.voters or server_id in config.observers for config in configs)
 
     def config_logged(self, membership: Membership, zxid: int) -> None:
@@ -484,17 +494,17 @@ class Core:
         if zxid <= self.known_committed:
             self.config_committed(membership)
             return
-        if self.pending and self.pending[0] < zxid:
+        if self.pending and self.pending.zxid < zxid:
             # A leader proposes one reconfiguration at a time, so the previous one must be committed.
-            self._commit_config(self.pending[1])
-        self.pending = (zxid, membership)
+            self._commit_config(self.pending.config)
+        self.pending = PendingConfig(zxid, membership)
         self.config_changes += 1
 
     def config_committed(self, membership: Membership) -> None:
         """Record a reconfiguration that was applied, or that arrived in a snapshot."""
         if membership.version >= self.config.version and membership.version > self.given_up_zxid:
             self._commit_config(membership)
-            if self.pending and self.pending[1].version <= membership.version:
+            if self.pending and self.pending.config.version <= membership.version:
                 self.pending = None
 
     def _commit_config(self, membership: Membership) -> None:
@@ -524,12 +534,12 @@ class Core:
         gone = ", ".join(map(str, sorted(self.voters - members.by_id.keys())))
         text = (
             f"this server continues without servers {gone}, which have no server.N line here and cannot be reached."
-            f" Its log ends at zxid {self.end[0]:#x}, and writes that only those servers have stored may be missing"
+            f" Its log ends at zxid {self.end.zxid:#x}, and writes that only those servers have stored may be missing"
         )
         self.effects.append(LogLine(text, is_warning=True, event="forced"))
         reached = self.config.ensemble_version
         self.config, self.pending = replace(members, version=0, ensemble_version=reached), None
-        self.given_up_zxid = self.end[0]
+        self.given_up_zxid = self.end.zxid
         self.config_changes += 1
         if self.enrolment == ENROLLED:
             self.enrolment = FRESH

@@ -204,7 +204,7 @@ class ForkedPeers:
         """Go on counting the writes that each forked peer lacks."""
         zxids = {peer.shared_zxid for peer in self.by_id.values() if peer.lineage is not None}
         has_writes = self.all_writes is not None and self.all_writes.found > 0
-        if not has_writes and not log.start[0] and any(peer.has_other_data for peer in self.by_id.values()):
+        if not has_writes and not log.start.zxid and any(peer.has_other_data for peer in self.by_id.values()):
             zxids.add(0)
         self._counters = {zxid: self._counters.get(zxid) or WriteCounter(zxid) for zxid in zxids}
         writes = {zxid: counter.advance(log, own, end_zxid) for zxid, counter in self._counters.items()}

@@ -47,8 +47,8 @@ def up_to(starts: Iterable[EpochStart], zxid: int) -> EpochStarts:
 
 def recover(stored: EpochStarts, log: SegmentChain, after_zxid: int = 0) -> EpochStarts:
     """Return the stored starts, and the newer ones that are still in the log after `after_zxid`."""
-    starts, zxid = up_to(stored, log.end[0]), log.end[0]
-    known_zxid = max(after_zxid, log.start[0], first_zxid(starts[-1]) if starts else 0)
+    starts, zxid = up_to(stored, log.end.zxid), log.end.zxid
+    known_zxid = max(after_zxid, log.start.zxid, first_zxid(starts[-1]) if starts else 0)
     for _ in range(limits.EPOCH_STARTS_MAX):
         wanted_zxid = zxids.make(epoch_of(zxid), 1)
         found = log.read(wanted_zxid - 1, 0) if known_zxid < wanted_zxid <= zxid else []

@@ -7,15 +7,21 @@ in flight.
 
 from __future__ import annotations
 
-from typing import Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol
 
 from zkstore.model.zxid import epoch_of
 from zkstore.protocol.segment import Segment
 
-LogPosition: TypeAlias = tuple[int, int]
-"""A log position: the (zxid, CRC) at the end of a segment."""
 
-BEGINNING: LogPosition = (0, 0)
+class LogPosition(NamedTuple):
+    """A position in the log: the last zxid of a segment, and that segment's CRC."""
+
+    zxid: int
+    crc: int
+
+
+BEGINNING: Final = LogPosition(0, 0)
+"""The position before the first segment."""
 
 
 class SegmentChain(Protocol):

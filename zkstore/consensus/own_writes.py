@@ -40,7 +40,7 @@ class WriteCounter:
 
         `end_zxid` includes the txns that are on their way to the disk, because they may yet be acknowledged.
         """
-        self._zxid, stored_zxid = max(self._zxid, log.start[0]), min(own.last_zxid, log.end[0])
+        self._zxid, stored_zxid = max(self._zxid, log.start.zxid), min(own.last_zxid, log.end.zxid)
         if self._zxid < stored_zxid and log.prefetch(self._zxid, _SLICE_BYTES):
             self._read(log, stored_zxid)
         if self._zxid < end_zxid and not self._writes:

@@ -96,7 +96,7 @@ class Peer:
     def next_due_ms(self) -> int | None:
         """The latest time at which `tick` must be called, or None if no timer is running."""
         state, role = self.state, self.state.leader or self.state.learner
-        is_settled = state.is_established and state.is_disk_idle and state.committed_zxid >= state.end[0]
+        is_settled = state.is_established and state.is_disk_idle and state.committed_zxid >= state.end.zxid
         is_led = state.settings.is_standalone or state.running_ms - state.evidence.led_ms < state.settings.suspicion_ms
         retries = role is None and not (state.is_electing or state.forked.must_wait or self._is_out)
         dues = (
@@ -171,10 +171,12 @@ class Peer:
         self._started_ms = state.leaderless_since_ms = state.running_ms
         if state.adopted_epoch > state.promised_epoch:
             state.stop(
-                "I2", state.end[0], f"epoch {state.adopted_epoch} is adopted, but only {state.promised_epoch} promised"
+                "I2",
+                state.end.zxid,
+                f"epoch {state.adopted_epoch} is adopted, but only {state.promised_epoch} promised",
             )
-        elif state.committed_zxid > state.end[0]:
-            state.stop("I16", state.committed_zxid, f"the log ends at {state.end[0]:#x}, before what is committed")
+        elif state.committed_zxid > state.end.zxid:
+            state.stop("I16", state.committed_zxid, f"the log ends at {state.end.zxid:#x}, before what is committed")
         state.effects.append(Look("the server is starting"))
         self._advance()
 
@@ -364,8 +366,8 @@ class Peer:
             end = state.history.end
             state.stop(
                 "I16",
-                end[0],
-                f"after a failure the log ends at {end[0]:#x}; it was reported up to {state.durable[0]:#x}",
+                end.zxid,
+                f"after a failure the log ends at {end.zxid:#x}; it was reported up to {state.durable.zxid:#x}",
             )
             return
         state.is_disk_ok = True
@@ -569,10 +571,10 @@ class Peer:
     def _elect(self) -> None:
         """Start an election. The disk is idle, so the vote describes the durable log."""
         state = self.state
-        epoch = epoch_of(state.durable[0])
+        epoch = epoch_of(state.durable.zxid)
         if epoch > state.promised_epoch:
             state.stop(
-                "I2", state.durable[0], f"the log is of epoch {epoch}, but only {state.promised_epoch} is promised"
+                "I2", state.durable.zxid, f"the log is of epoch {epoch}, but only {state.promised_epoch} is promised"
             )
         elif epoch > state.adopted_epoch:
             # A synchronisation was interrupted. Its segments came in order, so they are a prefix of that epoch.
@@ -583,7 +585,7 @@ class Peer:
             # log wins that way, discovery fails, and the next election has the true zxid.
             is_weak = state.disk_latency_ms >= SLOW_DISK_MS or state.evidence.failed_leader == state.server_id
             understates = is_weak and self._first_choice is None and not self._failures
-            zxid = max(0, state.durable[0] - 1) if understates else state.durable[0]
+            zxid = max(0, state.durable.zxid - 1) if understates else state.durable.zxid
             self._election.start(
                 state.running_ms,
                 state.adopted_epoch,

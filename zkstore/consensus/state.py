@@ -192,7 +192,7 @@ class PeerState(Core):
     @property
     def logged_zxid(self) -> int:
         """The end of the log on disk."""
-        return self.durable[0]
+        return self.durable.zxid
 
     @property
     def committed_starts(self) -> lineage.EpochStarts:
@@ -207,7 +207,7 @@ class PeerState(Core):
     @property
     def pending_config(self) -> Membership | None:
         """The configuration that is logged but not known to be committed, if any."""
-        return self.pending[1] if self.pending else None
+        return self.pending.config if self.pending else None
 
     @property
     def heard_omitted_voters(self) -> set[int]:
@@ -218,7 +218,7 @@ class PeerState(Core):
     @property
     def newest_config_version(self) -> int:
         """The zxid of the last change of members in the log, committed or not."""
-        return self.pending[0] if self.pending else self.config.version
+        return self.pending.zxid if self.pending else self.config.version
 
     @property
     def required_version(self) -> int:

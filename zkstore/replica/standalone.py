@@ -25,7 +25,7 @@ class StandaloneHistory:
     @property
     def start(self) -> LogPosition:
         """The tree's position, because no segments are kept for other servers."""
-        return self._replica.tree.zxid, self._replica.applied_crc
+        return LogPosition(self._replica.tree.zxid, self._replica.applied_crc)
 
     @property
     def end(self) -> LogPosition:
@@ -38,7 +38,7 @@ class StandaloneHistory:
 
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the end, or None if that is after `zxid`."""
-        return self.end if self.end[0] <= zxid else None
+        return self.end if self.end.zxid <= zxid else None
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
         """Return no segments."""

@@ -7,8 +7,9 @@ zxid.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
+from zkstore.consensus.log_reader import LogPosition
 from zkstore.errors import DamageError
 from zkstore.protocol.segment import Segment
 
@@ -21,11 +22,8 @@ MEMBER_ADVICE: Final = (
 """The only cure for one member. A restored or repaired directory would have another history than its ensemble."""
 
 
-class SegmentEnd(NamedTuple):
-    """A position in the chain: a segment's last zxid and its CRC. Both are 0 before the first segment."""
-
-    zxid: int
-    crc: int
+SegmentEnd: TypeAlias = LogPosition
+"""A position in the chain: a segment's last zxid and its CRC. Both are 0 before the first segment."""
 
 
 def check(previous: SegmentEnd, segment: Segment, where: Path) -> None:

@@ -16,6 +16,7 @@ from zkstore.consensus.leading.learner_handler import (
     WAITING,
     LearnerHandler,
 )
+from zkstore.consensus.log_reader import LogPosition
 from zkstore.protocol import messages as m
 
 STAGES = (WAITING, JOINED, ASKED, PLACED, TRUNCATING, SNAPSHOT, INSTALLING, FEEDING)
@@ -25,7 +26,7 @@ def handle_at(stage: int) -> LearnerHandler:
     """Return a handler in epoch 3, whose learner's log ends at 10 and which has sent everything up to 20."""
     handle = LearnerHandler(1)
     handle.stage, handle.epoch = stage, 3
-    handle.point, handle.sent = (10, 0), (20, 0)
+    handle.point, handle.sent = LogPosition(10, 0), LogPosition(20, 0)
     return handle
 
 
@@ -52,7 +53,7 @@ def test_each_message_has_its_stages(message: m.LinkMessage, stages: set[int]) -
 def test_the_epoch_is_adopted_once_and_nothing_of_it_is_acknowledged_before() -> None:
     handle = handle_at(FEEDING)
     assert not handle.expects(new_leader_ack(3)), "NewLeader was not sent"
-    handle.new_leader = (15, 0)
+    handle.new_leader = LogPosition(15, 0)
     assert handle.expects(new_leader_ack(3)) and not handle.expects(new_leader_ack(2))
     assert handle.expects(ack(15)) and not handle.expects(ack(16))
     handle.has_adopted = True

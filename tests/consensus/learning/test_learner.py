@@ -132,7 +132,7 @@ def test_a_truncate_is_on_disk_and_told_before_the_position_is_reported() -> Non
     assert script.all(fx.Dropped) == []
     script.disk_step()
     assert script.all(fx.Dropped) == [fx.Dropped(E4 + 2)]
-    assert script.disk.end[0] == E4 + 2
+    assert script.disk.end.zxid == E4 + 2
     position = m.Position(m.POSITION, *script.disk.end)
     assert fx.Send(LINK, position) in script.taken
 
@@ -141,7 +141,7 @@ def test_a_truncate_between_two_ends_cuts_to_the_one_before() -> None:
     script = LearnerScript(*make_chain(E4 + 1, E4 + 3), promised=4, adopted=4).syncing()
     script.receive(m.Truncate(m.TRUNCATE, E4 + 2))
     script.disk_all()
-    assert script.core.end == script.disk.end and script.disk.end[0] == E4 + 1
+    assert script.core.end == script.disk.end and script.disk.end.zxid == E4 + 1
 
 
 def test_a_truncate_that_cuts_nothing_is_refused() -> None:
@@ -156,13 +156,13 @@ def test_a_snapshot_replaces_everything_once_it_is_on_disk() -> None:
     script.receive(m.SnapshotRows(m.SNAPSHOT_ROWS, ((b"k", b"v"),)))
     assert script.core.backlog_bytes == 2
     script.receive(m.SnapshotEnd(m.SNAPSHOT_END, ()))
-    assert script.all(fx.Replaced) == [] and script.core.durable[0] == E4 + 1
+    assert script.all(fx.Replaced) == [] and script.core.durable.zxid == E4 + 1
     script.disk_all()
     assert script.all(fx.Replaced) == [fx.Replaced(E4 + 9)]
     assert script.core.durable == (E4 + 9, 77) and script.core.committed_zxid == E4 + 9
     assert fx.Send(LINK, m.Position(m.POSITION, E4 + 9, 77)) in script.taken
     script.receive(proposal((E4 + 9, 77), E4 + 10))
-    assert script.core.end[0] == E4 + 10
+    assert script.core.end.zxid == E4 + 10
 
 
 def test_nothing_else_comes_while_a_snapshot_does() -> None:

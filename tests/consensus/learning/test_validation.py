@@ -86,7 +86,7 @@ def test_a_truncate_to_what_cannot_be_read_stops_the_server(monkeypatch: pytest.
     [stop] = script.all(fx.Stop)
     assert (stop.invariant, stop.zxid) == ("I14", E4 + 2)
     assert "damaged" in stop.text
-    assert not script.asked and script.disk.end[0] == E4 + 3
+    assert not script.asked and script.disk.end.zxid == E4 + 3
 
 
 @pytest.mark.parametrize("message", [m.Truncate(m.TRUNCATE, E4 + 1), m.SnapshotBegin(m.SNAPSHOT_BEGIN, E4 + 1, 77, 1)])

@@ -24,7 +24,7 @@ def test_three_servers_elect_commit_and_agree() -> None:
         leader.propose(3)
     world.run()
     world.check_agreement()
-    assert leader.applied == leader.disk.end[0] == EPOCH + 15
+    assert leader.applied == leader.disk.end.zxid == EPOCH + 15
 
 
 def test_the_others_go_on_when_the_leader_is_lost_and_it_comes_back_with_what_it_missed() -> None:
@@ -55,7 +55,7 @@ def test_what_only_a_lost_leader_had_is_cut_when_it_comes_back() -> None:
     world.held = [Propose]
     old.propose()
     old.propose()
-    assert old.disk.end[0] == EPOCH + 3 and old.applied == EPOCH + 1
+    assert old.disk.end.zxid == EPOCH + 3 and old.applied == EPOCH + 1
     world.crash(old.server_id)
     world.held = []
     world.run(1_000)
@@ -81,7 +81,7 @@ def test_a_server_with_an_empty_disk_serves_once_it_has_all_that_was_committed_w
     world.run(500)
     held = []
     while replaced.peer.state.role == messages.LOOKING:
-        held.append(replaced.disk.end[0])
+        held.append(replaced.disk.end.zxid)
         replaced.step_disk()
         world.run()
     assert held[-1] > held[0] == 0
@@ -124,7 +124,7 @@ def test_observers_learn_what_is_committed_and_never_decide() -> None:
     leader.propose()
     world.run()
     assert leader.applied == EPOCH + 1, "leader and observer are no quorum"
-    assert world[4].disk.end[0] == EPOCH + 1, "an observer is not sent what is not committed"
+    assert world[4].disk.end.zxid == EPOCH + 1, "an observer is not sent what is not committed"
 
 
 def test_a_standalone_server_leads_at_once_without_epochs() -> None:
@@ -201,7 +201,7 @@ def test_histories_that_differ_at_one_zxid_are_never_mended() -> None:
     world.start()
     world.run(3_000)
     assert world[1].peer.state.role == messages.LOOKING
-    assert world[1].disk.end[0] == EPOCH + 2, "nothing was cut"
+    assert world[1].disk.end.zxid == EPOCH + 2, "nothing was cut"
     assert any("differ at zxid 0x100000002" in note for note in world.leader().notes)
     assert world.leader().peer.state.epoch == 2, "the others are not disturbed"
 

@@ -17,7 +17,7 @@ def test_a_server_does_not_vote_until_disk_writes_of_its_earlier_role_are_done()
     follower.is_slow = True
     world.leader().propose()
     world.run()
-    assert len(follower.pending_disk) == 1 and follower.disk.end[0] == 0
+    assert len(follower.pending_disk) == 1 and follower.disk.end.zxid == 0
     world.isolate(follower.server_id)
     world.run()
     assert follower.peer.state.role == messages.LOOKING and not follower.peer.state.is_electing
@@ -117,7 +117,7 @@ def test_the_only_voter_gives_up_if_somebody_else_has_what_its_full_disk_refused
     leader.propose(new_config=changed)
     leader.propose()
     world.deliver()
-    assert other.disk.end[0] == EPOCH + 3
+    assert other.disk.end.zxid == EPOCH + 3
     leader.step_disk()
     world.deliver()
     assert leader.peer.state.config.voters == {leader.server_id}

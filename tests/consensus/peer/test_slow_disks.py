@@ -30,7 +30,7 @@ def test_a_server_whose_disk_stands_still_applies_each_write_at_once(sick_id: in
         assert leader.peer.can_propose and not leader.peer.state.leader.broadcast
         zxid = leader.propose().last_zxid
         world.deliver()
-        assert sick.applied == zxid and sick.disk.end[0] == 0
+        assert sick.applied == zxid and sick.disk.end.zxid == 0
     recover(world, sick)
     assert world.leader() is leader
 
@@ -51,7 +51,7 @@ def test_a_leader_whose_disk_stands_still_hands_over_and_follows_without_it() ->
     assert world.leader() is old
     write(world, 600)
     assert world.leader() is world[1] and old.peer.state.role == messages.FOLLOWING
-    assert old.applied == world[1].applied and old.disk.end[0] == 0 and old.disk.promised == 1
+    assert old.applied == world[1].applied and old.disk.end.zxid == 0 and old.disk.promised == 1
     assert old.peer.state.slow_disk_handovers == 1
     assert warnings(old) == [
         "this server hands over its leadership, because its disk is slow: a write takes 5150 ms or more, and its"
@@ -165,7 +165,7 @@ def test_a_slow_server_still_wins_if_only_it_has_the_last_txn() -> None:
     world = ensemble()
     world.cut(2, 3)
     make_slow(world, world[1])
-    zxid = world[1].disk.end[0]
+    zxid = world[1].disk.end.zxid
     world.crash(3)
     world.run(3_000)
     assert world.leader() is world[1] and world[2].applied == zxid
@@ -207,5 +207,5 @@ def test_a_learner_waits_for_a_log_that_is_slow_to_read_while_the_others_go_on(m
         slow.setattr(world[3].disk, "read", None)
         world.start(1)
         write(world, 1_000)
-        assert world[1].applied == 0 and world[2].applied == world[3].disk.end[0]
+        assert world[1].applied == 0 and world[2].applied == world[3].disk.end.zxid
     recover(world)

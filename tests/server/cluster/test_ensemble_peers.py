@@ -22,6 +22,7 @@ from tools.harness.raw_client import connect_request as greet
 from tools.harness.raw_client import create, get_data, request, set_data
 from zkstore import limits
 from zkstore.consensus import forks
+from zkstore.consensus.core import PendingConfig
 from zkstore.consensus.effects import Follow, LogLine, Look
 from zkstore.consensus.membership import Membership, parse_member
 from zkstore.errors import ConfigError, DiskFullError, InvariantError, StorageError
@@ -326,7 +327,7 @@ async def test_the_log_also_names_the_voters_of_a_pending_reconfig(
             services = [await stack.enter_async_context(open_service(configs[n])) for n in (1, 2)]
             for service in services:
                 state = service.member.peer.state
-                state.pending = 1, Membership((state.config.by_id[1], joining))
+                state.pending = PendingConfig(1, Membership((state.config.by_id[1], joining)))
                 await nursery.start(service.run)
             await until(lambda: "no quorum; unreachable servers: 3, 4" in caplog.text)
             for service in services:

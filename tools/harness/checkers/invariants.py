@@ -310,7 +310,7 @@ class InvariantChecker:
             self._check("I3", known == (segment.last_zxid, segment.crc), server_id, first, "proposed before")
         self._proposed[first] = (segment.last_zxid, segment.crc)
         if new_config is not None:
-            self._configs[segment.last_zxid, segment.crc] = new_config
+            self._configs[LogPosition(segment.last_zxid, segment.crc)] = new_config
 
     def rolled_back(self, server_id: int, epoch: int, zxid: int) -> None:
         """Check a leader that rolls its proposals back to `zxid`, as it does when its disk is full.
@@ -329,7 +329,7 @@ class InvariantChecker:
     def applied(self, server_id: int, segment: Segment) -> None:
         """Check a segment that a server applies as committed."""
         position = self._position[server_id]
-        point = (segment.last_zxid, segment.crc)
+        point = LogPosition(segment.last_zxid, segment.crc)
         before = (segment.prev_zxid, segment.prev_crc)
         self._check("I5", self.committed[position] == before, server_id, segment.first_zxid, "applied out of order")
         if position + 1 < len(self.committed):

@@ -76,7 +76,7 @@ class VersionChecker:
 
     def version_of(self, segment: Segment) -> int:
         """Return the lowest version that can read the segment."""
-        point = (segment.last_zxid, segment.crc)
+        point = LogPosition(segment.last_zxid, segment.crc)
         version = self._versions.get(point)
         if version is None:
             version = self._versions[point] = max(map(least_version, segments.txns(segment)))

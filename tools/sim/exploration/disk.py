@@ -78,7 +78,7 @@ class ModelDisk:
 
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the last segment end at or before `zxid`, or None if that is before the log's start."""
-        ends = [self.start, *((segment.last_zxid, segment.crc) for segment in self.log)]
+        ends = [self.start, *(LogPosition(segment.last_zxid, segment.crc) for segment in self.log)]
         return max((end for end in ends if end[0] <= zxid), default=None)
 
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
@@ -131,7 +131,7 @@ class ModelDisk:
             case fx.Append(segment):
                 assert (segment.prev_zxid, segment.prev_crc) == self.end, "an append that does not fit"
                 self.log.append(segment)
-                self.points += ((segment.last_zxid, segment.crc),)
+                self.points += (LogPosition(segment.last_zxid, segment.crc),)
             case fx.TruncateLog(zxid):
                 self.log = [segment for segment in self.log if segment.last_zxid <= zxid]
                 self.points = tuple(point for point in self.points if point[0] <= zxid)
@@ -140,7 +140,7 @@ class ModelDisk:
             case fx.Install():
                 rows, self.arriving = self.arriving, ()
                 points = [row for row in rows if row[0] != _CONFIG]
-                self.points = tuple((int.from_bytes(key), int.from_bytes(value)) for key, value in points)
+                self.points = tuple(LogPosition(int.from_bytes(key), int.from_bytes(value)) for key, value in points)
                 self.config = next((parse(value) for key, value in rows if key == _CONFIG), None)
                 self.log, self.start = [], self.points[-1]
         return tuple(point for point in before if point not in self.points)

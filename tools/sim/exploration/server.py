@@ -226,7 +226,7 @@ class ModelServer:
         """Deliver a message to the peer."""
         assert event.message is not None
         if isinstance(event.message, NewLeader):
-            self.initial = (event.message.last_zxid, event.message.last_crc)
+            self.initial = LogPosition(event.message.last_zxid, event.message.last_crc)
         self._peer.on_message(event.link, event.message)
 
     def propose(self, event: ServerEvent) -> None:
@@ -239,7 +239,7 @@ class ModelServer:
         config = new_config(segment)
         voters = config.voters if config is not None else None
         self._observe("proposed", self.server_id, epoch, (zxid, segment.crc), self._applied(), voters)
-        self.history += ((zxid, segment.crc),)
+        self.history += (LogPosition(zxid, segment.crc),)
         if config is not None:
             self.configs += (config,)
         peer.propose(segment, None, config)
@@ -323,7 +323,7 @@ class ModelServer:
         """Apply an effect that is meant for the state machine."""
         match effect:
             case fx.Learned(segment):
-                self.history += ((segment.last_zxid, segment.crc),)
+                self.history += (LogPosition(segment.last_zxid, segment.crc),)
                 config = new_config(segment)
                 if config is not None:
                     self.configs += (config,)

@@ -195,7 +195,7 @@ class SimulatedHost:
     @property
     def applied(self) -> LogPosition:
         """The last position that the tree has applied."""
-        return self.replica.tree.zxid, self.replica.applied_crc
+        return LogPosition(self.replica.tree.zxid, self.replica.applied_crc)
 
     @property
     def digest(self) -> int:

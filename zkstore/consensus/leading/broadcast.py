@@ -67,21 +67,21 @@ class Broadcast:
     @compiled
     def is_epoch_full(self) -> bool:
         """Whether the epoch has run out of zxids. A high counter left by the previous epoch does not count."""
-        zxid = self._core.end[0]
+        zxid = self._core.end.zxid
         is_own = not self._epoch or epoch_of(zxid) == self._epoch
         return is_own and counter_of(zxid) >= self._core.settings.epoch_counter_max
 
     def begin(self, epoch: int) -> None:
         """Start broadcasting in an established epoch, which is 0 for a standalone server."""
         self._epoch = epoch
-        self.acked[self._core.server_id] = self._core.durable[0]
+        self.acked[self._core.server_id] = self._core.durable.zxid
 
     @compiled
     def propose(self, segment: Segment, new_config: Membership | None) -> None:
         """Append a segment to the log. If it is a reconfiguration, `new_config` is the resulting membership."""
         core, epoch = self._core, self._epoch
         assert (segment.prev_zxid, segment.prev_crc) == core.end, "a proposal follows the one before"
-        first = core.end[0] + 1 if not epoch or epoch_of(core.end[0]) == epoch else make(epoch, 1)
+        first = core.end.zxid + 1 if not epoch or epoch_of(core.end.zxid) == epoch else make(epoch, 1)
         assert segment.first_zxid == first, f"the next zxid is {first:#x}, not {segment.first_zxid:#x}"
         if new_config is not None:
             assert core.pending is None, "one reconfiguration at a time"
@@ -108,7 +108,7 @@ class Broadcast:
     def send_leader_ack(self, handle: LearnerHandler) -> None:
         """Tell a follower what is on the leader's disk, if its own acknowledgement is all that a commit still needs."""
         core = self._core
-        zxid = min(core.durable[0], handle.sent[0])
+        zxid = min(core.durable.zxid, handle.sent.zxid)
         if zxid > core.known_committed and zxid > handle.sent_leader_ack and self._completes_quorum(handle):
             handle.sent_leader_ack = zxid
             core.send(handle.link, LeaderAck(LEADER_ACK, zxid))
@@ -135,7 +135,7 @@ class Broadcast:
         """Return the last end of an in-flight segment at or before `zxid`, if any."""
         for segment in chain(reversed(self.in_flight), reversed(self._unwritten)):
             if segment.last_zxid <= zxid:
-                return segment.last_zxid, segment.crc
+                return LogPosition(segment.last_zxid, segment.crc)
         return None
 
     @compiled
@@ -173,7 +173,7 @@ class Broadcast:
     @compiled
     def committed_end(self) -> int | None:
         """Return the last end of an in-flight segment that a quorum has, or None if the commit point cannot advance."""
-        if self._core.known_committed == self._core.end[0]:
+        if self._core.known_committed == self._core.end.zxid:
             return None
         agreed, end = self.agreed_zxid(), 0
         for segment in self.in_flight:
@@ -188,7 +188,7 @@ class Broadcast:
         core, in_flight, unwritten = self._core, self.in_flight, self._unwritten
         while in_flight and in_flight[0].last_zxid <= core.committed_zxid:
             unwritten.append(in_flight.popleft())
-        while unwritten and unwritten[0].last_zxid <= core.durable[0]:
+        while unwritten and unwritten[0].last_zxid <= core.durable.zxid:
             segment = unwritten.popleft()
             del self._by_prev_zxid[segment.prev_zxid]
             self.in_flight_bytes -= len(segment.data)

@@ -19,6 +19,7 @@ from zkstore.consensus.core import Core
 from zkstore.consensus.enrolment import EVERYBODY, FOUNDING, QUORUM
 from zkstore.consensus.forks import EPOCH_GAP_MAX
 from zkstore.consensus.leading.learner_handler import ASKED, BEFORE_ALL, JOINED, PLACED, LearnerHandler
+from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.reasons import Reason
 from zkstore.protocol.messages import (
     ENROLLED,
@@ -80,13 +81,13 @@ class Discovery:
             self._needed = set(enrolments)
             what = (
                 "a new ensemble begins"
-                if not core.end[0] or {*enrolments.values()} == {FRESH}
+                if not core.end.zxid or {*enrolments.values()} == {FRESH}
                 else "a new epoch begins"
             )
             core.log(f"{what} with {self.kind}: {', '.join(map(str, sorted(self._needed)))}")
         self.epoch = max([core.promised_epoch, core.highest_promise, *(join.promised_epoch for join in joins)]) + 1
         if self.epoch > limits.EPOCH_MAX:
-            core.stop("I2", core.end[0], f"epoch {self.epoch} is above {limits.EPOCH_MAX}: no epochs are left")
+            core.stop("I2", core.end.zxid, f"epoch {self.epoch} is above {limits.EPOCH_MAX}: no epochs are left")
             return
         self.phase = PROMISING
         self.note_step()
@@ -142,7 +143,7 @@ class Discovery:
             if join is not None and core.is_voter(join.server_id):
                 # A server that is no founder waits for data, which this one has if it was standalone or restored.
                 has_waited = join.enrolment == LEARNING and join.lineage is not None and not join.lineage.last_zxid
-                enrolments[join.server_id] = FRESH if has_waited and core.end[0] else join.enrolment
+                enrolments[join.server_id] = FRESH if has_waited and core.end.zxid else join.enrolment
         if core.is_voter(core.server_id):
             enrolments[core.server_id] = core.declared_enrolment
         return enrolments
@@ -166,7 +167,7 @@ class Discovery:
             return f"server {join.server_id} speaks version {join.version} between servers; this one speaks {supported}"
         if join.server_id == core.server_id:
             return f"another server also has the id {core.server_id}; give it an id of its own"
-        if join.config_version > max(core.config.version, core.pending[1].version if core.pending else 0):
+        if join.config_version > max(core.config.version, core.pending.config.version if core.pending else 0):
             return f"server {join.server_id} has a newer configuration (version {join.config_version:#x})"
         gap_max = EPOCH_GAP_MAX if join.ensemble_id else 0
         if core.config.version and join.promised_epoch > core.last_promise + gap_max:
@@ -235,12 +236,12 @@ class Discovery:
         """Process an EpochAck, in which a learner confirms its promise and reports the end of its log."""
         core = self._core
         handle.stage = PLACED
-        handle.point = (ack.last_zxid, ack.last_crc)
+        handle.point = LogPosition(ack.last_zxid, ack.last_crc)
         if self.phase != ASKING:
             return
         # Txns that only zero-weight servers hold were never committed, and such servers cannot be elected.
         if ack.adopted_epoch >= 0 and handle.has_vote:
-            theirs, ours = (ack.adopted_epoch, ack.last_zxid), (core.adopted_epoch, core.end[0])
+            theirs, ours = (ack.adopted_epoch, ack.last_zxid), (core.adopted_epoch, core.end.zxid)
             if core.has_weight(handle.server_id) and theirs > ours:
                 core.leave(Reason.NEWER_HISTORY, handle.server_id, *theirs, *ours)
                 return

@@ -72,7 +72,7 @@ class Handover:
         core = self._core
         if core.leaving is not None or len(self._broadcast):
             return
-        ready = [each for each in self._candidates() if self._broadcast.acked.get(each, 0) >= core.end[0]]
+        ready = [each for each in self._candidates() if self._broadcast.acked.get(each, 0) >= core.end.zxid]
         if ready:
             for handle in self._handles.values():
                 if handle.is_up_to_date:

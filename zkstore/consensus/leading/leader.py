@@ -24,6 +24,7 @@ from zkstore.consensus.leading.heartbeats import Heartbeats
 from zkstore.consensus.leading.learner_handler import PLACED, RELAYED, Claims, LearnerHandler
 from zkstore.consensus.leading.synchronisation import Synchronisation
 from zkstore.consensus.leading.watchdog import Watchdog
+from zkstore.consensus.log_reader import LogPosition
 from zkstore.consensus.membership import Membership
 from zkstore.consensus.progress import StallKind
 from zkstore.consensus.quorums import agreed_point
@@ -103,7 +104,7 @@ class Leader:
         data that never had an epoch, and is not persisted.
         """
         if epoch > limits.EPOCH_MAX:
-            self.core.stop("I2", self.core.end[0], f"epoch {epoch} is above {limits.EPOCH_MAX}: no epochs are left")
+            self.core.stop("I2", self.core.end.zxid, f"epoch {epoch} is above {limits.EPOCH_MAX}: no epochs are left")
             return
         self.is_standalone = True
         self._discovery.epoch = epoch
@@ -120,7 +121,7 @@ class Leader:
             # The quorum that adopted the epoch either excludes this server or consists of all participants.
             core.adopt(self.epoch, enrols=True)
         self.broadcast.begin(self.epoch)
-        core.commit_to(core.end[0])
+        core.commit_to(core.end.zxid)
         self.watchdog.tick()
         core.effects.append(Lead(self.epoch))
 
@@ -208,7 +209,7 @@ class Leader:
                 return self._sync.place(handle, handle.point) if self._sync is not None else None
             case Position():
                 assert self._sync is not None, "nobody is told to change its log before the epoch is adopted here"
-                return self._sync.place(handle, (message.last_zxid, message.last_crc))
+                return self._sync.place(handle, LogPosition(message.last_zxid, message.last_crc))
             case NewLeaderAck():
                 return self._epoch_adopted(handle)
             case _:
@@ -237,7 +238,7 @@ class Leader:
             if self.phase != ACTIVE and self._discovery.needs(join.server_id):
                 core.leave(Reason.VOTE_LOST, join.server_id)
                 return None
-            handle.enrol_above = core.end[0]
+            handle.enrol_above = core.end.zxid
         if self._discovery.phase == GATHERING:
             self._discovery.gather()
             return None
@@ -254,7 +255,7 @@ class Leader:
         return None
 
     def _is_behind(self, other: Lineage) -> bool:
-        return self.phase == ACTIVE and (other.adopted_epoch > self.epoch or other.committed_zxid > self.core.end[0])
+        return self.phase == ACTIVE and (other.adopted_epoch > self.epoch or other.committed_zxid > self.core.end.zxid)
 
     def outlive(self, server_id: int, other: Lineage) -> None:
         """Show another history that this one goes on, where the logs do not show that yet.
@@ -273,7 +274,7 @@ class Leader:
                 core.effects.append(ProposeNoop())
         elif peer.fork.kind is forks.ForkKind.FORCED and peer.theirs == forks.NO_WRITES and not other.has_leader:
             # Neither the omitted servers nor their clients can go back to a lower epoch or zxid.
-            is_ahead = other.promised_epoch > self.epoch or other.last_zxid > max(core.end[0], self.epoch << 32)
+            is_ahead = other.promised_epoch > self.epoch or other.last_zxid > max(core.end.zxid, self.epoch << 32)
             if is_ahead and other.promised_epoch <= self.epoch + forks.EPOCH_GAP_MAX:
                 core.highest_promise = max(core.highest_promise, other.promised_epoch)
                 core.leave(Reason.FORK_AHEAD, server_id, other.promised_epoch)
@@ -296,7 +297,7 @@ class Leader:
         """Record that a snapshot has been sent completely."""
         handle = self._handles.get(link)
         if handle is not None and self._sync is not None:
-            problem = self._sync.snapshot_sent(handle, (zxid, crc))
+            problem = self._sync.snapshot_sent(handle, LogPosition(zxid, crc))
             if problem is not None:
                 self._drop(handle, problem)
 
@@ -362,7 +363,7 @@ class Leader:
             handle.is_enrolled = handle.has_vote = True
             core.send(handle.link, Enrol(ENROL, self.epoch))
             self.broadcast.count(handle)
-        elif core.end[0] <= handle.enrol_above:
+        elif core.end.zxid <= handle.enrol_above:
             core.effects.append(ProposeNoop())
 
     # --- broadcast --------------------------------------------------------------------------------
@@ -411,7 +412,7 @@ class Leader:
         if self.phase != ACTIVE and decides:
             self._serve_read_only()
             return True
-        is_unseen = self._sync is not None and self._sync.sent_zxid <= core.end[0]
+        is_unseen = self._sync is not None and self._sync.sent_zxid <= core.end.zxid
         if not self.is_standalone and not (decides and is_unseen and not self.handover.is_in_progress):
             return False
         self._is_epoch_asked = False
@@ -475,7 +476,7 @@ class Leader:
     def done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect that this role requested."""
         if isinstance(effect, Append):
-            self.broadcast.acked[self.core.server_id] = self.core.durable[0]
+            self.broadcast.acked[self.core.server_id] = self.core.durable.zxid
             self._commit()
             for handle in self._handles.values():
                 self.broadcast.send_leader_ack(handle)
@@ -603,7 +604,7 @@ class Leader:
 
     def _check_counter(self) -> None:
         core = self.core
-        is_at_rest = core.committed_zxid == core.end[0]
+        is_at_rest = core.committed_zxid == core.end.zxid
         if self.phase == ACTIVE and self.broadcast.is_epoch_full and is_at_rest:
             core.leave(Reason.ZXIDS_EXHAUSTED, self.epoch)
 
@@ -652,7 +653,7 @@ class Leader:
     def needed_zxid(self) -> int | None:
         """The zxid after which some learner still needs the log, or None."""
         placed = [handle for handle in self._handles.values() if handle.stage >= PLACED]
-        return min((max(handle.point[0], handle.acked_zxid) for handle in placed), default=None)
+        return min((max(handle.point.zxid, handle.acked_zxid) for handle in placed), default=None)
 
     def handlers(self) -> list[LearnerHandler]:
         """Return the handlers of the learners that have joined."""

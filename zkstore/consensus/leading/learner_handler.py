@@ -18,7 +18,7 @@ from collections import deque
 from typing import Final, final
 
 from zkstore.common.summary import Summary
-from zkstore.consensus.log_reader import LogPosition
+from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import (
     ENROLLED,
@@ -98,9 +98,9 @@ class LearnerHandler:
         self.join: Join | None = None
         self.stage = WAITING
         self.epoch = 0
-        self.point: LogPosition = (0, 0)
+        self.point = BEGINNING
         self.awaits_log = False
-        self.sent: LogPosition = (0, 0)
+        self.sent = BEGINNING
         self.sent_committed = 0
         self.takes_leader_acks = False
         self.sent_leader_ack = 0
@@ -125,10 +125,10 @@ class LearnerHandler:
         """Return whether the message is valid at this stage."""
         if type(message) is Ack:
             # Late Acks can arrive during a snapshot, if the log was purged while the learner was catching up.
-            if self.stage not in (FEEDING, SNAPSHOT, INSTALLING) or message.zxid > self.sent[0]:
+            if self.stage not in (FEEDING, SNAPSHOT, INSTALLING) or message.zxid > self.sent.zxid:
                 return False
             # It may acknowledge txns of this epoch only after it has adopted the epoch.
-            return self.new_leader is None or self.has_adopted or message.zxid <= self.new_leader[0]
+            return self.new_leader is None or self.has_adopted or message.zxid <= self.new_leader.zxid
         if type(message) in RELAYED:
             return self.is_up_to_date
         return self.stage != WAITING if type(message) is Pong else self._expects_while_joining(message)
@@ -141,7 +141,7 @@ class LearnerHandler:
                 return self.stage == ASKED and message.epoch == self.epoch
             case Position():
                 # Each Truncate must shorten the log, or the exchange would never end.
-                is_lower = message.last_zxid < self.point[0]
+                is_lower = message.last_zxid < self.point.zxid
                 return self.stage in (SNAPSHOT, INSTALLING) or (self.stage == TRUNCATING and is_lower)
             case NewLeaderAck():
                 return self.new_leader is not None and not self.has_adopted and message.epoch == self.epoch
@@ -192,7 +192,7 @@ class LearnerHandler:
     @property
     def committed_limit(self) -> int:
         """The highest commit point that the learner may be told: the end of what it has been sent."""
-        return self.sent[0] if self.stage == FEEDING else 0
+        return self.sent.zxid if self.stage == FEEDING else 0
 
 
 use_compiled(__name__)

@@ -107,17 +107,17 @@ class Synchronisation:
             handle.clear_unacked()
             handle.ack(zxid, core.running_ms)
             return self.feed(handle)
-        elif own_end[0] == zxid:
+        elif own_end.zxid == zxid:
             reason = (
                 f"the log of server {handle.server_id} and that of its leader {core.server_id} differ at zxid {zxid:#x}"
-                f" (CRC {crc:#x} and {own_end[1]:#x}): their histories have forked (see `zkstore manual recovery`)"
+                f" (CRC {crc:#x} and {own_end.crc:#x}): their histories have forked (see `zkstore manual recovery`)"
             )
             core.log(reason)
             core.send(handle.link, Refusal(REFUSAL, reason))
             return reason
         else:
             handle.stage = TRUNCATING
-            core.send(handle.link, Truncate(TRUNCATE, own_end[0]))
+            core.send(handle.link, Truncate(TRUNCATE, own_end.zxid))
         return None
 
     def _readable_from(self, handle: LearnerHandler) -> int:
@@ -144,7 +144,7 @@ class Synchronisation:
 
     def _end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Search the log and the segments in flight, because a learner's disk may be ahead of the leader's."""
-        if zxid > self._core.durable[0]:
+        if zxid > self._core.durable.zxid:
             own_end = self._broadcast.end_at_or_before(zxid)
             if own_end is not None:
                 return own_end
@@ -156,8 +156,8 @@ class Synchronisation:
             return None  # The learner's Position arrived before this report.
         self._progress_ms = self._core.running_ms
         handle.stage = INSTALLING
-        if self._core.history.prefetch(point[0], _READ_BYTES) and self._end_at_or_before(point[0]) != point:
-            return f"the log was purged after the snapshot at {point[0]:#x} while it was sent; join again"
+        if self._core.history.prefetch(point.zxid, _READ_BYTES) and self._end_at_or_before(point.zxid) != point:
+            return f"the log was purged after the snapshot at {point.zxid:#x} while it was sent; join again"
         return None
 
     def epoch_adopted(self, handle: LearnerHandler) -> None:
@@ -165,7 +165,7 @@ class Synchronisation:
         assert handle.new_leader is not None, "an epoch is adopted when NewLeader was sent"
         handle.has_adopted = True
         handle.serve_from_zxid = self._core.known_committed
-        self.acked(handle, handle.new_leader[0])
+        self.acked(handle, handle.new_leader.zxid)
         if handle.has_vote:
             self.adopted.add(handle.server_id)
 
@@ -181,12 +181,12 @@ class Synchronisation:
         if handle.stage != FEEDING:
             return None
         core = self._core
-        limit = core.end[0] if core.is_voter(handle.server_id) else core.known_committed
+        limit = core.end.zxid if core.is_voter(handle.server_id) else core.known_committed
         window = core.settings.window_bytes
         if handle.new_leader is None:
             self._send_new_leader(handle)
-        while handle.sent[0] < limit and handle.unacked_bytes < window:
-            segments = self._next_segments(handle.sent[0])
+        while handle.sent.zxid < limit and handle.unacked_bytes < window:
+            segments = self._next_segments(handle.sent.zxid)
             if segments is None:
                 break
             if not segments or (segments[0].prev_zxid, segments[0].prev_crc) != handle.sent:
@@ -202,7 +202,7 @@ class Synchronisation:
     @compiled
     def _advance_committed(self, handle: LearnerHandler) -> bool:
         """Advance `sent_committed` over the committed segments that were sent. Return whether it changed."""
-        committed, sent = self._core.known_committed, handle.sent[0]
+        committed, sent = self._core.known_committed, handle.sent.zxid
         if handle.sent_committed >= committed or handle.sent_committed >= sent:
             return False
         handle.sent_committed = committed if committed < sent else sent
@@ -218,7 +218,7 @@ class Synchronisation:
 
     @compiled
     def _send(self, handle: LearnerHandler, segment: Segment) -> None:
-        handle.sent = (segment.last_zxid, segment.crc)
+        handle.sent = LogPosition(segment.last_zxid, segment.crc)
         if segment.last_zxid > self.sent_zxid:
             self.sent_zxid = segment.last_zxid
         self._advance_committed(handle)
@@ -230,7 +230,7 @@ class Synchronisation:
 
     def _send_new_leader(self, handle: LearnerHandler) -> None:
         """Send NewLeader after the whole initial history and before the first txn of this epoch."""
-        if handle.sent[0] >= self._initial[0]:
+        if handle.sent.zxid >= self._initial.zxid:
             handle.new_leader = handle.sent
             self._core.send(handle.link, NewLeader(NEW_LEADER, self._epoch, *handle.sent))
 
@@ -238,7 +238,7 @@ class Synchronisation:
         """Handle a learner whose next segment has been purged from the log."""
         if handle.new_leader is not None:
             return f"server {handle.server_id} fell behind the beginning of the log; it has to join again"
-        self._send_snapshot(handle, handle.sent[0])
+        self._send_snapshot(handle, handle.sent.zxid)
         return None
 
     def _send_snapshot(self, handle: LearnerHandler, zxid: int) -> None:

@@ -41,7 +41,7 @@ class Watchdog:
             commits.append((core.running_ms, core.known_committed))
         while len(commits) > 1 and core.running_ms - commits[1][0] > core.settings.silence_ms:
             commits.popleft()
-        if core.known_committed == core.end[0]:
+        if core.known_committed == core.end.zxid:
             self._waiting_since_ms = None
         elif has_advanced or self._waiting_since_ms is None:
             self._waiting_since_ms = core.running_ms

@@ -38,7 +38,7 @@ from zkstore.consensus.effects import (
     TruncateLog,
 )
 from zkstore.consensus.learning import validation
-from zkstore.consensus.log_reader import LogPosition
+from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.consensus.progress import CatchUpMeter, Received, StallKind
 from zkstore.consensus.reasons import Reason
 from zkstore.consensus.settings import RETRY_MS, STALLED_DISK_MS
@@ -134,14 +134,14 @@ class Learner:
         self._dials = 0
         self._acked_epoch = -1
         self._leader_lineage: Lineage | None = None
-        self._arriving: LogPosition = (0, 0)
+        self._arriving = BEGINNING
         self._serve_from_zxid = 0
         self._leader_acked_zxid = 0
         self._joins_ahead = not core.is_disk_idle
-        self._joined_zxid = core.end[0] if self._joins_ahead else 0
+        self._joined_zxid = core.end.zxid if self._joins_ahead else 0
         self._had_room_ms = self._ponged_ms = self._reported_ms = core.running_ms
         self._probe = 0
-        self.meter = CatchUpMeter(Received(core.end[0], core.running_ms), is_snapshot=False)
+        self.meter = CatchUpMeter(Received(core.end.zxid, core.running_ms), is_snapshot=False)
         self._deposed_ms: int | None = None  # when a vote has shown that the leader has stepped down
         self._lacking: tuple[int, int] | None = None  # when a vote has named a commit that is not here, and its zxid
 
@@ -246,11 +246,13 @@ class Learner:
         elif leads and self.is_established:
             self._lacking = self._lacking or (core.running_ms, lineage.committed_zxid)
         elif leads and self.stage in _FEEDABLE:
-            self.meter.set_left(txns_between(core.end[0], max(core.end[0], lineage.committed_zxid)), core.running_ms)
+            self.meter.set_left(
+                txns_between(core.end.zxid, max(core.end.zxid, lineage.committed_zxid)), core.running_ms
+            )
 
     def _check_lag(self, committed_zxid: int) -> None:
         core, self._lacking = self.core, None
-        if committed_zxid > core.end[0]:
+        if committed_zxid > core.end.zxid:
             self._disconnect(Reason.LAGGING, self.leader)
             core.log(f"{core.leaving}; it serves no clients until it has caught up", is_warning=True)
             core.last_stall = StallKind.LAG, core.running_ms - core.settings.silence_ms
@@ -386,12 +388,12 @@ class Learner:
 
     def _truncate(self, message: Truncate) -> str | None:
         core = self.core
-        if message.zxid >= core.end[0] or not core.is_disk_idle:
+        if message.zxid >= core.end.zxid or not core.is_disk_idle:
             return self._unexpected(message)
         point = validation.truncation_point(core, self.leader, self.epoch, message.zxid)
         if point is not None:
             self.stage = TRUNCATING
-            self.meter.received.from_zxid = point[0]
+            self.meter.received.from_zxid = point.zxid
             core.truncate(point)
         return None
 
@@ -401,7 +403,7 @@ class Learner:
             if validation.refuses_snapshot(core, self.leader, self.epoch, message.zxid):
                 return None
             self.stage = RECEIVING
-            self._arriving = (message.zxid, message.crc)
+            self._arriving = LogPosition(message.zxid, message.crc)
             self.meter = CatchUpMeter(self.meter.received, is_snapshot=True)
             if message.size_bytes is not None:
                 self.meter.set_left(message.size_bytes, core.running_ms)
@@ -511,7 +513,7 @@ class Learner:
         """Commit what both this server and the leader have on disk. Only a LeaderAck makes the two a quorum."""
         core = self.core
         if self._leader_acked_zxid > core.known_committed:
-            core.commit_to(min(self._leader_acked_zxid, core.durable[0]))
+            core.commit_to(min(self._leader_acked_zxid, core.durable.zxid))
         if not self.is_established:
             self._serve()
 
@@ -531,8 +533,8 @@ class Learner:
         """Handle the completion of a disk effect. If this server has joined ahead, it may be an earlier role's."""
         if type(effect) is not Append:
             self._continue_joining(effect)
-        elif self.core.durable[0] > self._joined_zxid:
-            self._reply(Ack(ACK, self.core.durable[0]))
+        elif self.core.durable.zxid > self._joined_zxid:
+            self._reply(Ack(ACK, self.core.durable.zxid))
             self._commit_on_both_disks()
 
     def _continue_joining(self, effect: DiskEffect) -> None:

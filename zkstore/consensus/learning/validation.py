@@ -39,12 +39,12 @@ def check_segment(core: Core, leader: int, segment: Segment) -> str | None:
     if (segment.prev_zxid, segment.prev_crc) != end:
         return (
             f"server {leader} sent the segment after {segment.prev_zxid:#x} (CRC {segment.prev_crc:#x});"
-            f" the log ends at {end[0]:#x} (CRC {end[1]:#x})"
+            f" the log ends at {end.zxid:#x} (CRC {end.crc:#x})"
         )
     epoch = epoch_of(first)
-    follows = first == end[0] + 1 or (epoch > epoch_of(end[0]) and counter_of(first) == 1)
+    follows = first == end.zxid + 1 or (epoch > epoch_of(end.zxid) and counter_of(first) == 1)
     if not follows or epoch_of(segment.last_zxid) != epoch:
-        return f"server {leader} sent zxids {first:#x} to {segment.last_zxid:#x} after {end[0]:#x}: a gap in the log"
+        return f"server {leader} sent zxids {first:#x} to {segment.last_zxid:#x} after {end.zxid:#x}: a gap in the log"
     return None
 
 
@@ -54,7 +54,7 @@ def check_new_leader(core: Core, leader: int, message: NewLeader) -> str | None:
         return None
     return (
         f"server {leader} says that all up to {message.last_zxid:#x} (CRC {message.last_crc:#x}) was sent;"
-        f" the log ends at {core.end[0]:#x} (CRC {core.end[1]:#x})"
+        f" the log ends at {core.end.zxid:#x} (CRC {core.end.crc:#x})"
     )
 
 
@@ -65,7 +65,7 @@ def truncation_point(core: Core, leader: int, epoch: int, zxid: int) -> LogPosit
     because `history` also has the uncommitted segments in memory.
     """
     point = core.history.end_at_or_before(zxid)
-    if point is not None and core.known_committed <= point[0]:
+    if point is not None and core.known_committed <= point.zxid:
         return point
     if point is None and zxid >= core.known_committed:
         core.stop("I14", zxid, f"the log cannot be cut back to {zxid:#x}: the entry there is damaged")

@@ -18,6 +18,7 @@ from zkstore.consensus.leading.discovery import ASKING, Discovery
 from zkstore.consensus.leading.leader import Leader
 from zkstore.consensus.leading.learner_handler import BEFORE_ALL, PLACED, LearnerHandler
 from zkstore.consensus.learning.learner import Learner
+from zkstore.consensus.log_reader import LogPosition
 from zkstore.protocol.messages import ACK, ENROLLED, Ack, EpochAck, Join, Propose
 
 Patch = pytest.MonkeyPatch
@@ -111,7 +112,7 @@ def the_leader_does_not_compare_histories(patch: Patch) -> None:
 
     def acked(self: Discovery, handle: LearnerHandler, ack: EpochAck) -> None:
         handle.stage = PLACED
-        handle.point = (ack.last_zxid, ack.last_crc)
+        handle.point = LogPosition(ack.last_zxid, ack.last_crc)
         if self.phase == ASKING:
             self._acks.add(handle.server_id)
             self._count()
