@@ -7,7 +7,9 @@ out. The owner, which is the server or the simulator, provides the clock, the ne
 
 Start with `effects`. Then read `peer`, which takes the events, its `state` with the shared `core`, and `election`.
 The two sides of an epoch are in `leading` and `learning`. Members and their votes are in `membership`, `quorums`,
-`reconfiguration` and `enrolment`. `lineage` and `forks` keep out histories that went on elsewhere. `progress` and
-`suspicion` replace servers that are useless or silent, by the `evidence`, and `reasons` lists why a role can end.
-`dialling` decides where and when servers connect.
+`reconfiguration` and `enrolment`. `lineage` and `forks` detect a server whose history has continued outside the
+ensemble. `progress` and `suspicion` replace servers that are stalled or silent, using the times that `evidence`
+records. `reasons` lists why a role can end, and `dialling` decides where and when servers connect.
+
+Names such as I4 and R6 refer to the invariants that the manual lists.
 """

@@ -6,6 +6,17 @@ when the queue is empty, so that a vote or a promise describes a log that is on 
 
 A committed txn is on the disks of a quorum, which need not include this server. So a server whose disk is late applies
 such txns before it has written them. If it crashes then, it gets them from the leader again.
+
+Invariants:
+
+- Disk effects finish in the order in which they were requested. `durable` and the epochs change only then.
+- `adopted_epoch` <= `promised_epoch`, and neither ever decreases.
+- `committed_zxid` <= `known_committed` <= `end.zxid`. What is reported as committed is never taken back.
+- At most one reconfiguration is pending. Meanwhile, `has_quorum` needs the old voters and the new ones.
+
+For example, a follower has received the txns up to 9, its disk has synced up to 7, and the leader commits 8. Then `end`
+is at 9, `durable` at 7, and `known_committed` is 8. `committed_zxid` stays at 7 until the disk has txn 8, or turns out
+to be late.
 """
 
 from __future__ import annotations
@@ -60,6 +71,13 @@ class PendingConfig(NamedTuple):
     config: Membership
 
 
+class LastStall(NamedTuple):
+    """The lack of progress for which a server has left its role, and when that stall began."""
+
+    kind: StallKind
+    since_ms: int
+
+
 @compiled
 class Core:
     """The state of a peer that outlives its roles.
@@ -78,7 +96,8 @@ class Core:
         pending: The reconfiguration that is logged but not known to be committed, if any.
         local_members: The members in the local configuration while that applies (see `local_config`), else None.
         given_up_zxid: Reconfigurations up to this zxid are ignored. `force_members` sets it.
-        leaving, verdict: Those of the `Reason` to end the role after the current event. `leaving` is None without one.
+        leaving: Why the role ends after the current event, as the text of a `Reason`. None if the role continues.
+        verdict: What that `Reason` concludes about the leader that this server leaves.
         first_choice: The server to vote for first in the next election.
         znode_count: The size of the tree. It decides whether a learner gets txns or a snapshot.
         is_memory_tight: Whether the server is at its memory limit. It then keeps no backlog.
@@ -87,9 +106,9 @@ class Core:
         abilities: The protocol versions of the other servers by id.
         epoch_starts: The lineage of the log, including the disk queue.
         forked: The servers whose history has forked from this one.
-        highest_promise: The next epoch that this server leads has to be above this one, which others may have used.
+        highest_promise: The highest epoch that other servers may have used. This server must lead a higher one.
         evidence: What this server knows about whether its peers are alive.
-        last_stall: Why this server has lost its role, and when that stall began. None once it has a role again.
+        last_stall: The stall that has cost this server its role. None once it has a role again.
     """
 
     __slots__ = (
@@ -130,16 +149,17 @@ class Core:
         self.is_stopped = self.is_memory_tight = False
         self.backlog_bytes = self.znode_count = self.slow_disk_handovers = 0
         self.disk_requested_ms = running_ms
+        # The disk queue: (the effect, the log's end after it or None if it leaves the log alone, its size in bytes).
         self._disk: deque[tuple[DiskEffect, LogPosition | None, int]] = deque()
         self._queued_ms: deque[int] = deque()  # when each effect in `_disk` was requested
         self._last_write_ms = 0
-        self._ends: deque[int] = deque()
+        self._ends: deque[int] = deque()  # the last zxids of appended segments, until they are reported as committed
         self.epoch_starts = state.epoch_starts
         self.forked = ForkedPeers()
         self.highest_promise = state.skipped_epoch
         self.evidence = Evidence(settings, running_ms)
-        self.last_stall: tuple[StallKind, int] | None = None
-        self._incoming_starts: lineage.EpochStarts = ()
+        self.last_stall: LastStall | None = None
+        self._incoming_starts: lineage.EpochStarts = ()  # the lineage of the snapshot that is being installed
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -166,7 +186,9 @@ class Core:
         """End the current role after this event, and return the reason's text. Only the first reason is kept."""
         text = reason.text.format(*facts)
         if self.leaving is None:
-            self.leaving, self.verdict, self.first_choice = text, reason.verdict, first_choice
+            self.leaving = text
+            self.verdict = reason.verdict
+            self.first_choice = first_choice
         return text
 
     # --- the disk ---------------------------------------------------------------------------------
@@ -179,7 +201,7 @@ class Core:
     @property
     @compiled
     def disk_queue_length(self) -> int:
-        """The effects in the disk queue."""
+        """The number of effects in the disk queue."""
         return len(self._disk)
 
     @property
@@ -194,13 +216,19 @@ class Core:
         """The duration of the disk's last write, or of the current one if that is longer already."""
         return max(self.disk_wait_ms, self._last_write_ms)
 
+    def _oldest_queued(self) -> DiskEffect:
+        """Return the effect that the disk finishes next. The queue must not be empty."""
+        effect, _, _ = self._disk[0]
+        return effect
+
     @property
     def is_disk_hung(self) -> bool:
         """Whether the disk has finished nothing for `sync_ms`.
 
-        An epoch may take two syncs where a txn takes one, so it gets twice as long. A snapshot has no limit.
+        Storing an epoch may take two syncs instead of one, so it gets twice as long. Truncating the log and installing
+        a snapshot have no limit.
         """
-        syncs = 2 if self._disk and type(self._disk[0][0]) is not Append else 1
+        syncs = 2 if self._disk and type(self._oldest_queued()) is not Append else 1
         return self.disk_wait_ms >= syncs * self.settings.sync_ms and not self.is_replacing_log
 
     @property
@@ -257,6 +285,7 @@ class Core:
 
     def truncate(self, point: LogPosition) -> None:
         """Truncate the log to the end of a segment."""
+        assert point.zxid >= self.known_committed, "committed txns are never truncated"
         self.end = point
         while self._ends and self._ends[-1] > point.zxid:
             self._ends.pop()
@@ -279,9 +308,13 @@ class Core:
     def install(
         self, point: LogPosition, sessions: tuple[tuple[int, int, bytes], ...], source: Lineage | None = None
     ) -> None:
-        """Finish installing a snapshot of the log `source`. The tree and the log restart at `point`."""
+        """Finish installing a snapshot. The tree and the log restart at `point`.
+
+        `source` is the leader's lineage. Unless it proves that the snapshot has all txns that are committed here, the
+        owner keeps a copy of the old data.
+        """
         is_proved = not self.committed_zxid or bool(source and lineage.has_commits_of(source, self.lineage))
-        # Apache's servers know no lineage. Their observer has kept its history before any snapshot begins.
+        # An Apache leader sends no lineage. A server that learns from one has already saved its history at this point.
         continues = is_proved or not self.settings.ability.takes_lineages
         self._incoming_starts = lineage.up_to(source.starts if source else (), point.zxid)
         self.end = point
@@ -291,13 +324,18 @@ class Core:
     @compiled
     def finish(self, effect: DiskEffect) -> None:
         """Record that the oldest queued disk effect is durable."""
-        assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
-        asked, point, size = self._disk.popleft()
+        assert self._disk, f"{effect!r:.60} is not what the disk was to do next"
+        asked, point, size = self._disk[0]
+        assert asked == effect, f"{effect!r:.60} is not what the disk was to do next"
+        self._disk.popleft()
         self.backlog_bytes -= size
-        # Effects that shared a write are reported one by one. The later ones have waited as long, and change nothing.
+
+        # Effects that shared one write are reported one by one, with no time between the reports. The time spent in the
+        # queue keeps the later effects from making the disk look fast.
         waited_ms = self.running_ms - self._queued_ms.popleft()
         self._last_write_ms = max(self.running_ms - self.disk_requested_ms, min(self._last_write_ms, waited_ms))
         self.disk_requested_ms = self.running_ms
+
         if point is not None:
             self.durable = point
             if isinstance(asked, Append):
@@ -306,14 +344,7 @@ class Core:
             elif isinstance(asked, TruncateLog):
                 self._drop(point.zxid)
             else:
-                self.known_committed = self.committed_zxid = point.zxid
-                self.epoch_starts, self._incoming_starts = self._incoming_starts, ()
-                if self.pending:
-                    # The reconfiguration was in the discarded log. The snapshot shows whether it was committed.
-                    self.pending = None
-                    self.config_changes += 1
-                self.forked.on_log_replaced()
-                self.effects.append(Replaced(point.zxid))
+                self._snapshot_installed(point.zxid)
         elif isinstance(asked, Promise):
             self.promised_epoch = asked.epoch
         elif isinstance(asked, Adopt):
@@ -324,13 +355,25 @@ class Core:
         elif isinstance(asked, SetEnsembleId):
             self.ensemble_id = asked.ensemble_id
 
+    def _snapshot_installed(self, zxid: int) -> None:
+        """Forget the old log, now that the snapshot at `zxid` has replaced it. A snapshot holds only committed txns."""
+        self.known_committed = self.committed_zxid = zxid
+        self.epoch_starts, self._incoming_starts = self._incoming_starts, ()
+        if self.pending:
+            # The reconfiguration was in the discarded log. The snapshot shows whether it was committed.
+            self.pending = None
+            self.config_changes += 1
+        self.forked.on_log_replaced()
+        self.effects.append(Replaced(zxid))
+
     def fail(self, effect: DiskEffect) -> None:
         """Record that the oldest queued disk effect failed, and discard it and all later ones.
 
         Applied txns cannot be taken back, so the effects up to the last of them stay queued for `retry`.
         """
-        assert self._disk and self._disk[0][0] == effect, f"{effect!r:.60} is not what the disk was to do next"
-        self.end, was_appending = self.durable, False
+        assert self._disk and self._oldest_queued() == effect, f"{effect!r:.60} is not what the disk was to do next"
+        self.end = self.durable
+        was_appending = False
         while self._disk:
             last, point, size = self._disk[-1]
             if type(last) is Append and point is not None and point.zxid <= self.committed_zxid:
@@ -340,7 +383,10 @@ class Core:
             self._disk.pop()
             self._queued_ms.pop()
             self.backlog_bytes -= size
-        self.known_committed = min(self.known_committed, self.end.zxid)  # The leader may send a snapshot in between.
+
+        # Forget the commits whose txns were just discarded. Otherwise this server would refuse a snapshot from between
+        # the end of its log and those commits.
+        self.known_committed = min(self.known_committed, self.end.zxid)
         self._ends.clear()  # `is_end` now queries the log, which may still hold segments that were to be truncated.
         if was_appending:
             self._drop(self.end.zxid)
@@ -351,6 +397,7 @@ class Core:
         self.effects += [effect for effect, _, _ in self._disk]
 
     def _drop(self, zxid: int) -> None:
+        """Forget the uncommitted txns after `zxid`, and any epoch or reconfiguration that began among them."""
         self.effects.append(Dropped(zxid))
         self.forked.on_log_replaced()
         self.epoch_starts = lineage.up_to(self.epoch_starts, zxid)
@@ -418,7 +465,7 @@ class Core:
         )
 
     def takes_lineages(self, server_id: int) -> bool:
-        """Return whether both this server and that one know the messages' optional fields."""
+        """Return whether the releases of both this server and `server_id` know the messages' optional fields."""
         ability = self.abilities.get(server_id)
         return ability is not None and ability.takes_lineages and self.settings.ability.takes_lineages
 
@@ -427,18 +474,22 @@ class Core:
         return self.forked.addressed(self.lineage, server_id) if self.takes_lineages(server_id) else None
 
     def is_forked_from(self, server_id: int, other: Lineage | None, *, leads: bool = False) -> bool:
-        """Take the lineage in a server's message, and return whether the message has to be refused."""
+        """Compare the lineage in a server's message with ours. Return True if the two histories have forked.
+
+        The caller must then refuse the message. `leads` means that the sender claims to be an established leader.
+        """
         if other is not None:
             known = self.forked.by_id.get(server_id)
             self.forked.compare(server_id, self.lineage, other, self.running_ms, leads=leads)
             if known is not None and not other.last_zxid and known.empty_epoch <= self.promised_epoch + EPOCH_GAP_MAX:
-                # It has given way. The clients that it had cannot go back to a lower zxid.
+                # The forked server has given way, and is now empty. Its former clients cannot connect to a server with
+                # a lower zxid than they have seen, so our epoch must overtake the one that it had.
                 self.highest_promise = max(self.highest_promise, known.empty_epoch)
             self.count_own_writes()
         return server_id in self.forked.by_id
 
     def count_own_writes(self) -> None:
-        """Go on counting the writes that forked peers lack."""
+        """Continue to count the clients' writes that this log has and the forked peers lack."""
         if self.forked.by_id:
             self.forked.count(self.history, self.lineage, self.end.zxid)
 
@@ -450,7 +501,7 @@ class Core:
 
     @property
     def waits_to_join(self) -> bool:
-        """Whether this server is empty and no founder, so that it needs another one to lead."""
+        """Whether this server is empty and may not found an ensemble, so that another server has to lead."""
         is_new = self.enrolment == FRESH and not self.adopted_epoch and self.end == BEGINNING
         return is_new and not self.settings.is_founder
 
@@ -510,20 +561,26 @@ class Core:
     def _commit_config(self, membership: Membership) -> None:
         before, self.config = self.config, membership
         self.config_changes += 1
-        clients_decide, newest = self.settings.reconfig_enabled, self.evidence.config_version
         if self.local_members and local_config.is_superseded(
-            self.local_members, before, membership, clients_decide=clients_decide, newest_version=newest
+            self.local_members,
+            before,
+            membership,
+            clients_decide=self.settings.reconfig_enabled,
+            newest_version=self.evidence.config_version,
         ):
             self.local_members = None
 
     def version_with(self, server_id: int) -> int:
         """Return the highest protocol version that both this server and the given one are known to speak."""
-        own_versions, ability = self.settings.ability.versions, self.abilities.get(server_id)
-        return own_versions.least if ability is None else own_versions.common(ability.versions) or own_versions.least
+        own_versions = self.settings.ability.versions
+        ability = self.abilities.get(server_id)
+        if ability is None:
+            return own_versions.least
+        return own_versions.common(ability.versions) or own_versions.least
 
     @property
     def keeps_connections(self) -> bool:
-        """Whether connections outlive an election: no member is known to have a release or a setting against that."""
+        """Whether clients stay connected during an election. Any member's old release or setting can rule that out."""
         members, abilities = self.config.by_id, self.abilities
         if len(members) < 2 or not self.settings.ability.keeps_connections:
             return False
@@ -537,11 +594,13 @@ class Core:
             f" Its log ends at zxid {self.end.zxid:#x}, and writes that only those servers have stored may be missing"
         )
         self.effects.append(LogLine(text, is_warning=True, event="forced"))
-        reached = self.config.ensemble_version
-        self.config, self.pending = replace(members, version=0, ensemble_version=reached), None
+        self.config = replace(members, version=0, ensemble_version=self.config.ensemble_version)
+        self.pending = None
         self.given_up_zxid = self.end.zxid
         self.config_changes += 1
         if self.enrolment == ENROLLED:
+            # A quorum of the new members may lack committed txns that another survivor has. So this server's vote
+            # counts again only under the stricter rules for new servers (see `enrolment`).
             self.enrolment = FRESH
 
     @property

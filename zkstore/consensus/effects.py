@@ -164,7 +164,7 @@ class Learned(NamedTuple):
 
 
 class Committed(NamedTuple):
-    """Everything up to `zxid`, the end of a segment, is committed and must be applied. A slow disk may lack it."""
+    """Everything up to `zxid`, the end of a segment, is committed and must be applied. A slow disk may lag behind."""
 
     zxid: int
 

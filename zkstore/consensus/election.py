@@ -5,6 +5,10 @@ Candidates are compared by adopted epoch, then by last zxid, then by id. Within 
 so votes may be lost, duplicated, reordered or delayed. The best vote from each sender counts, and all connected servers
 converge on one candidate.
 
+For example, servers 1 and 2 have both adopted epoch 4, but the log of server 1 is one txn longer. Each votes for
+itself. Server 2 receives the better vote, and switches to server 1. That makes two of three voters, so both wait
+`finalize_ms` in case server 3 has a still better log, and then decide.
+
 During a reconfiguration, servers disagree about who the voters are. A server counts only votes from voters that it
 knows, but accepts any candidate: a server with a better log has the newer configuration, and discovery checks again. A
 server that believes it is not a voter still votes, though never for itself, because servers with a newer configuration
@@ -95,7 +99,8 @@ class FastLeaderElection:
         self._voters: frozenset[int] = frozenset()
         self._observers: frozenset[int] = frozenset()
         self._config_version = 0
-        self._choice = self._vote = NOBODY
+        self._choice = NOBODY  # the candidate with which this server begins a round
+        self._vote = NOBODY  # the best candidate of this round so far
         # Each voter's candidate in this round.
         self._votes: dict[int, Candidate] = {}
         # The reports of voters that are not looking. After the decision, it holds every voter's latest vote.
@@ -122,7 +127,10 @@ class FastLeaderElection:
     # --- calls from the owner ---------------------------------------------------------------------
 
     def configure(self, current: Membership, pending: Membership | None = None) -> None:
-        """Set the voters, at first before `start`. While a change is pending, quorums of both sets are needed."""
+        """Set the voters. Call this before `start`, and whenever they change.
+
+        While a change is pending, quorums of both configurations are needed.
+        """
         self._quorums = Joint(current.quorums, pending.quorums) if pending else current.quorums
         self._voters = self._quorums.voters
         members = self._voters | current.observers | (pending.observers if pending else frozenset())
@@ -152,17 +160,22 @@ class FastLeaderElection:
             first_choice: The server to vote for instead of this one, as named by a leader that is handing over.
             gone: Servers whose connection just broke. Their votes are not awaited unless they are heard from again.
         """
-        self.round, self._has_just_started = self.round + 1, False
-        self.state, self.decision, self._is_established, self._is_cut_off = LOOKING, None, False, False
+        self.round += 1
+        self.state = LOOKING
+        self.decision = None
+        self._has_just_started = self._is_established = self._is_cut_off = False
         self._votes.clear()
         self._settled.clear()
         self._last_replies.clear()
         self._gone = set(gone)
         self._heard = {self.server_id}
         self._finalize_due_ms = None
-        choice = self.server_id if first_choice is None or not self._may_lead(first_choice) else first_choice
-        stands = (choice != self.server_id or may_stand) and self._may_lead(choice)
-        self._choice = Candidate(adopted_epoch, last_zxid, choice) if stands and self._is_voter else NOBODY
+
+        choice = self.server_id
+        if first_choice is not None and self._may_lead(first_choice):
+            choice = first_choice
+        is_eligible = (choice != self.server_id or may_stand) and self._may_lead(choice)
+        self._choice = Candidate(adopted_epoch, last_zxid, choice) if is_eligible and self._is_voter else NOBODY
         self._vote_for(self._choice)
         self._resend_ms = self._settings.resend_min_ms
         self._resend_due_ms = running_ms + self._staggered(self._resend_ms)
@@ -185,19 +198,11 @@ class FastLeaderElection:
             self._receive_from_voter(vote, running_ms)
             self._resume_candidacy(running_ms)
         elif vote.sender in self._non_voters or len(self._non_voters) < NON_VOTERS_MAX:
-            self._non_voters.add(vote.sender)
-            if vote.config_version > self._config_version:
-                self._receive_from_voter(vote, running_ms)
-            elif vote.state == LEADING:
-                self._receive_settled(vote, running_ms)
-            elif vote.state == LOOKING and self._is_voter:
-                if vote.leader == vote.sender and vote.adopted_epoch >= 0:
-                    self._contenders.add(vote.sender)
-                self._reply_once(vote)
+            self._receive_from_non_voter(vote, running_ms)
         return None
 
     def tick(self, running_ms: int, awaited: Set[int] = frozenset()) -> None:
-        """Run the timers that are due. A mere quorum decides only once the `awaited` voters were heard."""
+        """Run the timers that are due. If only a quorum agrees, the decision waits for the `awaited` voters' votes."""
         if self._finalize_due_ms is not None and running_ms >= self._finalize_due_ms and awaited <= self._heard:
             self._decide(self._vote, f"a quorum agrees in round {self.round}")
         elif self._resend_due_ms is not None and running_ms >= self._resend_due_ms:
@@ -208,9 +213,10 @@ class FastLeaderElection:
                 self._handle_overdue()
 
     def follow(self, leading: Vote) -> None:
-        """Decide for the leader that has sent this vote, also without taking part in an election."""
+        """Accept the sender of this vote as the leader. This server need not have taken part in the election."""
         self._has_just_started = self.round <= 1 and self.decision is None
-        self.round, self._is_established = min(leading.round, ROUND_MAX), False
+        self.round = min(leading.round, ROUND_MAX)
+        self._is_established = False
         self._decide(Candidate(leading.adopted_epoch, leading.last_zxid, leading.leader), "it is already leading")
 
     def establish(self, epoch: int) -> None:
@@ -229,7 +235,16 @@ class FastLeaderElection:
 
     def abstain(self, server_id: int, in_round: int = 0) -> None:
         """Send a server a vote for nobody. In round 0 it changes nothing; in a new round it withdraws the last vote."""
-        vote = Vote(VOTE, self.server_id, LOOKING, in_round, 0, -1, 0, self._config_version)
+        vote = Vote(
+            VOTE,
+            self.server_id,
+            LOOKING,
+            in_round,
+            NOBODY.leader,
+            NOBODY.adopted_epoch,
+            NOBODY.last_zxid,
+            self._config_version,
+        )
         self.gossip.append(Gossip(server_id, vote))
 
     def failure_reason(self) -> str | None:
@@ -256,6 +271,18 @@ class FastLeaderElection:
         else:
             # This includes observers, whose role may have changed in a reconfiguration that we have not seen.
             self._receive_settled(vote, running_ms)
+
+    def _receive_from_non_voter(self, vote: Vote, running_ms: int) -> None:
+        """Process a vote from a server that is not a voter in our configuration, but may be one in its own."""
+        self._non_voters.add(vote.sender)
+        if vote.config_version > self._config_version:
+            self._receive_from_voter(vote, running_ms)
+        elif vote.state == LEADING:
+            self._receive_settled(vote, running_ms)
+        elif vote.state == LOOKING and self._is_voter:
+            if vote.leader == vote.sender and vote.adopted_epoch >= 0:
+                self._contenders.add(vote.sender)
+            self._reply_once(vote)
 
     def _receive_looking(self, vote: Vote, running_ms: int) -> None:
         settled = self._settled.get(vote.sender)
@@ -330,12 +357,14 @@ class FastLeaderElection:
     # --- servers with a leader --------------------------------------------------------------------
 
     def _receive_settled(self, vote: Vote, running_ms: int) -> None:
+        """Process the report of a server that has already chosen a leader."""
         if vote.sender in self._voters and self._is_unknown(vote.leader) and len(self._non_voters) < NON_VOTERS_MAX:
             # The leader is not in our configuration, so it does not know yet that this server is looking.
             self._non_voters.add(vote.leader)
             self._send_vote([vote.leader])
         known = self._settled.get(vote.sender)
-        if known is None or not (_is_same_choice(known, vote) and known.adopted_epoch > vote.adopted_epoch):
+        is_outdated = known is not None and _is_same_choice(known, vote) and known.adopted_epoch > vote.adopted_epoch
+        if not is_outdated:
             self._settled[vote.sender] = vote
         self._consider_all()
         if self.state == LOOKING and vote.sender in self._voters and vote.round == self.round:
@@ -398,7 +427,8 @@ class FastLeaderElection:
             VOTE,
             self.server_id,
             self.state,
-            # The first round tells `suspicion` that this is a new process. Some servers never get its first vote.
+            # Round 1 tells the receiver's `suspicion` that this process has just started. Keep reporting that round,
+            # because some servers never get this process's first vote.
             1 if self._has_just_started else self.round,
             self._vote.leader,
             self._vote.adopted_epoch,
@@ -407,7 +437,7 @@ class FastLeaderElection:
         )
 
     def _candidate(self, vote: Vote) -> Candidate:
-        """Return a vote's candidate. One without a vote or weight here must have a newer configuration."""
+        """Return a vote's candidate, even if it has no vote or weight here: it then has a newer configuration."""
         if vote.adopted_epoch < 0:
             return NOBODY
         return Candidate(vote.adopted_epoch, vote.last_zxid, vote.leader)

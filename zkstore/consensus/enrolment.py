@@ -26,7 +26,7 @@ finds that member's history more recent than its own, and gives up.
 Founding cannot distinguish a first start with one slow server from an ensemble whose only server with data is down. So
 the operator can name the *founders*. Any other empty server never leads, and counts in case 3 only for a leader that
 has data. If an ensemble begins by mistake all the same, it has a new id, so that no data is mixed when the old server
-returns. It then gives way, unless a client has written to it (see `fork_notices`).
+returns. The new ensemble then gives up its history, unless a client has written to it (see `fork_notices`).
 """
 
 from __future__ import annotations
@@ -53,8 +53,9 @@ def describe_unenrolled(enrolments: Mapping[int, int]) -> str:
         LEARNING: "they have not caught up with a leader yet",
         LOST: "their data was damaged and set aside; see `zkstore manual recovery`",
     }
-    named = {
-        enrolment: ", ".join(str(server_id) for server_id in sorted(enrolments) if enrolments[server_id] == enrolment)
-        for enrolment in reasons
-    }
-    return "; ".join(f"without a vote: servers {ids} ({reasons[key]})" for key, ids in named.items() if ids)
+    parts = []
+    for enrolment, reason in reasons.items():
+        ids = [str(server_id) for server_id in sorted(enrolments) if enrolments[server_id] == enrolment]
+        if ids:
+            parts.append(f"without a vote: servers {', '.join(ids)} ({reason})")
+    return "; ".join(parts)

@@ -1,6 +1,6 @@
-"""What a server knows about whether its peers are alive. The roles and `suspicion` record it here, and decide by it.
+"""What a server knows about whether its peers are alive. The roles and `suspicion` both write and read this record.
 
-Like all times in this package, these come from the running clock, which stops while this process stands still.
+Like all times in this package, the times here come from the running clock, which stops while this process is paused.
 """
 
 from __future__ import annotations
@@ -10,7 +10,8 @@ from typing import Final, final
 from zkstore.consensus.settings import PeerSettings
 from zkstore.native import compiled, use_compiled
 
-_REMEMBERED_TIMEOUTS: Final = 4  # A client whose write hangs at one follower tries the next within this time.
+_REMEMBERED_TIMEOUTS: Final = 4
+"""For how many link timeouts a stuck link is remembered. A client whose write hangs tries the next follower by then."""
 
 
 @compiled
@@ -23,10 +24,11 @@ class Evidence:
         link_heard_ms: When a leader has last heard each of its open links.
         looking_ms: When each voter has last said that it hears no leader.
         failed_leader: The last leader that stalled or fell silent, perhaps this server. Others are preferred to it.
-        silent_leaders: When each leader was last heard that this server has left for its silence, until it is back.
+        silent_leaders: The leaders that this server has left because they were silent, each with the time at which it
+            was last heard. A leader is removed when it is back.
         patient_until_ms: Until when a leader may be silent for `sync_ms`; see `suspicion`.
         led_ms: The last time at which this server had a leader, or as the leader, a quorum.
-        paused_ms: How long this process has stood still since then.
+        paused_ms: How long this process has been paused since `led_ms`.
         config_version: The version of the newest membership that another server's vote has named.
     """
 
@@ -43,12 +45,13 @@ class Evidence:
         self.silent_leaders: dict[int, int] = {}
         self.paused_ms = self.config_version = 0
         self._settings = settings
-        self._lost: dict[int, tuple[int, int]] = {}  # when each follower's link has ended, and after what silence
+        # For each follower without a link: when the link ended, and how long it had been silent by then.
+        self._lost: dict[int, tuple[int, int]] = {}
         self._stuck_ms: dict[int, int] = {}
 
     @property
     def is_patient(self) -> bool:
-        """Whether this server takes its leader's silence for slowness."""
+        """Whether this server assumes that a silent leader is slow rather than dead."""
         return self.leader_heard_ms < self.patient_until_ms
 
     def on_led(self, heard_ms: int) -> None:
@@ -62,10 +65,10 @@ class Evidence:
         self.paused_ms += paused_ms
         self._resumed_ms = running_ms
         for leader in self.silent_leaders:
-            self.silent_leaders[leader] -= paused_ms  # Their clients wait by real time.
+            self.silent_leaders[leader] -= paused_ms  # That leader's clients kept waiting during our pause.
 
     def on_link_lost(self, link: int, follower: int | None, running_ms: int) -> None:
-        """Record the end of a learner's link. Pass the server's id if it has a vote."""
+        """Record the end of a learner's link. `follower` is the learner's id if it has a vote, else None."""
         heard_ms = self.link_heard_ms.pop(link)
         if follower is not None:
             self._lost[follower] = running_ms, running_ms - heard_ms
@@ -78,7 +81,9 @@ class Evidence:
 
     def forget_links(self) -> None:
         """Forget the links of a leadership that has ended."""
-        self.link_heard_ms, self._lost, self._stuck_ms = {}, {}, {}
+        self.link_heard_ms = {}
+        self._lost = {}
+        self._stuck_ms = {}
 
     def reconnecting(self, running_ms: int) -> set[int]:
         """Return the followers without a link that still count as alive, because they may be dialling again."""
@@ -88,11 +93,12 @@ class Evidence:
 
     def lost_in_silence(self, running_ms: int) -> set[int]:
         """Return the followers whose silent links have just ended. Either side, or its kernel, may give up first."""
-        since_ms, long_ms = running_ms - self._settings.tick_ms, self._settings.sync_ms // 2
+        since_ms = running_ms - self._settings.tick_ms
+        long_ms = self._settings.sync_ms // 2
         return {each for each, (at_ms, silent_ms) in self._lost.items() if at_ms >= since_ms and silent_ms >= long_ms}
 
     def stuck_links(self, running_ms: int) -> set[int]:
-        """Return the servers whose links have got stuck lately. If they are many, the fault is likely to be here."""
+        """Return the servers whose links have got stuck lately. Many such servers suggest a fault at this leader."""
         since_ms = running_ms - _REMEMBERED_TIMEOUTS * self._settings.silence_ms
         return {server_id for server_id, stuck_ms in self._stuck_ms.items() if stuck_ms > since_ms}
 

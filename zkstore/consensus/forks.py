@@ -2,10 +2,20 @@
 
 Zab trusts the highest epoch, which is safe only among logs of one history. So every Vote, Join and NewEpoch carries its
 sender's `lineage`, and `find` compares it with the receiver's. The two then tell each other how many clients' writes
-each holds alone.
+each has that the other lacks.
 
-A side serves only with a quorum. After a forced change of members, both can have one, and `ForkedPeer.makes_us_wait`
-chooses. No clock has a say, lines that merely differ make no fork, and no server drops a write because of one.
+For example, production is in epoch 5 when its disks are copied to staging, which goes on to epoch 9. If a staging disk
+returns to production, plain Zab would elect it, and erase production's newer writes. Its lineage shows that it began
+epoch 6 without txns that production has committed, so production ignores that server.
+
+A side serves only with a quorum. An operator can *force* new members on some servers, which *omits* the others. Both
+sides can then have a quorum, and `ForkedPeer.makes_us_wait` chooses the side that serves.
+
+Invariants:
+
+- Both sides find the same fork, because `find` depends only on the two lineages. No clock decides which side serves.
+- Different `server.N` lines alone are not a fork.
+- No server discards a client's write because of a fork.
 """
 
 from __future__ import annotations
@@ -20,12 +30,15 @@ from zkstore.model.zxid import epoch_of
 from zkstore.protocol.messages import EpochStart, Lineage, Writes
 
 MEMORY_MS: Final = 10_000
-"""How long a fork is remembered after its last message. Both sides repeat theirs far more often."""
+"""How long a fork is remembered after the peer's last message. Both sides send their lineages far more often."""
 
 REPEAT_MS_MAX: Final = 1_000
 
 EPOCH_GAP_MAX: Final = 1 << 24
-"""Failed elections cannot put a promise this far ahead in years. Believing it could use up the ensemble's epochs."""
+"""How far a peer's promised epoch may be ahead of ours.
+
+Years of failed elections could not cause a larger gap, and accepting such a promise could use up the ensemble's epochs.
+"""
 
 NO_WRITES: Final = Writes(0, 0, 0)
 
@@ -51,25 +64,36 @@ def find(own: Lineage, other: Lineage) -> Fork | None:
     """Return the fork between two logs, or None if they may be of one history. Both sides get the same result."""
     if own.is_outsider or other.is_outsider:
         is_foreign = _is_foreign(own, other) if own.is_outsider else _is_foreign(other, own)
-        return Fork(ForkKind.RESTORED, own.is_outsider) if is_foreign else None
+        return Fork(ForkKind.RESTORED, is_here=own.is_outsider) if is_foreign else None
+
+    # If both sides have forced new members, the later change counts. An omitted server can simply follow the forced
+    # side, unless it has txns, a leader or an epoch of its own.
     ours, theirs = forced_start(own, other), forced_start(other, own)
-    if start := max(filter(None, (ours, theirs)), default=None):
+    if ours is not None or theirs is not None:
+        start = max(each for each in (ours, theirs) if each is not None)
         forced, omitted = (own, other) if start is ours else (other, own)
         has_more = omitted.last_zxid > start.prev_zxid or lineage.has_commits_of(forced, omitted) is False
         has_gone_on = omitted.has_leader or omitted.promised_epoch > forced.promised_epoch
-        return Fork(ForkKind.FORCED, forced is own) if has_more or has_gone_on else None
+        return Fork(ForkKind.FORCED, is_here=forced is own) if has_more or has_gone_on else None
+
+    # A disk that returns from a copy has committed the copy's addresses, but its `server.N` lines name the original's.
     newer, older = (own, other) if own.config_version > other.config_version else (other, own)
     is_pointed_back = newer.is_moving and not older.is_moving and newer.members_crc == older.members_crc != 0
     if is_pointed_back and newer.config_version > older.config_version > 0:
-        return Fork(ForkKind.COPIED, newer is own)
+        return Fork(ForkKind.COPIED, is_here=newer is own)
+
     if lineage.has_skipped_commits_of(own, other) or lineage.has_skipped_commits_of(other, own):
         return Fork(ForkKind.DIVERGED)
     return None
 
 
 def _is_foreign(outsider: Lineage, member: Lineage) -> bool:
-    """Return whether the member's ensemble cannot have begun with the outsider's data, or with a newer state of it."""
-    if not member.config_version:  # It knows of no commit, as after a crash. But it may have begun with an empty tree.
+    """Return whether the member's ensemble cannot have begun with the outsider's data, or with a newer state of it.
+
+    An outsider is a server that has data, but has never joined an ensemble.
+    """
+    if not member.config_version:
+        # The member knows of no commit, as after a crash. Its log may still show that it began with an empty tree.
         own_starts = {*member.starts} - {*outsider.starts}
         began_empty = not member.last_zxid or any(each.sets_members and not each.prev_zxid for each in own_starts)
         return began_empty and member.adopted_epoch > 0 and not member.is_outsider
@@ -79,25 +103,28 @@ def _is_foreign(outsider: Lineage, member: Lineage) -> bool:
 
 def forced_start(log: Lineage, other: Lineage) -> EpochStart | None:
     """Return the first epoch in which `log` has forced new members, and which `other` does not have."""
-    for start in log.starts if other.config_version else ():
-        if start.sets_members and start not in other.starts:
-            zxid = lineage.first_zxid(start)
-            is_lacking = lineage.has_commits_of(other, log._replace(committed_zxid=zxid)) is False
-            # A server that catches up can know the members before its log reaches the txn that has set them.
-            has_skipped = is_lacking and zxid <= min(log.committed_zxid, other.last_zxid)
-            if start.epoch > epoch_of(other.config_version) or has_skipped:
-                return start
+    if not other.config_version:
+        return None
+    for start in log.starts:
+        if not start.sets_members or start in other.starts:
+            continue
+        zxid = lineage.first_zxid(start)
+        is_lacking = lineage.has_commits_of(other, log._replace(committed_zxid=zxid)) is False
+        # A server that catches up can know the members before its log reaches the txn that has set them.
+        has_skipped = is_lacking and zxid <= min(log.committed_zxid, other.last_zxid)
+        if start.epoch > epoch_of(other.config_version) or has_skipped:
+            return start
     return None
 
 
 class ForkedPeer(NamedTuple):
-    """Another server, with which this one has a fork.
+    """A peer whose history has forked from this server's.
 
     Attributes:
-        lineage: The last one that it has sent, or None if the fork showed only when it tried to change this log.
+        lineage: The peer's latest lineage, or None if the fork showed only when the peer tried to change our log.
         shared_zxid: Up to here, the two logs are known to be the same.
-        ours, theirs: The writes after that in this log and in the other, or None until they are counted.
-        is_committing: Whether it was seen to lead and commit, so that a quorum lives on its side.
+        ours, theirs: The clients' writes after `shared_zxid` in our log and in the peer's. None until they are counted.
+        is_committing: Whether the peer was seen to lead and commit, which proves that its side has a quorum.
     """
 
     fork: Fork
@@ -110,7 +137,7 @@ class ForkedPeer(NamedTuple):
 
     @property
     def has_other_data(self) -> bool:
-        """Whether it may have writes, in a history that need not share any txn with this one."""
+        """Whether the peer may have clients' writes, in a history that is not proved to share any txn with ours."""
         if self.lineage is None or self.theirs is None:
             return False
         # Restored data has no lineage, so its `shared_zxid` is only presumed.
@@ -118,12 +145,12 @@ class ForkedPeer(NamedTuple):
 
     @property
     def serves_other_history(self) -> bool:
-        """Whether it has a leader, in a history that shares no txn with this one."""
+        """Whether the peer has a leader, in a history that shares no txn with ours."""
         return self.lineage is not None and bool(self.lineage.has_leader) and not self.shared_zxid
 
     @property
     def empty_epoch(self) -> int:
-        """The last epoch of its ensemble, if that is unrelated to this one and has shown no write; else 0."""
+        """The peer's promised epoch, if its ensemble is unrelated to ours and has reported no write; else 0."""
         is_empty = not self.shared_zxid and self.theirs in (None, NO_WRITES)
         return self.lineage.promised_epoch if is_empty and self.lineage and not self.lineage.is_outsider else 0
 
@@ -132,7 +159,7 @@ class ForkedPeer(NamedTuple):
 
         1. If only the forced side has writes, it goes on.
         2. Otherwise the omitted servers go on if they have a leader. A commit proves that to the forced side.
-        3. Without a leader, they elect one unless the forced side has writes, and at least as many as they.
+        3. Omitted servers without a leader wait if the forced side has writes, and at least as many as they have.
         """
         ours, theirs, other = self.ours, self.theirs, self.lineage
         if self.fork.kind is not ForkKind.FORCED or other is None or other.is_waiting:
@@ -140,9 +167,12 @@ class ForkedPeer(NamedTuple):
         if ours is None or theirs is None:
             return not self.fork.is_here and not has_leader
         if self.fork.is_here:
-            return self.is_committing and not (theirs == NO_WRITES != ours)
+            only_we_have_writes = theirs == NO_WRITES and ours != NO_WRITES
+            return self.is_committing and not only_we_have_writes
         if has_leader:
-            return ours == NO_WRITES != theirs and other.has_leader is not None
+            only_they_have_writes = ours == NO_WRITES and theirs != NO_WRITES
+            has_peer_counted = other.has_leader is not None  # For release 0.5.0, `theirs` is only our estimate.
+            return only_they_have_writes and has_peer_counted
         return theirs != NO_WRITES and theirs.found + theirs.unread >= ours.found + ours.unread
 
 
@@ -150,15 +180,17 @@ class ForkedPeers:
     """The forks that one server knows of.
 
     Attributes:
-        by_id: The other servers. One that makes this server wait stays until it shows another history. Otherwise this
-            server could take a write after it was told to reset itself.
+        by_id: The forked peers. A peer that makes this server wait stays here until it shows another history. Otherwise
+            this server could accept a write after its operator was advised to reset it.
         has_leader: This server has a leader, or has only just lost it.
-        follows: It is in sync with another server, which decides for both: this log may lack the newest writes.
+        follows: This server is in sync with a leader. The leader then decides for both, because a follower's log may
+            lack the newest writes.
         is_outnumbered: This server is a sole voter, and a quorum of its `server.N` lines belongs to other ensembles.
-        all_writes: Those in the whole log. They are counted only while a peer `has_other_data`, up to the first.
-        gives_way_to: The server for whose data this one gives up its history. The owner must set that aside, and
-            begin again with an empty disk.
-        source, served_ms: For this server's `Lineage`.
+        all_writes: The clients' writes in the whole log. They are counted only while a peer `has_other_data`, and only
+            until one is found.
+        gives_way_to: The server for whose data this server gives up its history. The owner must set the local data
+            aside, and begin again with an empty disk.
+        source, served_ms: The values for the same fields of this server's `Lineage`.
     """
 
     def __init__(self) -> None:
@@ -176,39 +208,50 @@ class ForkedPeers:
         return self.is_outnumbered or self.gives_way_to is not None or any(map(self.waits_for, self.by_id.values()))
 
     def waits_for(self, peer: ForkedPeer) -> bool:
-        """Return whether this server gives way to that one."""
+        """Return whether this server must stop serving, because the peer's side of the fork serves."""
         return not self.follows and peer.makes_us_wait(has_leader=self.has_leader)
 
     def compare(
         self, server_id: int, own: Lineage, other: Lineage, running_ms: int, *, leads: bool, is_foreign: bool = False
     ) -> None:
-        """Record what a peer's lineage shows, and call `count` next. `leads` means that it claims to be the leader."""
-        fork, known = Fork(ForkKind.FOREIGN) if is_foreign else find(own, other), self.by_id.get(server_id)
+        """Record whether a peer's lineage, `other`, has forked from ours. The caller must call `count` afterwards.
+
+        `leads` means that the peer claims to be the leader, and `is_foreign` that it has another ensemble id.
+        """
+        fork = Fork(ForkKind.FOREIGN) if is_foreign else find(own, other)
+        known = self.by_id.get(server_id)
         if fork is None:
+            # Lineages do not show a fork that `add_diverged` has recorded. Only an emptied peer disproves that kind.
             if known is None or known.lineage is not None or not other.last_zxid:
                 self.by_id.pop(server_id, None)
             return
         if known is not None and known.fork.kind is ForkKind.FOREIGN:
             fork = known.fork  # Votes may still come on a connection from before the ids differed, and show no id.
-        shared_zxid, theirs, is_committing = lineage.shared_zxid(own, other), other.writes, False
-        if other.has_leader is None:  # Release 0.5.0 does not count, so each of its txns may be a write.
-            theirs = Writes(0, lineage.txns_after(other, shared_zxid), 0)
+
+        shared_zxid = lineage.shared_zxid(own, other)
+        theirs = other.writes
+        is_committing = False
+        if other.has_leader is None:  # Release 0.5.0 counts no writes, so each of its txns may be a write.
+            theirs = Writes(found=0, unread=lineage.txns_after(other, shared_zxid), since_ms=0)
             other = other._replace(is_waiting=not leads and not fork.is_here)
         if known is not None and known.lineage is not None and known.shared_zxid == shared_zxid:
             has_advanced = leads and other.committed_zxid > known.lineage.committed_zxid
             theirs = theirs or known.theirs
             is_committing = (has_advanced or known.is_committing) and not other.is_waiting
-        self.by_id[server_id] = ForkedPeer(fork, other, running_ms, shared_zxid, None, theirs, is_committing)
+        self.by_id[server_id] = ForkedPeer(
+            fork, other, running_ms, shared_zxid, theirs=theirs, is_committing=is_committing
+        )
 
     def count(self, log: SegmentChain, own: Lineage, end_zxid: int) -> None:
         """Go on counting the writes that each forked peer lacks."""
         zxids = {peer.shared_zxid for peer in self.by_id.values() if peer.lineage is not None}
         has_writes = self.all_writes is not None and self.all_writes.found > 0
         if not has_writes and not log.start.zxid and any(peer.has_other_data for peer in self.by_id.values()):
-            zxids.add(0)
+            zxids.add(0)  # The log was never purged, so counting from 0 gives `all_writes`.
         self._counters = {zxid: self._counters.get(zxid) or WriteCounter(zxid) for zxid in zxids}
         writes = {zxid: counter.advance(log, own, end_zxid) for zxid, counter in self._counters.items()}
-        self.all_writes = self.all_writes if has_writes else writes.get(0)
+        if not has_writes:
+            self.all_writes = writes.get(0)
         for server_id, peer in self.by_id.items():
             self.by_id[server_id] = peer._replace(ours=writes[peer.shared_zxid] if peer.lineage else None)
 
@@ -218,7 +261,7 @@ class ForkedPeers:
         self.all_writes = None
 
     def addressed(self, own: Lineage, server_id: int) -> Lineage:
-        """Add to this server's lineage what only a forked peer needs."""
+        """Return our lineage as sent to `server_id`. Only a forked peer gets the fields that describe the fork."""
         peer = self.by_id.get(server_id)
         if peer is None:
             return own
@@ -230,7 +273,7 @@ class ForkedPeers:
         self.by_id[server_id] = ForkedPeer(Fork(ForkKind.DIVERGED), None, running_ms)
 
     def expire(self, running_ms: int) -> None:
-        """Forget the peers that have been silent. They may have been cured."""
+        """Forget the peers that have been silent. An operator may have resolved their forks."""
         for server_id, peer in list(self.by_id.items()):
             if running_ms - peer.heard_ms >= MEMORY_MS and not (peer.theirs and self.waits_for(peer)):
                 del self.by_id[server_id]

@@ -2,6 +2,9 @@
 
 Within one history, an epoch has one leader and one first txn. So two lineages show whether a txn of one log is in the
 other. Each entry is a fact by itself: a missing one can leave the answer open, but never makes it wrong.
+
+For example, let 4:7 be the seventh txn of epoch 4. The entry "epoch 6 starts after 4:7" proves that the log has neither
+4:8 nor any txn of epoch 5. If another server knows that 4:8 is committed, the two histories have forked.
 """
 
 from __future__ import annotations
@@ -47,14 +50,19 @@ def up_to(starts: Iterable[EpochStart], zxid: int) -> EpochStarts:
 
 def recover(stored: EpochStarts, log: SegmentChain, after_zxid: int = 0) -> EpochStarts:
     """Return the stored starts, and the newer ones that are still in the log after `after_zxid`."""
-    starts, zxid = up_to(stored, log.end.zxid), log.end.zxid
+    zxid = log.end.zxid
+    starts = up_to(stored, zxid)
     known_zxid = max(after_zxid, log.start.zxid, first_zxid(starts[-1]) if starts else 0)
+    # Walk backwards. The first segment of an epoch names the last zxid of the epoch before it.
     for _ in range(limits.EPOCH_STARTS_MAX):
         wanted_zxid = zxids.make(epoch_of(zxid), 1)
-        found = log.read(wanted_zxid - 1, 0) if known_zxid < wanted_zxid <= zxid else []
+        if not known_zxid < wanted_zxid <= zxid:
+            break
+        found = log.read(wanted_zxid - 1, 0)
         if not found or found[0].first_zxid != wanted_zxid:
             break
-        starts, zxid = with_segment(starts, found[0]), found[0].prev_zxid
+        starts = with_segment(starts, found[0])
+        zxid = found[0].prev_zxid
     return starts
 
 
@@ -67,12 +75,17 @@ def has_commits_of(log: Lineage, other: Lineage) -> bool | None:
     zxid = other.committed_zxid
     if not zxid:
         return True
-    if zxid > log.last_zxid or any(start.prev_zxid < zxid < zxids.make(start.epoch, 0) for start in log.starts):
+    is_between_epochs = any(start.prev_zxid < zxid < zxids.make(start.epoch, 0) for start in log.starts)
+    if zxid > log.last_zxid or is_between_epochs:
         return False
+
+    # An epoch that starts differently in the two logs belongs to two histories.
     ours = {start.epoch: start for start in log.starts}
     theirs = up_to(other.starts, zxid)
     if any(ours.get(start.epoch, start) != start for start in theirs):
         return False
+
+    # Nothing disproves it. A proof needs both the start and the end of the txn's epoch in `log`.
     epoch = epoch_of(zxid)
     shares_epoch = epoch in ours and ours[epoch] in theirs
     knows_end = epoch in (epoch_of(log.last_zxid), *(epoch_of(each.prev_zxid) for each in log.starts if each.epoch))
@@ -87,14 +100,21 @@ def shared_zxid(one: Lineage, other: Lineage) -> int:
         if is_unused and has_commits_of(member, restored) is not False:
             return restored.last_zxid
     ends, other_ends = _ends(one), _ends(other)
-    epochs = {start.epoch for start in {*one.starts} & {*other.starts}} & ends.keys() & other_ends.keys()
+    shared_starts = set(one.starts) & set(other.starts)
+    epochs = {start.epoch for start in shared_starts} & ends.keys() & other_ends.keys()
     return max((min(ends[epoch], other_ends[epoch]) for epoch in epochs), default=0)
 
 
 def txns_after(log: Lineage, zxid: int) -> int:
-    """Return how many txns follow `zxid`. An epoch whose start is not known may hide others, and adds one for them."""
+    """Return how many txns follow `zxid`, as far as the lineage shows."""
     known = {start.epoch for start in log.starts} | {epoch_of(zxid)}
-    return sum(zxids.txns_between(zxid, end) + (epoch not in known) for epoch, end in _ends(log).items() if end > zxid)
+    count = 0
+    for epoch, end_zxid in _ends(log).items():
+        if end_zxid > zxid:
+            count += zxids.txns_between(zxid, end_zxid)
+            if epoch not in known:
+                count += 1  # Unknown epochs may precede this one. One txn stands in for all of theirs.
+    return count
 
 
 def _ends(log: Lineage) -> dict[int, int]:
@@ -105,7 +125,8 @@ def _ends(log: Lineage) -> dict[int, int]:
 def has_skipped_commits_of(log: Lineage, other: Lineage) -> bool:
     """Return whether `log` has gone on without a txn that `other` knows to be committed. Consensus never does that.
 
-    An epoch that was only adopted counts too, unless `other` may have learned of the commit in a still later one.
+    Adopting a later epoch counts as going on, even without a txn. The exception is if `other` has promised a still
+    later epoch, in which the txn may have been committed.
     """
     zxid = other.committed_zxid
     has_later_epoch = log.adopted_epoch > epoch_of(zxid) and log.adopted_epoch >= other.promised_epoch

@@ -12,6 +12,8 @@ The lines may omit so many voters that the rest are not a quorum of the committe
 this is a copy with fewer servers. Without the omitted servers, such a change could never be committed. So if none of
 them calls or answers, the lines also decide the voters (see `Peer`). All voters in the lines must then take part in the
 first epoch, so that the most recent log is among them.
+
+In this module, `named` is the membership that the local lines name, and `agreed` is the committed membership.
 """
 
 from __future__ import annotations
@@ -32,7 +34,8 @@ def is_superseded(
     """Return whether the local lines stop applying, now that the membership has changed to `now`.
 
     With `clients_decide`, clients may reconfigure the ensemble, and their changes are newer than the lines. A server
-    that catches up also replays the memberships before `newest_version`, and its lines may be going back to one.
+    that catches up also replays the memberships before `newest_version`, and a match with such an old
+    membership does not count: the operator may want to return to it.
     """
     if not now.version:
         return False
@@ -42,13 +45,15 @@ def is_superseded(
 
 
 def is_agreed(named: Membership, committed: Membership, agreeing: Set[int], removed: Set[int]) -> bool:
-    """Return whether a leader proposes its lines, which the servers in `agreeing` have.
+    """Return whether a leader may propose its local lines. `agreeing` are the servers that have the same lines.
 
     One server's outdated or incomplete file must not expel the others. So omitted servers count only if the operator
     has named them as `removed`.
     """
-    ids = {*agreeing}
-    return committed.has_quorum(ids | (removed - named.by_id.keys()) if named.has_quorum(ids) else ids)
+    supporters = set(agreeing)
+    if named.has_quorum(supporters):
+        supporters.update(removed - named.by_id.keys())
+    return committed.has_quorum(supporters)
 
 
 def all_addresses_differ(named: Membership, agreed: Membership) -> bool:
@@ -67,18 +72,15 @@ def addresses(named: Membership | None, agreed: Membership, pending: Membership 
 
     While only some servers have moved, both the old and the new address are tried. Wildcards are skipped.
     """
-    sources = [named, pending, agreed]
+    sources = [source for source in (named, pending, agreed) if source is not None]
     if named is not None and all_addresses_differ(named, agreed):
         sources = [named]
     by_server: Addresses = {}
     for source in sources:
-        for server_id, member in source.by_id.items() if source is not None else ():
+        for server_id, member in source.by_id.items():
             places = by_server.setdefault(server_id, [])
-            places += [
-                place
-                for one in member.addresses
-                if one.host not in WILDCARDS and (place := (one.host, one.peer_port)) not in places
-            ]
+            dialable = [(one.host, one.peer_port) for one in member.addresses if one.host not in WILDCARDS]
+            places += [place for place in dialable if place not in places]
     return by_server
 
 

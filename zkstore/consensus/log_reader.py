@@ -36,7 +36,7 @@ class SegmentChain(Protocol):
         """The end of the last segment, or `start` if the log is empty."""
 
     def prefetch(self, zxid: int, bytes_max: int) -> bool:
-        """Start to load what the next two methods need for `zxid`. Return whether they can answer without blocking."""
+        """Start to load what `end_at_or_before` and `read` need for `zxid`. Return True once they will not block."""
 
     def end_at_or_before(self, zxid: int) -> LogPosition | None:
         """Return the last segment end at or before `zxid`, counting `start`. Return None if `zxid` is before that."""
@@ -60,9 +60,11 @@ def commit_point(log: RecoveredLog, clean_zxid: int, marked_zxid: int) -> int:
 
     `clean_zxid` and `marked_zxid` are from the files `clean` and `committed`, and 0 without them.
 
-    The digest in a segment is of a tree that was committed when the segment was proposed. The file `committed` may be
-    ahead of the log. Within an epoch, all logs are prefixes of the leader's, but the end of an earlier epoch may have
-    been dropped.
+    A segment's `digest_zxid` was committed when the segment was proposed, so the log itself proves that much.
+
+    `marked_zxid` may be ahead of the log, if the disk was slow. If the log ends in the same epoch, it is a prefix of
+    that leader's log, and so all of it is committed. If it ends in an earlier epoch, its last txns may be ones that the
+    next leader has dropped. Applying those would corrupt the tree, so the marker is then ignored.
     """
     newest = log.last()
     if newest is None:

@@ -207,15 +207,17 @@ def parse_member(server_id: int, spec: str, label: str) -> ServerLine:
         raise MemberIdRangeError(f"{label}: server ids go up to {SERVER_ID_MAX}; choose another one")
     peers, _, clients = spec.partition(";")
     client, _, secure = clients.partition(";")
-    addresses, role = [], "participant"
+    addresses = []
+    role = "participant"
     for peer in peers.split("|"):
         match = _PEER.fullmatch(peer.strip())
         if match is None:
             raise ConfigError(f"{label}: {spec!r} does not name a server; {_EXPECTED}")
-        ports = _port(match["peer"], spec, label), _port(match["election"], spec, label)
-        if ports[0] == ports[1]:
+        peer_port = _port(match["peer"], spec, label)
+        election_port = _port(match["election"], spec, label)
+        if peer_port == election_port:
             raise ConfigError(f"{label}: {spec!r} has one port for peers and for elections; give two different ones")
-        addresses.append(PeerAddress(_host(match["host"], spec, label), *ports))
+        addresses.append(PeerAddress(_host(match["host"], spec, label), peer_port, election_port))
         role = (match["role"] or role).lower()
         if role not in ("participant", "observer"):
             raise ConfigError(f"{label}: the role in {spec!r} is unknown; write participant or observer")
@@ -250,6 +252,13 @@ def checked(membership: Membership, where: str, labels: Mapping[int, str] | None
                 f"{where}: weights count in groups only; add group.1=... with every voter, or leave them out"
             )
         return membership
+    _check_groups(membership, where)
+    return _with_default_weights(membership, where)
+
+
+def _check_groups(membership: Membership, where: str) -> None:
+    """Raise ConfigError unless the groups are disjoint, contain only members, and include every voter."""
+    known = membership.by_id.keys()
     group_of: dict[int, int] = {}
     for group_id, server_ids in membership.groups:
         for server_id in server_ids:
@@ -262,6 +271,10 @@ def checked(membership: Membership, where: str, labels: Mapping[int, str] | None
     outside = sorted(membership.voters - group_of.keys())
     if outside:
         raise ConfigError(f"{where}: server {outside[0]} votes and is in no group; add it to one of the group lines")
+
+
+def _with_default_weights(membership: Membership, where: str) -> Membership:
+    """Give the weight 1 to each voter that has no weight line. Raises ConfigError if all voters weigh 0."""
     weights = dict(membership.weights)
     full = tuple((server_id, weights.get(server_id, 1)) for server_id in sorted(membership.voters | weights.keys()))
     if not any(weight for server_id, weight in full if server_id in membership.voters):
@@ -346,14 +359,15 @@ def _host(text: str, spec: str, label: str) -> str:
     """Return a host without brackets. IPv6 addresses are expanded as Java prints them, so that they compare equal."""
     if not text.startswith("["):
         return text
-    address, is_scoped, scope = text[1:-1].partition("%")
+    address, percent_sign, scope = text[1:-1].partition("%")
     try:
         packed = IPv6Address(address).packed
     except ValueError as error:
         raise ConfigError(
             f"{label}: {text} in {spec!r} is not an IPv6 address ({error}); write one such as [::1]"
         ) from error
-    return ":".join(f"{high << 8 | low:x}" for high, low in zip(*[iter(packed)] * 2, strict=True)) + is_scoped + scope
+    groups = [int.from_bytes(packed[at : at + 2]) for at in range(0, len(packed), 2)]
+    return ":".join(f"{group:x}" for group in groups) + percent_sign + scope
 
 
 def _client_address(part: str, spec: str, label: str) -> ClientAddress | None:
@@ -380,6 +394,7 @@ def _check_addresses(membership: Membership, where: str, labels: Mapping[int, st
 
 
 def _claimed(member: ServerLine) -> Iterator[tuple[str, int]]:
+    """Yield each (host, port) of a member that no other member may use."""
     for address in member.addresses:
         yield address.host.lower(), address.peer_port
         yield address.host.lower(), address.election_port

@@ -1,4 +1,4 @@
-"""Counts the clients' writes that one side of a fork holds alone. It reads the log, so nothing is stored for it."""
+"""Counts the clients' writes that only one side of a fork has. The counts come from the log, and are not stored."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ from zkstore.model.txns import CLOSE_SESSION, CREATE_SESSION, DELETE, ERROR, REC
 from zkstore.protocol import segment as segments
 from zkstore.protocol.messages import Lineage, Writes
 
-_SLICE_BYTES: Final = 256 << 10  # Decoding it holds up clients for a few milliseconds.
+_SLICE_BYTES: Final = 256 << 10  # Decoding this much of the log holds up clients for a few milliseconds.
 
 
 def is_write(txn: Txn) -> bool:
-    """Return whether a client may have changed the tree with this txn. An idle ensemble makes the others too."""
+    """Return whether a client may have changed the tree with this txn.
+
+    The txns that an idle ensemble also makes do not count: those for sessions, no-ops and the servers' own upkeep.
+    """
     if txn.kind in (CREATE_SESSION, CLOSE_SESSION, ERROR) or (txn.kind in (DELETE, RECONFIG) and not txn.session_id):
         return False
     if isinstance(txn, SetAclTxn) and (txn.cxid, txn.acl, txn.aversion) == (0, READ_ACL, 1):
@@ -28,7 +31,7 @@ def is_write(txn: Txn) -> bool:
 
 
 class WriteCounter:
-    """Counts the writes after a zxid, a slice at a time. It is void once the log is truncated or replaced."""
+    """Counts the writes after a zxid, a slice at a time. Discard the counter if the log is truncated or replaced."""
 
     def __init__(self, after_zxid: int) -> None:
         self._after_zxid = self._zxid = after_zxid
@@ -36,24 +39,27 @@ class WriteCounter:
         self._has_session = False
 
     def advance(self, log: SegmentChain, own: Lineage, end_zxid: int) -> Writes | None:
-        """Read on, and return the result so far, or None while it is open whether there is any write.
+        """Read the next slice, and return the count so far. Return None while txns are left and no write was found.
 
         `end_zxid` includes the txns that are on their way to the disk, because they may yet be acknowledged.
         """
-        self._zxid, stored_zxid = max(self._zxid, log.start.zxid), min(own.last_zxid, log.end.zxid)
+        self._zxid = max(self._zxid, log.start.zxid)
+        stored_zxid = min(own.last_zxid, log.end.zxid)
         if self._zxid < stored_zxid and log.prefetch(self._zxid, _SLICE_BYTES):
             self._read(log, stored_zxid)
         if self._zxid < end_zxid and not self._writes:
             return None
-        return Writes(self._writes, max(0, lineage.txns_after(own, self._after_zxid) - self._txns), self._since_ms)
+        unread = max(0, lineage.txns_after(own, self._after_zxid) - self._txns)
+        return Writes(self._writes, unread, self._since_ms)
 
     def _counts(self, txn: Txn) -> bool:
-        """Once a session has begun, a txn that looks like that of closeRoot may be a client's."""
+        """Like `is_write`, but count every setACL once a session exists: a client can send the same as closeRoot."""
         self._has_session = self._has_session or txn.kind == CREATE_SESSION
         return is_write(txn) or (self._has_session and isinstance(txn, SetAclTxn))
 
     def _read(self, log: SegmentChain, stored_zxid: int) -> None:
-        after_zxid, self._zxid = self._zxid, stored_zxid  # A damaged part stays unread.
+        after_zxid = self._zxid
+        self._zxid = stored_zxid  # If no segment can be read, the rest of the log is skipped, and counts as unread.
         with suppress(DamageError, FormatTooNewError):
             for segment in log.read(after_zxid, _SLICE_BYTES):
                 if segment.last_zxid > stored_zxid:

@@ -7,6 +7,18 @@
 Each event goes to the current role, and `_advance` then changes the role if needed. A role ends as soon as anything
 puts it in doubt, and the server starts looking again. Only what a role wrote to disk outlives it. While a slow disk
 keeps a server from voting, or the server abstains, it follows any leader that the others establish.
+
+Invariants:
+
+- A server has at most one role, and closes that role's links before it takes the next. So it acknowledges nothing to an
+  old leader after it has made a promise to a new one.
+- A server starts an election only while its disk is idle, so a crash cannot take back the log that its vote describes.
+- Winning an election allows nothing yet. Writes are served only once the role is *established*: a quorum has adopted
+  the epoch, and this server is in sync.
+
+For example, a follower's link breaks. Its `Learner` calls `Core.leave`, and `_end_role` emits `Look`. Once the disk has
+finished its writes, `_elect` starts the election. Votes arrive in `on_vote` until there is a decision, and `_take_role`
+creates a `Leader` or a new `Learner`. That role emits `Lead` or `Follow` when it is established.
 """
 
 from __future__ import annotations
@@ -70,9 +82,10 @@ class Peer:
         self._is_started = False
         self._has_left_epoch_0 = False
         self._next_link = -1
+        # The links that learners have opened while this server has no role: since when, and the Join if it has come.
         self._waiting: dict[int, tuple[int, Join | None]] = {}
         self._possible_peers: Set[int] = frozenset()
-        self._failures = 0
+        self._failures = 0  # how many roles in a row have ended before they were established
         self._retry_at_ms = self._started_ms = self._omitted_heard_ms = state.running_ms
         self._first_choice: int | None = None
         self._last_leader: int | None = None
@@ -95,7 +108,8 @@ class Peer:
     @property
     def next_due_ms(self) -> int | None:
         """The latest time at which `tick` must be called, or None if no timer is running."""
-        state, role = self.state, self.state.leader or self.state.learner
+        state = self.state
+        role = state.leader or state.learner
         is_settled = state.is_established and state.is_disk_idle and state.committed_zxid >= state.end.zxid
         is_led = state.settings.is_standalone or state.running_ms - state.evidence.led_ms < state.settings.suspicion_ms
         retries = role is None and not (state.is_electing or state.forked.must_wait or self._is_out)
@@ -122,18 +136,24 @@ class Peer:
 
     def set_tree_size(self, znode_count: int, *, is_memory_tight: bool) -> None:
         """Record the size of the tree, and whether the server is at its memory limit."""
-        self.state.znode_count, self.state.is_memory_tight = znode_count, is_memory_tight
+        self.state.znode_count = znode_count
+        self.state.is_memory_tight = is_memory_tight
 
     def set_abilities(self, abilities: Mapping[int, VersionSupport]) -> None:
         """Read the other servers' protocol versions from this mapping, which the owner keeps up to date."""
         self.state.abilities = abilities
 
     def set_peers(self, *, possible: Set[int], established: Set[int], heard: Set[int] = frozenset()) -> None:
-        """Record the servers that have neither failed a dial nor been refused, and those that belong to an ensemble.
+        """Record what the connections show about the other servers.
 
-        `heard` are the servers that call or answer, even if the handshake then fails.
+        Args:
+            possible: The servers that may be up: no dial to them has failed, and no handshake has refused them.
+            established: The servers that already belong to an ensemble.
+            heard: The servers that call or answer, even if the handshake then fails.
         """
-        self._possible_peers, self.state.established_peers, self.state.heard_peers = possible, established, heard
+        self._possible_peers = possible
+        self.state.established_peers = established
+        self.state.heard_peers = heard
 
     def set_session_timeout_max(self, timeout_ms: int) -> None:
         """Record the longest timeout that a session can have."""
@@ -207,15 +227,20 @@ class Peer:
 
     def on_paused(self, paused_ms: int) -> None:
         """Report that the clock has just stopped for this long. The other servers' clocks have not."""
-        if (role := self.state.leader or self.state.learner) is not None:
+        role = self.state.leader or self.state.learner
+        if role is not None:
             self._suspicion.note_contact(role, paused_ms)
         if self.state.leader is not None:
             self.state.leader.heartbeats.due_ms = self.state.running_ms
         self.state.evidence.on_paused(paused_ms, self.state.running_ms)
 
     def on_foreign_lineage(self, server_id: int, other: Lineage) -> None:
-        """Take the lineage from such a handshake. It decides nothing, but shows what each side holds alone."""
-        state, own = self.state, self.state.lineage_for_foreign(server_id)
+        """Record the lineage from a handshake with a member of another ensemble.
+
+        The handshake has already refused that server. The lineage shows which writes only one side has.
+        """
+        state = self.state
+        own = state.lineage_for_foreign(server_id)
         state.forked.compare(server_id, own, other, state.running_ms, leads=False, is_foreign=True)
         state.count_own_writes()
 
@@ -224,16 +249,24 @@ class Peer:
         state = self.state
         if state.is_stopped:
             return
+        # An established leader names itself in its vote, with the zxid 0.
         leads = vote.state == LEADING and vote.sender == vote.leader != state.server_id and not vote.last_zxid
-        if self._fork_notices.is_of_fork(vote, leads=leads):
-            self._advance()
-            return
-        state.evidence.config_version = max(state.evidence.config_version, vote.config_version)
-        if state.learner is not None:
-            state.learner.on_vote(vote, leads=leads)
-        if vote.sender == self._last_leader and vote.state == LOOKING and vote.adopted_epoch < 0:
-            state.evidence.failed_leader = vote.sender  # It abstains.
-        vote = vote._replace(lineage=None)
+        # A forked server's vote must not count. With a high epoch it would win, and erase this side's writes.
+        if not self._fork_notices.is_of_fork(vote, leads=leads):
+            state.evidence.config_version = max(state.evidence.config_version, vote.config_version)
+            if state.learner is not None:
+                state.learner.on_vote(vote, leads=leads)
+            vote = vote._replace(lineage=None)
+            self._track_leaders(vote, leads=leads)
+            self._pass_to_election(vote)
+        self._advance()
+
+    def _track_leaders(self, vote: Vote, *, leads: bool) -> None:
+        """Record what a vote shows about the last leader or a new one, and end the role if its leader is lost."""
+        state = self.state
+        abstains = vote.state == LOOKING and vote.adopted_epoch < 0
+        if abstains and vote.sender == self._last_leader:
+            state.evidence.failed_leader = vote.sender
         if leads and vote.adopted_epoch > state.epoch and state.is_voter(vote.sender):
             self._new_leader = vote
             self._abstention.end()
@@ -241,18 +274,20 @@ class Peer:
             state.is_left_behind = vote.adopted_epoch == state.epoch
         self._suspicion.on_vote(vote)
         self._suspicion.check(state.leader or state.learner, self._new_leader)
+
+    def _pass_to_election(self, vote: Vote) -> None:
+        """Let the election count or answer a vote, and end a role that can no longer be established."""
+        state = self.state
         is_in_doubt = state.is_established and self._suspicion.suspects(state.learner)
         if is_in_doubt or (state.is_looking and not state.is_electing):
-            self._advance()
             return  # The server does not reply, because its last vote is out of date.
-        wrong = self._election.receive_vote(vote, state.running_ms)
-        if wrong is not None:
-            state.log(wrong)
+        problem = self._election.receive_vote(vote, state.running_ms)
+        if problem is not None:
+            state.log(problem)
         if not state.is_looking:
-            futile = self._election.failure_reason()
-            if futile is not None:
-                state.leave(Reason.ELECTION_FAILED, futile)
-        self._advance()
+            failure = self._election.failure_reason()
+            if failure is not None:
+                state.leave(Reason.ELECTION_FAILED, failure)
 
     def on_dialled(self, link: int, server_id: int) -> None:
         """Report that a `Dial` has succeeded. `server_id` is the server that responded."""
@@ -298,8 +333,9 @@ class Peer:
         self._advance()
 
     def on_partial_message(self, link: int) -> None:
-        """Report bytes that complete no message. On a slow link, a single one may take longer than any timeout."""
-        if (role := self.state.leader or self.state.learner) is not None:
+        """Report that part of a message has arrived. On a slow link, one message may take longer than any timeout."""
+        role = self.state.leader or self.state.learner
+        if role is not None:
             role.on_partial_message(link)
 
     def on_snapshot_rows(self, link: int, slices: RowSlices) -> None:
@@ -362,6 +398,7 @@ class Peer:
         state = self.state
         if state.is_stopped or state.is_disk_ok:
             return
+        # If the failure has changed the log after all, this server's votes and Acks would misstate its disk.
         if state.history.end != state.durable:
             end = state.history.end
             state.stop(
@@ -431,7 +468,7 @@ class Peer:
     @property
     @compiled
     def has_unsent_check(self) -> bool:
-        """Whether a call of `confirm` needs one of `send_check` in the next millisecond."""
+        """Whether a `confirm` still waits for its Ping. The owner must then call `send_check` a millisecond later."""
         leader: Leader | None = self.state.leader
         return leader is not None and leader.heartbeats.has_unsent_check and not self.state.is_stopped
 
@@ -480,7 +517,8 @@ class Peer:
         """Make the role changes that follow from the event just processed."""
         state = self.state
         forked = state.forked
-        must_wait = (forked.by_id or forked.is_outnumbered) and forked.must_wait  # Every write passes here.
+        # Every write passes here, so two cheap tests come before the property.
+        must_wait = (forked.by_id or forked.is_outnumbered) and forked.must_wait
         if must_wait and (state.is_electing or not state.is_looking):
             state.leave(Reason.FORKED)
         if state.is_established and state.leaving is None and state.config_changes == self._config_changes:
@@ -493,27 +531,7 @@ class Peer:
     def _change_role(self) -> None:
         state = self.state
         while not state.is_stopped and self._is_started:
-            if state.leaving is not None:
-                self._end_role(state.leaving)
-            elif state.forked.must_wait:
-                break
-            elif state.is_looking and self._abstention.lasts(state.running_ms):
-                if self._abstention.should_announce(state.running_ms):
-                    for member in sorted((state.config.by_id.keys() | state.voters) - {state.server_id}):
-                        self._election.abstain(member, self._election.round + 1)
-                break
-            elif state.is_looking and not state.is_electing:
-                is_ready = state.is_disk_ok and state.is_disk_idle and not state.is_retired
-                if is_ready and state.running_ms >= self._retry_at_ms:
-                    self._elect()
-                elif self._new_leader is not None and self._can_join_ahead_of_disk():
-                    self._election.follow(self._new_leader)
-                    self._take_role(self._new_leader.leader, "this server's disk was too slow to vote")
-                else:
-                    break
-            elif state.is_electing and self._election.decision is not None:
-                self._take_role(self._election.decision.leader, self._election.decision.reason)
-            else:
+            if not self._take_next_step():
                 break
         if state.config_changes != self._config_changes:
             self._config_changes = state.config_changes
@@ -521,14 +539,58 @@ class Peer:
         if not state.is_established and not state.is_stopped:
             role = state.leader or state.learner
             if role is not None and role.is_established:
-                state.is_established = state.forked.has_leader = True
-                state.forked.follows = state.leader is None
-                self._failures, state.last_stall, self._last_leader = 0, None, state.leader_id
-                if state.evidence.failed_leader == state.leader_id:
-                    state.evidence.failed_leader = None
-                self._abstention.end()
-                self._election.establish(role.epoch)
+                self._on_established(role.epoch)
         self._flush_gossip()
+
+    def _take_next_step(self) -> bool:
+        """Take one step from an ended role towards the next. Return False if the server must wait for an event."""
+        state = self.state
+        if state.leaving is not None:
+            self._end_role(state.leaving)
+            return True
+        if state.forked.must_wait:
+            return False
+        if state.is_looking and self._abstention.lasts(state.running_ms):
+            self._announce_abstention()
+            return False
+        if state.is_looking and not state.is_electing:
+            return self._seek_leader()
+        if state.is_electing and self._election.decision is not None:
+            self._take_role(self._election.decision.leader, self._election.decision.reason)
+            return True
+        return False
+
+    def _announce_abstention(self) -> None:
+        state = self.state
+        if self._abstention.should_announce(state.running_ms):
+            for member in sorted((state.config.by_id.keys() | state.voters) - {state.server_id}):
+                self._election.abstain(member, self._election.round + 1)
+
+    def _seek_leader(self) -> bool:
+        """Start an election, or follow a leader that the others have elected. Return False if neither is possible."""
+        state = self.state
+        is_ready = state.is_disk_ok and state.is_disk_idle and not state.is_retired
+        if is_ready and state.running_ms >= self._retry_at_ms:
+            self._elect()
+            return True
+        if self._new_leader is not None and self._can_join_ahead_of_disk():
+            self._election.follow(self._new_leader)
+            self._take_role(self._new_leader.leader, "this server's disk was too slow to vote")
+            return True
+        return False
+
+    def _on_established(self, epoch: int) -> None:
+        """Forget earlier failures and tell the other servers, now that the role is established."""
+        state = self.state
+        state.is_established = state.forked.has_leader = True
+        state.forked.follows = state.leader is None
+        state.last_stall = None
+        self._failures = 0
+        self._last_leader = state.leader_id
+        if state.evidence.failed_leader == state.leader_id:
+            state.evidence.failed_leader = None
+        self._abstention.end()
+        self._election.establish(epoch)
 
     def _can_join_ahead_of_disk(self) -> bool:
         """Return whether to follow a leader although the disk is busy. See `learning.learner`."""
@@ -539,8 +601,8 @@ class Peer:
     def _force_local_members(self) -> None:
         """Force the locally configured members if they omit voters without which no quorum is possible.
 
-        The omitted voters must have been silent for `init_ms`. One that is refused may still belong to a quorum that
-        commits writes, and one that has just fallen silent may only be restarting.
+        The omitted voters must have been silent for `init_ms`. A voter whose handshake is refused may still belong
+        to a quorum that commits writes, and a voter that has just fallen silent may only be restarting.
         """
         state, wanted = self.state, self.state.local_members
         if state.is_catching_up:
@@ -552,7 +614,7 @@ class Peer:
         if state.running_ms - max(state.leaderless_since_ms, self._omitted_heard_ms) < state.settings.init_ms:
             return
         state.force_members(wanted)
-        state.forked.by_id.clear()  # This server may be one of the survivors that it has waited for.
+        state.forked.by_id.clear()  # The peers that made this server wait may have forced the same members.
         self._config_changes = state.config_changes
         self._election.configure(state.config)
         state.is_electing = False
@@ -560,17 +622,19 @@ class Peer:
             state.leave(Reason.MEMBERS_FORCED)
 
     def _flush_gossip(self) -> None:
+        """Turn the election's votes into effects, and add this server's lineage to each."""
         state, gossip = self.state, self._election.gossip
         if gossip:
             own = state.lineage if state.settings.ability.takes_lineages else None
-            state.effects += [
-                Gossip(to, vote._replace(lineage=own and state.forked.addressed(own, to))) for to, vote in gossip
-            ]
+            for to, vote in gossip:
+                lineage = None if own is None else state.forked.addressed(own, to)
+                state.effects.append(Gossip(to, vote._replace(lineage=lineage)))
             gossip.clear()
 
     def _elect(self) -> None:
         """Start an election. The disk is idle, so the vote describes the durable log."""
         state = self.state
+        assert state.is_disk_idle and state.end == state.durable, "a vote describes the log on disk"
         epoch = epoch_of(state.durable.zxid)
         if epoch > state.promised_epoch:
             state.stop(
@@ -578,6 +642,7 @@ class Peer:
             )
         elif epoch > state.adopted_epoch:
             # A synchronisation was interrupted. Its segments came in order, so they are a prefix of that epoch.
+            # Adopt it first, or the vote would rank this log below shorter logs of the same epoch.
             state.adopt(epoch)
         else:
             state.is_electing = True
@@ -602,8 +667,11 @@ class Peer:
         return 0 if needs_none else state.promised_epoch + 1
 
     def _take_role(self, leader: int, reason: str) -> None:
+        """Begin to lead or to follow the elected server, and deal with the learners that have dialled early."""
         state = self.state
-        state.is_electing, state.is_left_behind, self._new_leader = False, False, None
+        assert state.is_looking, "a server has one role at a time"
+        state.is_electing = state.is_left_behind = False
+        self._new_leader = None
         waiting, self._waiting = self._waiting, {}
         if state.settings.is_standalone:
             state.log("running standalone")
@@ -633,15 +701,20 @@ class Peer:
         self.state.close_link(link, reason)
 
     def _end_role(self, reason: str) -> None:
+        """Close the role's links, and prepare the next election."""
         state = self.state
         state.leaving = None
         has_failed = state.leader is not None and state.leader.has_failed
         if state.is_established:
             state.leaderless_since_ms = state.running_ms
         self._first_choice, state.first_choice = state.first_choice, None
-        self._gone = frozenset({state.learner.leader} if state.learner and Verdict.GONE in state.verdict else ())
+        self._gone = frozenset()
+        if state.learner is not None and Verdict.GONE in state.verdict:
+            self._gone = frozenset({state.learner.leader})
+
         if state.leader is not None:
-            self._has_left_epoch_0 = self._has_left_epoch_0 or (state.leader.is_standalone and not state.leader.epoch)
+            if state.leader.is_standalone and not state.leader.epoch:
+                self._has_left_epoch_0 = True
             state.leader.end(reason)
         elif state.learner is not None:
             self._next_link = state.learner.next_link
@@ -649,23 +722,36 @@ class Peer:
             state.learner.end()
             if Verdict.FAILED in state.verdict:
                 state.evidence.failed_leader = state.learner.leader
+
         if not state.is_looking:
             state.effects.append(Look(reason))
-            # Retry at once after the first failure. Back off after repeated ones, such as refusals by a leader.
             self._failures = 0 if state.is_established else self._failures + 1
-            pause_ms = RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1) if self._failures else 0
-            # Empty servers would elect one of themselves again and again, while the only one with data pauses.
-            is_needed = state.given_up_zxid >= 0 and not state.config.version
-            self._retry_at_ms = state.running_ms + min(pause_ms, RETRY_MS if is_needed else state.settings.tick_ms)
+            self._retry_at_ms = state.running_ms + self._election_pause_ms()
         if has_failed:
             self._abstention.begin(state.running_ms)
-            self._failures, state.evidence.failed_leader = 0, state.server_id
+            self._failures = 0
+            state.evidence.failed_leader = state.server_id
+
         state.leader = state.learner = None
         state.is_established = state.is_electing = state.forked.follows = False
         state.count_own_writes()
 
+    def _election_pause_ms(self) -> int:
+        """Return the pause before the next election. It grows with repeated failures, such as refusals by a leader."""
+        state = self.state
+        if self._failures <= 1:
+            return 0
+        pause_ms = RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1)
+        # A server that has just forced new members may be the only one with data. During a long pause, the empty
+        # servers would elect one of themselves again and again.
+        has_forced_members = state.given_up_zxid >= 0 and not state.config.version
+        return min(pause_ms, RETRY_MS if has_forced_members else state.settings.tick_ms)
+
     def _announce_leadership(self, leader: Leader) -> None:
-        """Repeat the vote to the members that are not in sync. One that lags, or has forced members, never asks."""
+        """Repeat the leader's vote, once a tick, to the members that are not in sync.
+
+        A member that lags, or that has forced new members, would never ask for this vote.
+        """
         state, announced_ms = self.state, self._announced_ms
         if state.is_established and state.leaving is None:
             absent = state.config.by_id.keys() - {each.server_id for each in leader.handlers() if each.is_up_to_date}
@@ -675,7 +761,10 @@ class Peer:
             self._election.repeat_vote(due)
 
     def _awaited_voters(self) -> Set[int]:
-        """Return the voters to wait for in the first tick. One of them may have gone on without this server."""
+        """Return the voters whose votes an election awaits during the first tick after a start.
+
+        One of them may have continued without this server, and only its vote would reveal that fork.
+        """
         state = self.state
         if not state.config.version or state.running_ms - self._started_ms >= state.settings.tick_ms:
             return frozenset()

@@ -1,11 +1,14 @@
 """Describes the progress of servers. Heartbeats do not show it: a server may answer every Ping and be of no use.
 
-    for `sync_ms`, the server has      it                                    decided in
-    stored nothing of what waits       leaves, until its disk has caught up  `learning.learner`
-    lacked a committed txn             is dropped, until it has caught up    `leading.watchdog`
-    led, and committed nothing         steps down, and abstains for a while  `leading.watchdog`
+A server loses its role if one of these stalls lasts for `sync_ms`:
 
-The link on which such news would travel may be the very thing that is stuck. So it travels as a vote too.
+    the stall                              the server                            measured in
+    its disk finishes no write             leaves, until its disk has caught up  `learning.learner`
+    it lacks a committed txn               is dropped, until it has caught up    `leading.watchdog`
+    it leads, and can commit nothing       steps down, and abstains for a while  `leading.watchdog`
+
+The link between leader and learner may itself be stuck. So the leader also announces its decision in a vote, which
+travels on another connection.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from zkstore.consensus.settings import PeerSettings
 
 
 class StallKind(StrEnum):
-    """The three rows above."""
+    """The three kinds of stall in the module's table."""
 
     DISK = "disk"
     LAG = "lag"
@@ -35,8 +38,8 @@ class Stall(NamedTuple):
 class CatchUp(NamedTuple):
     """How far a learner has got with a snapshot, or with the log.
 
-    `total_bytes` is an estimate, and None if the leader has not said enough. `left_ms` is also None while the learner
-    gets no closer.
+    `total_bytes` is an estimate, and None if the leader has not yet said how much is left. `left_ms` is then None too,
+    and also while the remainder does not shrink.
     """
 
     done_bytes: int
@@ -51,7 +54,8 @@ class CatchUp(NamedTuple):
         amount = f"{self.done_bytes / 1e6:.1f} of about {self.total_bytes / 1e6:.1f} MB of {what}"
         if self.left_ms is None:
             return f"{amount}; it has not got closer yet"
-        return f"{amount}; about {-(-self.left_ms // 1000)} s are left"
+        left_s = (self.left_ms + 999) // 1000
+        return f"{amount}; about {left_s} s are left"
 
 
 @dataclass(slots=True)
@@ -77,7 +81,9 @@ class CatchUpMeter:
         self.received = received or Received()
         self._is_snapshot = is_snapshot
         self._done_bytes = self._done_units = self._left_units = 0
-        self._first: tuple[int, int] | None = None  # (when, units left)
+        # The largest remainder so far, and when it was reported. The speed is measured from there.
+        self._peak_units: int | None = None
+        self._peak_ms = 0
 
     def add(self, size_bytes: int, units: int) -> None:
         """Count what has arrived."""
@@ -94,23 +100,28 @@ class CatchUpMeter:
     def set_left(self, units: int, running_ms: int) -> None:
         """Record what is still to come."""
         self._left_units = units
-        if self._first is None or units > self._first[1]:
-            self._first = running_ms, units
+        if self._peak_units is None or units > self._peak_units:
+            self._peak_units = units
+            self._peak_ms = running_ms
 
     def read(self, running_ms: int) -> CatchUp:
         """Return the estimate."""
-        if self._first is None or not self._done_units:
+        if self._peak_units is None or not self._done_units:
             return CatchUp(self._done_bytes, None, None, self._is_snapshot)
-        (first_ms, first_units), left = self._first, self._left_units
+        left = self._left_units
         total_bytes = self._done_bytes + left * self._done_bytes // self._done_units
-        left_ms = left * (running_ms - first_ms) // (first_units - left) if left < first_units else None
-        return CatchUp(self._done_bytes, total_bytes, left_ms if left else 0, self._is_snapshot)
+        left_ms = None
+        if not left:
+            left_ms = 0
+        elif left < self._peak_units:
+            left_ms = left * (running_ms - self._peak_ms) // (self._peak_units - left)
+        return CatchUp(self._done_bytes, total_bytes, left_ms, self._is_snapshot)
 
 
 class Abstention:
     """Keeps a leader that has failed out of the next election, which it would often win with its uncommitted txns.
 
-    It votes again after a while, in case the others cannot do without it. That takes longer after each failure.
+    The server votes again after a while, in case the others have no quorum without it. Each failure doubles that time.
     """
 
     def __init__(self, settings: PeerSettings) -> None:
@@ -122,18 +133,20 @@ class Abstention:
     def begin(self, running_ms: int) -> None:
         """Abstain from now on."""
         self._duration_ms = min(2 * self._duration_ms, self._settings.silence_ms)
-        self._until_ms, self._announce_ms = running_ms + self._duration_ms, running_ms
+        self._until_ms = running_ms + self._duration_ms
+        self._announce_ms = running_ms
 
     def end(self) -> None:
         """Stop abstaining, because there is a leader."""
-        self._until_ms, self._duration_ms = None, self._settings.tick_ms
+        self._until_ms = None
+        self._duration_ms = self._settings.tick_ms
 
     def lasts(self, running_ms: int) -> bool:
         """Return whether the server abstains now."""
         return self._until_ms is not None and running_ms < self._until_ms
 
     def should_announce(self, running_ms: int) -> bool:
-        """Return whether to tell the other servers now. Those that have a leader reply with its name."""
+        """Return whether to announce the abstention now. Servers that have a leader reply with that leader's id."""
         if not self.lasts(running_ms) or running_ms < self._announce_ms:
             return False
         self._announce_ms = running_ms + self._settings.ping_ms

@@ -68,8 +68,12 @@ class Hierarchical:
         return frozenset().union(*self.groups)
 
     def has_quorum(self, ids: Set[int]) -> bool:
-        won = sum(sum(self.weight(server_id) for server_id in group & ids) * 2 > total for group, total in self._totals)
-        return won * 2 > len(self._totals)
+        groups_won = 0
+        for group, total in self._totals:
+            weight = sum(self.weight(server_id) for server_id in group & ids)
+            if weight * 2 > total:
+                groups_won += 1
+        return groups_won * 2 > len(self._totals)
 
     def weight(self, server_id: int) -> int:
         return self._weight_of.get(server_id, 0)
@@ -95,7 +99,10 @@ class Joint:
 
 @compiled
 def agreed_point(quorums: Quorums, points: Mapping[int, int]) -> int | None:
-    """Return the highest point that a quorum has reached, given each server's point, or None without a quorum."""
+    """Return the highest point that a quorum has reached, given each server's point, or None without a quorum.
+
+    A point is a zxid or a time. If three equal voters are at 9, 7 and 4, the result is 7.
+    """
     reached: set[int] = set()
     for server_id in sorted(points, key=points.__getitem__, reverse=True):
         reached.add(server_id)

@@ -20,7 +20,7 @@ class Reason(Enum):
     # Any server.
     DISK_FULL = "the disk is full: {}"
     DISK_ERROR = "disk error: {}"
-    ELECTION_FAILED = "{0}"
+    ELECTION_FAILED = "{0}"  # The 0 keeps this value distinct from that of BAD_MESSAGE.
     LATER_LEADER = "server {} leads the later epoch {}"
     MEMBERS_FORCED = "the set of voters has changed"
     FORKED = "its history has forked from that of other servers"
@@ -65,7 +65,10 @@ class Reason(Enum):
     SUCCESSOR_NAMED = "server {} hands leadership to server {}", Verdict.GONE
     LEADER_STEPPED_DOWN = "the leader, server {}, has stepped down", Verdict.FAILED
     LEADER_SILENT = "the leader, server {}, was silent for {} ms", Verdict.FAILED
-    LEADER_SUSPECTED = f"{LEADER_SILENT[0]}, and a quorum does not hear it", Verdict.GONE | Verdict.FAILED
+    LEADER_SUSPECTED = (
+        "the leader, server {}, was silent for {} ms, and a quorum does not hear it",
+        Verdict.GONE | Verdict.FAILED,
+    )
     LAGGING = "this server has fallen too far behind its leader, server {}"
     LEARNER_DISK_HUNG = "the disk has made no progress for {} ms, and {} bytes wait for it"
 

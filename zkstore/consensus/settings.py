@@ -15,7 +15,7 @@ SYNC_LIMIT_TICKS: Final = 5
 """Defaults of initLimit and syncLimit, as in Apache's sample configuration."""
 
 FOUNDING_TICKS: Final = 2
-"""Long enough for servers that start together, and short enough if only two of three are started."""
+"""How long new servers wait for the rest: enough if all start together, and bearable if only two of three start."""
 
 LATE_DISK_MS: Final = 20
 """While a write takes this long, a server applies what the others have committed without waiting for its own disk."""
@@ -30,9 +30,9 @@ RETRY_MS: Final = 50
 """The first pause before another dial or election."""
 
 USUAL_PAUSE_MS: Final = 500
-"""Any machine stands still for less now and then, however short its tick is."""
+"""Even a healthy machine pauses for up to this long now and then. Shorter silence means nothing, whatever the tick."""
 
-_RETRANSMISSION_MS: Final = 1_000  # The lowest limit that Linux accepts for the pause between two of them.
+_RETRANSMISSION_MS: Final = 1_000  # The lowest limit that Linux accepts for the pause between TCP retransmissions.
 
 
 class PeerSettings(NamedTuple):
@@ -55,7 +55,7 @@ class PeerSettings(NamedTuple):
         election: The timing of elections.
         local_members: The members in the local configuration if that applies (see `local_config`), else None. A leader
             proposes them once a quorum has the same ones.
-        removed_servers: The servers that `local_members` omits on purpose. They count as having the same ones.
+        removed_servers: The servers that `local_members` omits on purpose. They count as agreeing with it.
         reconfig_enabled: Whether clients may change the membership.
         ability: The protocol versions that this server speaks, and whether it pins the ensemble's version.
         epoch_counter_max: The zxid counter at which a leader starts a new epoch. It leaves room for pending txns.

@@ -123,16 +123,18 @@ class PeerState(Core):
     @property
     def is_lagging(self) -> bool:
         """Whether this server has lost its role because it has fallen behind."""
-        return self.last_stall is not None and self.last_stall[0] is StallKind.LAG
+        return self.last_stall is not None and self.last_stall.kind is StallKind.LAG
 
     def stall(self) -> Stall | None:
         """Return the lack of progress that keeps this server from doing its part, if any."""
         if self.is_disk_hung:
             return Stall(StallKind.DISK, self.disk_wait_ms)
-        return None if self.last_stall is None else Stall(self.last_stall[0], self.running_ms - self.last_stall[1])
+        if self.last_stall is None:
+            return None
+        return Stall(self.last_stall.kind, self.running_ms - self.last_stall.since_ms)
 
     def caught_up(self) -> Received | None:
-        """Return what this server has needed to catch up, if it is a learner."""
+        """Return how much this server has received in order to catch up, or None unless it is a learner."""
         return None if self.learner is None else self.learner.meter.received
 
     def catch_up(self) -> CatchUp | None:
@@ -177,7 +179,7 @@ class PeerState(Core):
                 handle.join.local_members_crc if handle.join is not None else 0,
                 handle.acks_ms,
                 handle.latency_ms(self.running_ms),
-                self.running_ms - handle.pings_ms[0][1] if handle.pings_ms else 0,
+                self.running_ms - handle.pings_ms[0].sent_ms if handle.pings_ms else 0,
             )
             for handle in self.leader.handlers()
         ]

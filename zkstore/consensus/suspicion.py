@@ -1,4 +1,4 @@
-"""Replaces a silent leader after about a tick, where elections cost no connection. Otherwise that takes `sync_ms`.
+"""Replaces a silent leader after about a tick, instead of `sync_ms`, if clients stay connected during elections.
 
 A learner that hears nothing keeps its link, and only tells the other voters so, with a vote for nobody. It leaves once
 a quorum of voters has no leader, or once a newer leader exists. So one bad link unseats nobody.
@@ -6,6 +6,10 @@ a quorum of voters has no leader, or once a newer leader exists. So one bad link
 That is a bet that the leader is dead. If it is soon back, the servers are merely slow, and more elections would only
 restart the sessions' timeouts again and again. So the learners become *patient*: like ZooKeeper's, they wait `sync_ms`
 for any leader. They stay patient until no leader has been silent for a while.
+
+For example, a tick is 2 s, and the leader freezes for 5 s. After 2 s both followers report the silence to each other,
+and elect a new leader. The old leader then returns without having restarted. So the servers become patient, and the
+next freeze of 5 s causes no election.
 """
 
 from __future__ import annotations
@@ -26,7 +30,8 @@ class Suspicion:
     """One server's view of whether its leader still works.
 
     Attributes:
-        session_timeout_ms_max: Patience outlasts this, so that dead sessions can end between two bets.
+        session_timeout_ms_max: The longest session timeout. Each election restarts the timeouts, so patience must last
+            longer than this, or dead clients' sessions might never expire.
     """
 
     def __init__(self, core: Core, election: FastLeaderElection) -> None:
@@ -51,7 +56,9 @@ class Suspicion:
             core.evidence.silent_leaders[learner.leader] = heard_ms
 
     def _on_back(self, server_id: int, *, was_dead: bool = False) -> None:
-        core, heard_ms = self._core, self._core.evidence.silent_leaders.pop(server_id, None)
+        """Become patient if a leader that we left for its silence is soon back, and has not restarted."""
+        core = self._core
+        heard_ms = core.evidence.silent_leaders.pop(server_id, None)
         if heard_ms is not None and core.running_ms - heard_ms < core.settings.silence_ms and not was_dead:
             self._be_patient()
 
@@ -74,10 +81,12 @@ class Suspicion:
         return learner.stage != DIALLING and (learner.is_established or not self._core.is_replacing_log)
 
     def _begin_ms(self, learner: Learner | None) -> int | None:
+        """Return when this learner begins to suspect its leader unless it hears from it, or None if it never does."""
         core, heard_ms = self._core, self._core.evidence.leader_heard_ms
         if learner is None or not self._listens(learner) or not core.keeps_connections:
             return None
-        # Patience goes by real time. On a server that is always late, it would outlast ZooKeeper's many times.
+        # Subtract our own pauses, so that the wait is in real time. A server that is paused again and again would
+        # otherwise wait many times as long as ZooKeeper does.
         patience_ms = core.settings.sync_ms - core.evidence.paused_ms if core.evidence.is_patient else 0
         return heard_ms + max(core.settings.suspicion_ms, patience_ms)
 
@@ -87,11 +96,13 @@ class Suspicion:
         heard_ms = role.heard_ms if isinstance(role, Leader) else core.evidence.leader_heard_ms
         if role.is_established and heard_ms is not None:
             core.evidence.on_led(heard_ms)
-            silent_ms, was_patient = core.running_ms - heard_ms + paused_ms, heard_ms < core.evidence.patient_until_ms
+            silent_ms = core.running_ms - heard_ms + paused_ms
+            was_patient = heard_ms < core.evidence.patient_until_ms
             if isinstance(role, Leader) and silent_ms >= core.settings.sync_ms:
                 core.evidence.patient_until_ms = 0
             elif isinstance(role, Leader) and silent_ms >= core.settings.suspicion_ms and was_patient:
-                self._be_patient()  # So do its followers. It passes that on to the servers that join it.
+                # The followers prolong their patience now. The leader keeps up, to pass it on to servers that join.
+                self._be_patient()
         return heard_ms
 
     def check(self, role: Leader | Learner | None, newest: Vote | None) -> None:
@@ -112,14 +123,17 @@ class Suspicion:
         if newest is not None and newest.adopted_epoch > role.epoch > 0:
             away_ms = core.running_ms - core.evidence.led_ms + core.evidence.paused_ms
             if isinstance(role, Leader) and away_ms < core.settings.sync_ms:
-                self._be_patient()  # It may join its successor before that knows that it is back.
+                # This leader was only slow. Its successor may not know that yet, and so may pass no patience on.
+                self._be_patient()
             core.leave(Reason.LATER_LEADER, newest.sender, newest.adopted_epoch)
         elif isinstance(role, Learner) and self.suspects(role):
             self._ask_voters(role)
 
     def _ask_voters(self, learner: Learner) -> None:
+        """Tell the other voters that the leader is silent, and leave it if a quorum has recently said the same."""
         core, settings = self._core, self._core.settings
-        since_ms, heard_ms = core.running_ms - settings.suspicion_ms // 2, core.evidence.leader_heard_ms
+        since_ms = core.running_ms - settings.suspicion_ms // 2
+        heard_ms = core.evidence.leader_heard_ms
         looking = {each for each, at_ms in core.evidence.looking_ms.items() if at_ms >= since_ms}
         if core.has_quorum({core.server_id, *looking}):
             core.leave(Reason.LEADER_SUSPECTED, learner.leader, core.running_ms - heard_ms)

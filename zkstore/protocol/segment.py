@@ -3,6 +3,16 @@
 Each segment contains the zxid and CRC of its predecessor, so a reader detects any gap or fork in the log. It also has
 a *digest*, the hash of the leader's tree at an earlier zxid, with which every server checks its own tree. Optional
 *origin notes* record which client made a change. `zkstore manual formats` has the layout.
+
+A segment's CRC covers its header, and so the predecessor's CRC. Two logs that have the same zxid and CRC at one point
+therefore agree on everything before that point. For example:
+
+    txns      prev_zxid   prev_crc   crc
+    1 to 3    0           0          A
+    4         3           A          B
+    5 to 9    4           B          C
+
+Invariants: a segment has at least one txn, and its zxids are consecutive, so only the first zxid is stored.
 """
 
 from __future__ import annotations
@@ -30,6 +40,7 @@ _LENGTH: Final = Struct(">I")
 _BODY_AT: Final = _HEADER.size + _CRC.size
 _VERSION_AT: Final = len(_MAGIC)
 _KIND_MAX: Final = max(RECORDS)
+_MULTI_TXNS_AT: Final = 4  # The index of a multi's inner txns, after the fields that every txn has.
 FORMAT_VERSION: Final = 2
 _WITHOUT_NOTES: Final = 1
 
@@ -68,11 +79,18 @@ def encode(
     assert txns, "a segment has at least one txn"
     assert prev_zxid < first_zxid, "a segment comes after the one before it"
     body = pack(txns)
-    version, noted = (FORMAT_VERSION, sized(pack(notes))) if notes else (_WITHOUT_NOTES, b"")
-    size = len(noted) + len(body)
+    if notes:
+        version = FORMAT_VERSION
+        packed_notes = sized(pack(notes))
+    else:
+        version = _WITHOUT_NOTES
+        packed_notes = b""
+
+    size = len(packed_notes) + len(body)
     header = _HEADER.pack(_MAGIC, version, prev_zxid, first_zxid, digest_zxid, digest, prev_crc, len(txns), size)
-    crc = crc32(body, crc32(header + noted))
-    last_zxid, data = first_zxid + len(txns) - 1, header + _CRC.pack(crc) + noted + body
+    crc = crc32(body, crc32(header + packed_notes))
+    data = header + _CRC.pack(crc) + packed_notes + body
+    last_zxid = first_zxid + len(txns) - 1
     return Segment(prev_zxid, first_zxid, last_zxid, digest_zxid, digest, prev_crc, crc, data)
 
 
@@ -103,6 +121,7 @@ def decode(data: bytes) -> Segment:
     magic, version, prev_zxid, first_zxid, digest_zxid, digest, prev_crc, count, body_bytes = _HEADER.unpack_from(data)
     if magic != _MAGIC:
         raise DamageError(f"this is not a segment: it begins with {magic!r}")
+    # Without the checksum, a flipped bit in the version would pass for a newer format instead of damage.
     if version > FORMAT_VERSION and _has_right_checksum(data):
         what = f"a segment at zxid {first_zxid:#x} has format {version}"
         raise _too_new(f"{what}; this zkstore reads 1 to {FORMAT_VERSION}")
@@ -195,7 +214,7 @@ def txn(fields: tuple[Any, ...]) -> Txn:
     """Build a txn from its raw fields. Malformed fields raise a built-in exception."""
     kind = fields[0]
     if kind == MULTI:
-        fields = (*fields[:4], tuple([txn(each) for each in fields[4]]))
+        fields = (*fields[:_MULTI_TXNS_AT], tuple([txn(each) for each in fields[_MULTI_TXNS_AT]]))
     if type(kind) is int and kind > _KIND_MAX:
         raise _too_new(f"there is a txn of kind {kind}, and this zkstore knows 1 to {_KIND_MAX}")
     record = RECORDS[kind]

@@ -1,11 +1,12 @@
 """Keeps a live connection to every other member, and chooses the one that carries a vote.
 
 Each server dials every other one and sends on its own connection, so two servers need not agree on which to keep. While
-that one is missing or in doubt, the connection that the other side has dialled is used instead.
+its own connection is missing or slow to answer, a server uses the connection that the other side has dialled.
 
 TCP cannot tell whether a connection lives: a proxy acknowledges what it will never deliver. So both ends send
 heartbeats, which also keep firewalls from forgetting the connection. Silence is counted in heartbeats, not in seconds,
-so that a server that has stood still does not blame the others. Links have the Pings of `consensus` instead.
+so that a server that was paused does not blame the others. The links between a leader and its learners are separate
+connections, which the leader's Pings check.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ Connection = TypeVar("Connection", bound=Hashable)
 Connection_contra = TypeVar("Connection_contra", contravariant=True)
 
 HEARTBEAT: Final = Query(QUERY, 1 << 62, b"")
-"""An empty query, under a ticket that no other reaches. Release 0.4.0 refuses it, which is answer enough."""
+"""An empty query with a ticket that no real query reaches. Release 0.4.0 refuses it, and that counts as a reply."""
 
 _HEARTBEAT_REPLY: Final = QueryReply(QUERY_REPLY, HEARTBEAT.ticket, "", b"")
 _BEATS_PER_SYNC_LIMIT: Final = 10
@@ -33,7 +34,7 @@ class Chance(Protocol):
     """The source of jitter, such as a `random.Random`."""
 
     def uniform(self, a: float, b: float) -> float:
-        """Return a number between the two."""
+        """Return a random number between `a` and `b`."""
 
 
 class Transport(Protocol[Connection_contra]):
@@ -43,7 +44,7 @@ class Transport(Protocol[Connection_contra]):
         """Begin a dial. Report it later with `opened` or `dial_failed`."""
 
     def is_congested(self, connection: Connection_contra) -> bool:
-        """Return whether earlier messages still wait to be sent. Call `send_pending` once they are."""
+        """Return whether earlier messages still wait to be sent. Call `send_pending` once they have left."""
 
     def send(self, connection: Connection_contra, message: Message) -> None:
         """Queue a message."""
@@ -78,8 +79,9 @@ class _Health:
     """The state of an open connection.
 
     Attributes:
-        unconfirmed: the server's newest vote, if it was sent here and may not have arrived.
-        confirms: the reply that is awaited will show that it has.
+        is_in_doubt: the reply to the last heartbeat is late.
+        unconfirmed: our newest vote for that server, if it was sent on this connection and may not have arrived.
+        confirms: the pending heartbeat was sent after `unconfirmed`, so its reply proves that the vote has arrived.
     """
 
     server_id: int
@@ -92,7 +94,7 @@ class _Health:
 
 
 class GossipState(Generic[Connection]):
-    """One server's gossip connections. Call `tick` at `due_s`, which any call that takes the time may move.
+    """One server's gossip connections. Call `tick` at `due_s`. Any method with a `now_s` may change `due_s`.
 
     Attributes:
         dialled, accepted: the open connections, by the other server's id.
@@ -148,9 +150,9 @@ class GossipState(Generic[Connection]):
         self, connection: Connection, server_id: int, now_s: float, *, is_dialled: bool, has_heartbeat: bool
     ) -> Connection | None:
         """Register a connection after its handshake. Return the one that it replaces, which the caller closes."""
-        lane = self.dialled if is_dialled else self.accepted
-        replaced = lane.get(server_id)
-        lane[server_id] = connection
+        by_server = self.dialled if is_dialled else self.accepted
+        replaced = by_server.get(server_id)
+        by_server[server_id] = connection
         self._health[connection] = _Health(server_id, has_heartbeat)
         if is_dialled and server_id in self._backoffs:
             self._backoffs[server_id].reset()
@@ -217,7 +219,7 @@ class GossipState(Generic[Connection]):
     # --- votes ------------------------------------------------------------------------------------
 
     def connection_to(self, server_id: int) -> Connection | None:
-        """Return the connection on which to send to a server."""
+        """Return the connection on which to send to a server: one that is not in doubt if possible, and ours first."""
         return min(self._connections(server_id), key=self.is_in_doubt, default=None)
 
     def send_vote(self, to: int, vote: Vote) -> None:
@@ -231,14 +233,16 @@ class GossipState(Generic[Connection]):
         """Send the server's pending vote, if a connection is ready for it."""
         connection = self.connection_to(server_id) if server_id in self._votes else None
         if connection is not None and not self._transport.is_congested(connection):
-            health, vote = self._health[connection], self._votes.pop(server_id)
-            health.unconfirmed, health.confirms = vote, False
+            health = self._health[connection]
+            vote = self._votes.pop(server_id)
+            health.unconfirmed = vote
+            health.confirms = False
             self._transport.send(connection, vote)
 
     def _send_again(self, health: _Health) -> None:
-        """Send a vote that may be lost on another connection. The election would repeat it only after seconds."""
+        """Resend a vote that this connection may have lost. The election itself would repeat it only after seconds."""
         if health.unconfirmed is not None:
             self.send_vote(health.server_id, health.unconfirmed)
 
     def _connections(self, server_id: int) -> list[Connection]:
-        return [lane[server_id] for lane in (self.dialled, self.accepted) if server_id in lane]
+        return [by_server[server_id] for by_server in (self.dialled, self.accepted) if server_id in by_server]

@@ -1,7 +1,7 @@
-"""What the name servers have last said of each host.
+"""A cache of the last DNS answer for each host.
 
 An answer stays until another one replaces it. A server's address changes far more rarely than name servers fail, and
-the handshake finds out if another server has taken it.
+the handshake finds out if another server has taken the address.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 HOSTS_MAX: Final = 1024
-"""Callers announce names of their own, so the number needs a bound."""
+"""A server that connects can announce any host name for itself, so the cache needs a bound."""
 
 
 class HostEntry(NamedTuple):
@@ -43,12 +43,13 @@ class HostCache:
         return self.entries.get(host) or HostEntry(() if is_name(host) else (host,))
 
     def begin_lookup(self, host: str) -> bool:
-        """Return whether the caller is to look the host up, and to report the result however late it comes."""
+        """Return whether the caller must look the host up. If so, it must report the result, however late."""
         entry = self[host]
         if entry.is_pending or not is_name(host):
             return False
-        others = [each for each in self.entries.items() if each[0] != host]
-        self.entries = dict([*others[1 - HOSTS_MAX :], (host, entry._replace(is_pending=True))])
+        others = [(name, other) for name, other in self.entries.items() if name != host]
+        newest_others = others[-(HOSTS_MAX - 1) :]
+        self.entries = dict([*newest_others, (host, entry._replace(is_pending=True))])
         return True
 
     def resolved(self, host: str, ips: Iterable[str]) -> None:

@@ -24,7 +24,7 @@ _DEMOTED_MAX: Final = 64
 
 
 class Target(NamedTuple):
-    """An IP address at which to try `host`. It `is_guess` if no name server has ever given it."""
+    """An IP address at which to try `host`. `is_guess` means that DNS did not supply it: see `called_from`."""
 
     host: str
     ip: str
@@ -42,7 +42,7 @@ class Destination:
         self._demoted: list[Target] = []
 
     def called_from(self, ip: str) -> None:
-        """Record where an admitted connection of the server came from. It is tried while its name does not resolve."""
+        """Record the IP address from which the server has connected to us. We dial it while DNS has no answer."""
         self._caller_ip = ip if is_routable(ip) else ""
 
     def prefer(self, target: Target) -> None:
@@ -51,7 +51,10 @@ class Destination:
         self._preferred = None if target.is_guess else target
 
     def demote(self, target: Target) -> None:
-        """Try a target last from now on. A proxy accepts for a dead address too, which would win every race."""
+        """Try a target last from now on.
+
+        A proxy accepts connections even if the server behind it is dead, so its address could win every race.
+        """
         self._demoted = [*(each for each in self._demoted if each != target), target][-_DEMOTED_MAX:]
 
     def targets(self, hosts: HostCache, *, awaits_lookups: bool) -> list[Target]:
@@ -59,10 +62,12 @@ class Destination:
         found = []
         for host, port in self.addresses:
             entry = hosts[host]
-            if not (entry.is_pending and awaits_lookups):
-                found += [Target(host, ip, port) for ip in entry.ips]
-                if entry.problem and self._caller_ip not in ("", *entry.ips):
-                    found.append(Target(host, self._caller_ip, port, is_guess=True))
+            if entry.is_pending and awaits_lookups:
+                continue
+            found += [Target(host, ip, port) for ip in entry.ips]
+            if entry.problem and self._caller_ip and self._caller_ip not in entry.ips:
+                found.append(Target(host, self._caller_ip, port, is_guess=True))
+
         ranks = {self._preferred: -1} | {target: rank for rank, target in enumerate(self._demoted, 1)}
         return sorted(found, key=lambda target: (ranks.get(target, 0), target.is_guess))
 
@@ -88,12 +93,14 @@ class Race:
     def step(self, now_s: float) -> Target | None:
         """Return the target to connect to now, if any."""
         awaits_lookups = now_s < self._lookups_due_s
-        # Look at these before the targets, so that no answer of another thread is missed by both.
+        # Read the entries before the targets. If another thread stores an answer in between, the answer then counts as
+        # still expected. In the other order it would be missed, and the dial could fail early.
         entries = [self._hosts[host] for host, _ in self._destination.addresses]
         expects_more = any(entry.is_pending and (awaits_lookups or not entry.ips) for entry in entries)
         targets = self._destination.targets(self._hosts, awaits_lookups=awaits_lookups)
         target = next((each for each in targets if each not in self._errors), None)
-        if now_s >= self._deadline_s or (target is None and not expects_more and all(self._errors.values())):
+        have_all_failed = target is None and not expects_more and all(self._errors.values())
+        if now_s >= self._deadline_s or have_all_failed:
             self._give_up()
             return None
         if target is not None and now_s >= self._next_attempt_s:

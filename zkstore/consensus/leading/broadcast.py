@@ -7,6 +7,15 @@ configuration are needed. A standalone server uses the same code, with itself as
 Where the leader and one follower are a quorum, as in an ensemble of three, the leader acknowledges to that follower
 too. The follower then commits without waiting for its Ack to reach the leader and for a Commit to come back. So it may
 apply a txn before the leader does, which is why a client's `sync` also waits for uncommitted proposals.
+
+Invariants:
+
+- Zxids have no gaps within an epoch, and each segment names the position of the segment before it.
+- Segments are committed whole and in order.
+- A server's entry in `acked` covers only what is on its disk, and only after the server has adopted this epoch.
+
+For example, five voters have acknowledged up to the zxids 9, 9, 7, 4 and 4. Three of them have everything up to 7, so 7
+is committed. It does not matter whether the leader is among those three.
 """
 
 from __future__ import annotations
@@ -79,11 +88,15 @@ class Broadcast:
     @compiled
     def propose(self, segment: Segment, new_config: Membership | None) -> None:
         """Append a segment to the log. If it is a reconfiguration, `new_config` is the resulting membership."""
-        core, epoch = self._core, self._epoch
+        core = self._core
+        epoch = self._epoch
         assert (segment.prev_zxid, segment.prev_crc) == core.end, "a proposal follows the one before"
-        first = core.end.zxid + 1 if not epoch or epoch_of(core.end.zxid) == epoch else make(epoch, 1)
+        end_zxid = core.end.zxid
+        continues_epoch = not epoch or epoch_of(end_zxid) == epoch
+        first = end_zxid + 1 if continues_epoch else make(epoch, 1)
         assert segment.first_zxid == first, f"the next zxid is {first:#x}, not {segment.first_zxid:#x}"
         if new_config is not None:
+            # With two changes pending, a quorum of the oldest members and one of the newest need not share a server.
             assert core.pending is None, "one reconfiguration at a time"
             assert segment.first_zxid == segment.last_zxid, "a reconfiguration stands alone in its segment"
             core.config_logged(new_config, segment.last_zxid)
@@ -99,7 +112,11 @@ class Broadcast:
 
     @compiled
     def count(self, handle: LearnerHandler) -> None:
-        """Count a learner's acknowledgement, provided that it has adopted the epoch and may vote."""
+        """Count a learner's acknowledgement, provided that it has adopted the epoch and may vote.
+
+        A learner that has not adopted the epoch could lose the next election to a log that lacks these txns. A learner
+        without a vote may have forgotten a promise to a rival leader.
+        """
         if handle.has_adopted and handle.has_vote:
             before = self.acked.get(handle.server_id, 0)
             self.acked[handle.server_id] = max(before, handle.acked_zxid)
@@ -147,13 +164,14 @@ class Broadcast:
             if len(config.voters) == 1 and core.server_id in config.voters:
                 return self.acked[core.server_id]
             return self._agreed(config)
-        zxid, pending = core.pending
-        old = self._agreed(core.config)
-        if old < zxid:
-            return old
-        both = min(old, self._agreed(pending))
+        change = core.pending
+        by_old_voters = self._agreed(core.config)
+        if by_old_voters < change.zxid:
+            return by_old_voters
+        # From the reconfiguration on, the new voters must have a txn too. They will elect leaders on their own.
+        by_both = min(by_old_voters, self._agreed(change.config))
         # Txns before the reconfiguration need only the old quorum. A reconfiguration has its own segment.
-        return both if both >= zxid else zxid - 1
+        return by_both if by_both >= change.zxid else change.zxid - 1
 
     @compiled
     def _agreed(self, config: Membership) -> int:
@@ -175,7 +193,8 @@ class Broadcast:
         """Return the last end of an in-flight segment that a quorum has, or None if the commit point cannot advance."""
         if self._core.known_committed == self._core.end.zxid:
             return None
-        agreed, end = self.agreed_zxid(), 0
+        agreed = self.agreed_zxid()
+        end = 0
         for segment in self.in_flight:
             if segment.last_zxid > agreed:
                 break

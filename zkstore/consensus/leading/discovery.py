@@ -7,6 +7,16 @@
 
 A learner that had already promised this epoch does not count, because it may have promised it to another leader.
 Neither does a learner that may have lost its promises; see `consensus.enrolment`.
+
+Any two quorums share a server, which gives three invariants:
+
+- An epoch has at most one leader, because each server's promise of that epoch counts only once.
+- An earlier leader gets no new txn onto a quorum, because a server that has promised no longer follows it.
+- The leader has every committed txn. Some server of its quorum has the txn, and the leader gives up if that server's
+  history is newer than its own.
+
+For example, the leader has promised epoch 4, and a follower joins that has promised 6 in a failed election. The new
+epoch is 7. If both have adopted epoch 4, but the follower's log is longer, the leader steps down.
 """
 
 from __future__ import annotations
@@ -70,6 +80,7 @@ class Discovery:
         if self.kind is None:
             self._took_part.update(self._enrolments())
             return
+
         joins = []
         for handle in self._handles.values():
             if handle.join is not None:
@@ -79,43 +90,54 @@ class Discovery:
         if self.kind != QUORUM:
             enrolments = self._enrolments()
             self._needed = set(enrolments)
-            what = (
-                "a new ensemble begins"
-                if not core.end.zxid or {*enrolments.values()} == {FRESH}
-                else "a new epoch begins"
-            )
+            is_new_ensemble = not core.end.zxid or set(enrolments.values()) == {FRESH}
+            what = "a new ensemble begins" if is_new_ensemble else "a new epoch begins"
             core.log(f"{what} with {self.kind}: {', '.join(map(str, sorted(self._needed)))}")
+
         self.epoch = max([core.promised_epoch, core.highest_promise, *(join.promised_epoch for join in joins)]) + 1
         if self.epoch > limits.EPOCH_MAX:
             core.stop("I2", core.end.zxid, f"epoch {self.epoch} is above {limits.EPOCH_MAX}: no epochs are left")
             return
         self.phase = PROMISING
         self.note_step()
-        # As with a ballot's value in Paxos, the ensemble id that came with the highest promise wins.
-        known = [(core.promised_epoch, core.ensemble_id or b"")]
-        if core.adopted_epoch == 0 or core.ensemble_id is None:
-            known += [(join.promised_epoch, join.ensemble_id) for join in joins]
-        newest_id = max(((epoch, ensemble_id) for epoch, ensemble_id in known if ensemble_id), default=(0, b""))[1]
-        self._ensemble_id = newest_id or core.settings.fresh_ensemble_id
+        self._ensemble_id = self._choose_ensemble_id(joins)
         if self._ensemble_id != core.ensemble_id:
             core.set_ensemble_id(self._ensemble_id)
+        # NewEpoch waits for this write. Otherwise this server could crash, and promise the same epoch to a rival.
         core.promise(self.epoch)
 
+    def _choose_ensemble_id(self, joins: list[Join]) -> bytes:
+        """Return the ensemble's id. A server that has an id and has adopted an epoch keeps its id.
+
+        Otherwise the id that came with the highest promise wins, as a ballot's value does in Paxos.
+        """
+        core = self._core
+        promises = [(core.promised_epoch, core.ensemble_id)]
+        if core.adopted_epoch == 0 or core.ensemble_id is None:
+            promises += [(join.promised_epoch, join.ensemble_id) for join in joins]
+        with_ids = [(epoch, ensemble_id) for epoch, ensemble_id in promises if ensemble_id]
+        if not with_ids:
+            return core.settings.fresh_ensemble_id
+        _, newest_id = max(with_ids)
+        return newest_id
+
     def note_step(self) -> None:
-        """Restart the timer. On slow disks, the steps together take longer than any one limit."""
+        """Restart the timeout. Each step has its own, because on slow disks all steps together can exceed `init_ms`."""
         self._since_ms = self._core.running_ms
 
     def tick(self) -> None:
         """Check whether a founding quorum has waited long enough, and give up if a step takes `init_ms`.
 
-        If the voters do not even join, they may be unable to dial this server, and another one should try sooner.
+        If the voters do not even join, they may be unable to dial this server, so it gives up sooner.
         """
         core, settings = self._core, self._core.settings
         limit_ms = settings.init_ms if self.had_participants else settings.dial_ms_max
         if core.running_ms - self._since_ms < limit_ms:
             self.gather()
             return
-        obstacle = self._obstacle() and f"; {self._obstacle()}"
+        obstacle = self._obstacle()
+        if obstacle:
+            obstacle = f"; {obstacle}"
         if self.phase == GATHERING:
             core.leave(Reason.NO_DISCOVERY, limit_ms, obstacle)
         else:
@@ -124,7 +146,8 @@ class Discovery:
 
     def _kind(self) -> str | None:
         """Return the kind of quorum that has joined, or None if there is none yet."""
-        core, enrolments = self._core, self._enrolments()
+        core = self._core
+        enrolments = self._enrolments()
         if core.has_quorum({server_id for server_id, known in enrolments.items() if known == ENROLLED}):
             return QUORUM
         known = set(enrolments.values())
@@ -139,11 +162,13 @@ class Discovery:
         """Return the enrolment state that each participating voter reports."""
         core = self._core
         enrolments = {}
-        for join in (handle.join for handle in self._handles.values()):
+        for handle in self._handles.values():
+            join = handle.join
             if join is not None and core.is_voter(join.server_id):
-                # A server that is no founder waits for data, which this one has if it was standalone or restored.
-                has_waited = join.enrolment == LEARNING and join.lineage is not None and not join.lineage.last_zxid
-                enrolments[join.server_id] = FRESH if has_waited and core.end.zxid else join.enrolment
+                # An empty server that may not found an ensemble waits for a leader with data. It counts as FRESH if
+                # this leader has data, for example from a restore or from running standalone.
+                awaits_data = join.enrolment == LEARNING and join.lineage is not None and not join.lineage.last_zxid
+                enrolments[join.server_id] = FRESH if awaits_data and core.end.zxid else join.enrolment
         if core.is_voter(core.server_id):
             enrolments[core.server_id] = core.declared_enrolment
         return enrolments
@@ -183,7 +208,7 @@ class Discovery:
         return self.phase != GATHERING or self._core.has_quorum(set(self._took_part))
 
     def needs(self, server_id: int) -> bool:
-        """Return whether the epoch was chosen with this server, which may vote only for that reason."""
+        """Return whether the epoch was chosen without a quorum of enrolled servers, and relies on this participant."""
         return server_id in self._needed
 
     @property
@@ -239,9 +264,12 @@ class Discovery:
         handle.point = LogPosition(ack.last_zxid, ack.last_crc)
         if self.phase != ASKING:
             return
-        # Txns that only zero-weight servers hold were never committed, and such servers cannot be elected.
+        # An adopted epoch of -1 means that the promise must not count, for example because it was made before.
         if ack.adopted_epoch >= 0 and handle.has_vote:
-            theirs, ours = (ack.adopted_epoch, ack.last_zxid), (core.adopted_epoch, core.end.zxid)
+            theirs = (ack.adopted_epoch, ack.last_zxid)
+            ours = (core.adopted_epoch, core.end.zxid)
+            # A newer history may hold committed txns, which synchronisation would truncate. Servers without weight are
+            # exempt: txns that only they hold were never committed, and they cannot be elected.
             if core.has_weight(handle.server_id) and theirs > ours:
                 core.leave(Reason.NEWER_HISTORY, handle.server_id, *theirs, *ours)
                 return
@@ -249,6 +277,7 @@ class Discovery:
         self._count()
 
     def _count(self) -> None:
+        """Adopt the epoch once enough promises count. Give up if a quorum has replied, but too few promises count."""
         core = self._core
         if self._is_enough(self._acks):
             self.phase = ADOPTING

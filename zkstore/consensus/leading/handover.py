@@ -1,8 +1,10 @@
 """Handover: a leader passes its role to a follower of its choice, so that the election takes only a moment.
 
 A leader does so when it stops, when it loses its vote, when the operator names a successor, and when its disk stays
-slow. The followers are a quorum, and commit without that disk. So where an election closes the clients' connections,
-the leader stays unless its disk holds up writes or stands still.
+slow. A slow disk is not urgent, because the followers are a quorum and commit without it. So if an election would close
+the clients' connections, the leader stays unless its disk holds up writes or makes no progress at all.
+
+Safety does not depend on a handover: the successor runs discovery like any other leader.
 """
 
 from __future__ import annotations
@@ -20,8 +22,8 @@ from zkstore.protocol.messages import HAND_OVER, HandOver
 OFFER_MS: Final = 500
 """How long writes may wait for a successor, if the leader could also go on."""
 
-_SLOWER_FACTOR: Final = 4  # A disk is slow only beside followers that are this many times as fast.
-_SUCCESSOR_FACTOR: Final = 12  # A successor is this many times as patient with its own disk, to avoid a ping-pong.
+_SLOWER_FACTOR: Final = 4  # The leader's disk counts as slow only if the followers are this many times as fast.
+_SUCCESSOR_FACTOR: Final = 12  # A successor tolerates a slow disk this many times as long, so handovers stay rare.
 
 
 class Handover:
@@ -77,20 +79,22 @@ class Handover:
             for handle in self._handles.values():
                 if handle.is_up_to_date:
                     core.send(handle.link, HandOver(HAND_OVER, min(ready)))
-            core.slow_disk_handovers += self._is_for_slow_disk
+            if self._is_for_slow_disk:
+                core.slow_disk_handovers += 1
             core.leave(Reason.HANDED_OVER, first_choice=min(ready))
         elif not core.config.voters - {core.server_id}:
             core.leave(Reason.NO_OTHER_VOTER)
 
     def _candidates(self) -> Set[int]:
-        """Return the followers that may take over. A slow one, or a failed leader, qualifies only as the last."""
+        """Return the followers that may take over. Slow followers and the last failed leader are a last resort."""
         core = self._core
         followers = follower_latencies_ms(core, self._handles)
         electable = {each for each in followers if core.config.weight(each) > 0}
         if self._offered_to is not None:
             return electable & self._offered_to
         fast = {each for each in electable if followers[each] < SLOW_DISK_MS} or electable
-        return fast - {core.evidence.failed_leader} or fast
+        reliable = fast - {core.evidence.failed_leader}
+        return reliable or fast
 
 
 class DiskMonitor:
@@ -119,15 +123,19 @@ class DiskMonitor:
 
     def tick(self) -> None:
         """Compare the disk with the followers, and start a handover if it is due."""
-        core, latency_ms = self._core, self._core.disk_latency_ms
-        passed_ms, self._checked_ms = core.running_ms - self._checked_ms, core.running_ms
+        core = self._core
+        latency_ms = core.disk_latency_ms
+        passed_ms = core.running_ms - self._checked_ms
+        self._checked_ms = core.running_ms
+
         followers = follower_latencies_ms(core, self._handles) if latency_ms >= SLOW_DISK_MS else {}
         faster = {each for each in followers if followers[each] * _SLOWER_FACTOR <= latency_ms}
         if not core.has_quorum(faster):
             self._slow_ms = 0
             return
         if not core.is_disk_idle:
-            self._slow_ms += min(passed_ms, core.settings.ping_ms)  # A handover skips this method.
+            # This method is not called during a handover, and that time must not count.
+            self._slow_ms += min(passed_ms, core.settings.ping_ms)
         blocks_writes = core.disk_wait_ms >= STALLED_DISK_MS and not self._broadcast.has_room
         stands_still = min(self._slow_ms, core.disk_wait_ms) >= core.settings.sync_ms
         if (self._slow_ms >= self._patience_ms and core.keeps_connections) or blocks_writes or stands_still:

@@ -2,7 +2,9 @@
 
 The leader sends a numbered Ping every half tick. A learner that echoes the number has not followed another leader in
 the meantime. So when a quorum echoes a Ping that was sent after a request, no other server led at the time of that
-request. Such checks overlap, so that none waits for another's round trip. Those of one millisecond share a Ping.
+request. Without this check, a deposed leader could answer a client's `sync` from an outdated tree.
+
+Checks overlap, so that none waits for another's round trip. Checks that begin in the same millisecond share a Ping.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from typing import final
 
 from zkstore.consensus.core import Core
 from zkstore.consensus.effects import Confirmed
-from zkstore.consensus.leading.learner_handler import WAITING, LearnerHandler
+from zkstore.consensus.leading.learner_handler import WAITING, LearnerHandler, SentPing
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol.messages import PING, Ping
 
@@ -57,7 +59,7 @@ class Heartbeats:
             if handle.stage != WAITING:
                 committed = min(core.known_committed, handle.committed_limit)
                 handle.sent_committed = max(handle.sent_committed, committed)
-                handle.pings_ms.append((self._probe, core.running_ms))
+                handle.pings_ms.append(SentPing(self._probe, core.running_ms))
                 core.send(handle.link, Ping(PING, self._probe, committed))
 
     def was_sent(self, probe: int) -> bool:
@@ -92,7 +94,7 @@ class Heartbeats:
 
     @compiled
     def send_check(self) -> None:
-        """Send the Ping that a check waits for, unless one of this millisecond is still in flight."""
+        """Send the Ping that a check waits for, unless a Ping from this millisecond is still in flight."""
         if self.has_unsent_check and (not self._probes or self._core.running_ms > self._pinged_ms):
             self.ping()
 

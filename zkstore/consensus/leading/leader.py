@@ -5,6 +5,12 @@
     ACTIVE       the epoch is established, and the leader proposes
 
 An acknowledgement means that the data is on the learner's disk, so it still counts after the link breaks.
+
+Invariants:
+
+- The leader proposes nothing until a quorum has adopted its epoch, and with it the leader's whole log.
+- The leader never truncates its own log, and never reuses a zxid that a learner may have seen.
+- A learner serves clients only once it has all txns that were committed when it adopted the epoch.
 """
 
 from __future__ import annotations
@@ -15,7 +21,7 @@ from typing import Final, final
 
 from zkstore import limits
 from zkstore.consensus import forks
-from zkstore.consensus.core import Core
+from zkstore.consensus.core import Core, LastStall
 from zkstore.consensus.effects import Adopt, Append, DiskEffect, Lead, Promise, ProposeNoop, Relay
 from zkstore.consensus.leading.broadcast import Broadcast
 from zkstore.consensus.leading.discovery import GATHERING, Discovery
@@ -60,8 +66,8 @@ ACTIVE: Final = 2
 class Leader:
     """The role of a server that leads, or has been elected to lead.
 
-    `is_successor` means that the last leader has handed over to it. `is_first_try` means that no election has failed
-    here since there was a leader.
+    `is_successor` means that the last leader has handed over to this server. `is_first_try` means that this server has
+    seen no election fail since it last had a leader.
 
     Attributes:
         phase: One of the phases above.
@@ -198,7 +204,9 @@ class Leader:
         if type(message) in RELAYED:
             self.core.effects.append(Relay(handle.link, handle.server_id, message))
             return None
-        return self._ponged(handle, message) if type(message) is Pong else self._dispatch_joining(handle, message)
+        if type(message) is Pong:
+            return self._ponged(handle, message)
+        return self._dispatch_joining(handle, message)
 
     def _dispatch_joining(self, handle: LearnerHandler, message: LinkMessage) -> str | None:
         match message:
@@ -245,7 +253,10 @@ class Leader:
         return self._discovery.send_new_epoch(handle)
 
     def _fork_reason(self, join: Join) -> str | None:
-        """Return why a server's history keeps it out, or None. This comes before its promise can end the epoch."""
+        """Return why a joining server's history rules it out, or None.
+
+        This check comes first. Otherwise a forked server's high promise would end the epoch of a healthy ensemble.
+        """
         core = self.core
         if core.is_forked_from(join.server_id, join.lineage):
             return f"the histories of servers {join.server_id} and {core.server_id} have forked"
@@ -255,25 +266,29 @@ class Leader:
         return None
 
     def _is_behind(self, other: Lineage) -> bool:
+        """Return whether another server has a later epoch or later commits than this established leader."""
         return self.phase == ACTIVE and (other.adopted_epoch > self.epoch or other.committed_zxid > self.core.end.zxid)
 
     def outlive(self, server_id: int, other: Lineage) -> None:
-        """Show another history that this one goes on, where the logs do not show that yet.
+        """Make sure that this leader's history prevails over another server's, if the logs do not yet show that.
 
-        Once a no-op is committed, no restart or election can take the other for this one's continuation, and a side
-        that has forced new members gives way. If this leader is merely deposed, it is never committed.
+        The leader proposes a no-op. Once that is committed, the other history lacks a committed txn, so no restart or
+        election can mistake it for the continuation of ours. The commit also proves our quorum to a side that has
+        forced new members. If this leader has merely been deposed, the no-op is never committed.
         """
-        core, peer = self.core, self.core.forked.by_id.get(server_id)
+        core = self.core
+        peer = core.forked.by_id.get(server_id)
         if self.phase != ACTIVE or core.forked.must_wait:
             return
         if peer is None:
             if self._is_behind(other):
                 core.effects.append(ProposeNoop())
-        elif peer.fork == forks.Fork(forks.ForkKind.FORCED):
+        elif peer.fork == forks.Fork(forks.ForkKind.FORCED, is_here=False):
             if peer.ours and peer.theirs and peer.lineage and not peer.lineage.is_waiting:
                 core.effects.append(ProposeNoop())
         elif peer.fork.kind is forks.ForkKind.FORCED and peer.theirs == forks.NO_WRITES and not other.has_leader:
-            # Neither the omitted servers nor their clients can go back to a lower epoch or zxid.
+            # Our side has forced new members, and the omitted server could rejoin. But neither that server nor its
+            # clients can go back to a lower epoch or zxid, so we may need a new epoch first.
             is_ahead = other.promised_epoch > self.epoch or other.last_zxid > max(core.end.zxid, self.epoch << 32)
             if is_ahead and other.promised_epoch <= self.epoch + forks.EPOCH_GAP_MAX:
                 core.highest_promise = max(core.highest_promise, other.promised_epoch)
@@ -282,6 +297,7 @@ class Leader:
     def _own_adopted(self) -> None:
         """Start synchronisation. The epoch is adopted on our disk, so its initial history is fixed."""
         core = self.core
+        assert core.adopted_epoch == self.epoch, "a leader adopts its epoch before it changes a learner's log"
         self.phase = SYNCING
         self.watchdog.note_progress()
         self._sync = Synchronisation(core, self._handles, self.broadcast, self.epoch)
@@ -337,25 +353,29 @@ class Leader:
     def _send_up_to_date(self, handle: LearnerHandler) -> None:
         """Send UpToDate once the learner has been sent everything that was committed when it adopted the epoch.
 
-        Otherwise clients could read a tree that is hours old from a server that is still catching up. Its lag has to be
-        well within the limit, or it would take clients only to lose them again.
+        Otherwise clients could read a tree that is hours old from a server that is still catching up. The learner's lag
+        must also be well within the limit, or it would accept clients only to be dropped again.
         """
-        is_here = handle.has_adopted and handle.committed_limit >= handle.serve_from_zxid
-        if self.phase != ACTIVE or handle.is_up_to_date or not is_here:
+        has_caught_up = handle.has_adopted and handle.committed_limit >= handle.serve_from_zxid
+        if self.phase != ACTIVE or handle.is_up_to_date or not has_caught_up:
             return
         if self.watchdog.lag_ms(handle) > self.core.settings.sync_ms // 2:
             return
         handle.is_up_to_date = True
         committed = min(self.core.known_committed, handle.committed_limit)
         handle.sent_committed = max(handle.sent_committed, committed)
-        patient_ms = self.core.evidence.patient_until_ms - self.core.running_ms  # A new process has seen no stall.
+        # Pass our patience on (see `suspicion`), because a learner that has just started has seen no stall itself.
+        patient_ms = self.core.evidence.patient_until_ms - self.core.running_ms
         is_told = patient_ms > 0 and self.core.version_with(handle.server_id) >= RELEASE_0_8
         self.core.send(handle.link, UpToDate(UP_TO_DATE, self.epoch, committed, patient_ms if is_told else None))
         self.core.log(f"server {handle.server_id} is in sync")
         self._enrol(handle)
 
     def _enrol(self, handle: LearnerHandler) -> None:
-        """Let a synced learner vote, once a quorum of other servers holds something that started after it joined."""
+        """Let a synced learner vote, once a quorum of other servers holds something that started after it joined.
+
+        Before that, a rival leader could still use a promise that the learner has forgotten (see `enrolment`).
+        """
         core, join = self.core, handle.join
         if join is None or handle.is_enrolled or not handle.is_up_to_date:
             return
@@ -406,14 +426,15 @@ class Leader:
         disconnected, because some may be waiting for the result of a lost write.
         """
         core = self.core
-        decides = core.is_enrolled and core.voters == {core.server_id}
+        is_sole_voter = core.is_enrolled and core.voters == {core.server_id}
         if not core.is_disk_idle:
             return False  # Applied txns were lost too. They must be written before anything else.
-        if self.phase != ACTIVE and decides:
+        if self.phase != ACTIVE and is_sole_voter:
             self._serve_read_only()
             return True
         is_unseen = self._sync is not None and self._sync.sent_zxid <= core.end.zxid
-        if not self.is_standalone and not (decides and is_unseen and not self.handover.is_in_progress):
+        may_reuse_zxids = self.is_standalone or (is_sole_voter and is_unseen and not self.handover.is_in_progress)
+        if not may_reuse_zxids:
             return False
         self._is_epoch_asked = False
         self.broadcast.clear()
@@ -449,7 +470,9 @@ class Leader:
         if zxid > self.core.known_committed or self.handover.is_in_progress:
             self._commit()
         lacks_nothing = handle.is_up_to_date and handle.sent == self.core.end
-        return None if lacks_nothing or handle.link not in self._handles else self._catch_up(handle)
+        if lacks_nothing or handle.link not in self._handles:
+            return None
+        return self._catch_up(handle)
 
     @compiled
     def _commit(self) -> None:
@@ -457,17 +480,19 @@ class Leader:
         core = self.core
         if self.phase != ACTIVE:
             return
-        before, config = core.known_committed, core.config
+        committed_before = core.known_committed
+        config_before = core.config
         handle: LearnerHandler
         self.broadcast.commit()
-        if self._handles and core.known_committed > before:
+        if self._handles and core.known_committed > committed_before:
             for handle in list(self._handles.values()):
-                # After a LeaderAck, a follower commits once its disk has the txn. A late disk must not delay that.
+                # After a LeaderAck, a follower commits once its own disk has the txn. So it needs a Commit only if that
+                # disk is late.
                 if handle.sent_leader_ack < core.known_committed or handle.latency_ms(core.running_ms) >= LATE_DISK_MS:
                     self._feed(handle)
                 if not handle.is_enrolled:
                     self._enrol(handle)
-        if core.config is not config:
+        if core.config is not config_before:
             self._hand_over_if_not_voter()
         if self.handover.is_in_progress:
             self.handover.advance()
@@ -476,6 +501,7 @@ class Leader:
     def done(self, effect: DiskEffect) -> None:
         """Handle the completion of a disk effect that this role requested."""
         if isinstance(effect, Append):
+            # The leader counts itself only now. Otherwise its crash could leave a committed txn on too few disks.
             self.broadcast.acked[self.core.server_id] = self.core.durable.zxid
             self._commit()
             for handle in self._handles.values():
@@ -529,6 +555,7 @@ class Leader:
         if self.phase == ACTIVE:
             self.watchdog.tick()
         self._drop_useless()
+
         if self.phase == DISCOVERING:
             if self._is_disk_in_the_way():
                 core.leave(Reason.EPOCH_DISK_STALLED, core.disk_wait_ms)
@@ -537,6 +564,11 @@ class Leader:
             return
         self.broadcast.trim()
         self._resume_learners()
+        self._check_leadership()
+
+    def _check_leadership(self) -> None:
+        """Step down or hand over if this server can no longer lead well. Discovery has its own timeouts."""
+        core = self.core
         alive = self._connected_voters() | core.evidence.reconnecting(core.running_ms)
         if not core.has_quorum(alive):
             core.leave(Reason.NO_QUORUM, ", ".join(map(str, sorted(alive))))
@@ -547,7 +579,7 @@ class Leader:
         elif (stall := self._stall()) is not None:
             text = core.leave(*stall)
             core.log(f"this server steps down, so that another one can lead: {text}", is_warning=True)
-            core.last_stall = StallKind.NO_COMMITS, core.running_ms - self.watchdog.waited_ms
+            core.last_stall = LastStall(StallKind.NO_COMMITS, core.running_ms - self.watchdog.waited_ms)
         elif self.handover.is_in_progress:
             self.handover.tick()
         else:
@@ -555,21 +587,23 @@ class Leader:
             self._disk_monitor.tick()
 
     def _stall(self) -> tuple[Reason, object] | None:
-        """Return how this leader fails, although a quorum is alive, or None."""
+        """Return the arguments for `Core.leave` if this leader makes no progress although a quorum is alive."""
         core, waited_ms = self.core, self.watchdog.waited_ms
         if waited_ms >= core.settings.silence_ms and not core.has_quorum({core.server_id}):
             return Reason.NO_COMMITS, waited_ms
-        if (stuck := core.evidence.stuck_links(core.running_ms)) and core.has_quorum(stuck):
+        stuck = core.evidence.stuck_links(core.running_ms)
+        if stuck and core.has_quorum(stuck):
             return Reason.LINKS_STUCK, ", ".join(map(str, sorted(stuck)))
         return None
 
     @property
     def has_failed(self) -> bool:
-        """Whether this leader has got nowhere for long, and another one might do better. Ask it when the role ends."""
+        """Whether this leader has long made no progress, and another server might do better. Read it before `end`."""
         core, waited_ms = self.core, self.watchdog.waited_ms
         if self.is_standalone or not core.has_quorum(set(core.voters) - {core.server_id}):
             return False
-        if self.phase == DISCOVERING:  # Its votes got through, so the others may be unable to dial it.
+        if self.phase == DISCOVERING:
+            # The voters have elected this server but not joined it, so they may be unable to dial it.
             return waited_ms >= core.settings.ping_ms and not self._discovery.had_participants
         is_stalled = waited_ms >= core.settings.sync_ms // 2 or self._stall() is not None
         return core.first_choice is None and (is_stalled or bool(core.evidence.lost_in_silence(core.running_ms)))
@@ -609,7 +643,7 @@ class Leader:
             core.leave(Reason.ZXIDS_EXHAUSTED, self.epoch)
 
     def _drop_useless(self) -> None:
-        """Drop the learners that are silent, and those that serve although they lag. Those rejoin to catch up."""
+        """Drop the learners that are silent, and those that serve although they lag. They rejoin to catch up."""
         core, limit_ms = self.core, self.core.settings.silence_ms
         for handle in list(self._handles.values()):
             if core.running_ms - core.evidence.link_heard_ms[handle.link] >= limit_ms:

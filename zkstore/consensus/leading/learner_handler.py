@@ -15,7 +15,7 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
 from zkstore.common.summary import Summary
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
@@ -50,9 +50,17 @@ INSTALLING: Final = 6
 FEEDING: Final = 7
 
 BEFORE_ALL: Final = -1
+"""A zxid below every commit point."""
 
 RELAYED: Final = frozenset({Forward, Forwards, Revalidate, SyncRequest, Touch, Touched})
 """The messages that a learner sends for its clients. They are for the state machine."""
+
+
+class SentPing(NamedTuple):
+    """A Ping's number, and when the Ping was sent."""
+
+    probe: int
+    sent_ms: int
 
 
 @compiled
@@ -82,7 +90,7 @@ class LearnerHandler:
         unacked: The (last zxid, size) of each unacknowledged segment, oldest first.
         unacked_since_ms: When each of those segments was sent.
         acks_ms: The acknowledgement latencies, for metrics.
-        pings_ms: The number of each Ping that it has not echoed, and when that was sent.
+        pings_ms: The Pings that the learner has not echoed yet, oldest first.
     """
 
     __slots__ = (
@@ -117,7 +125,7 @@ class LearnerHandler:
         self.unacked_bytes = 0
         self.unacked_since_ms: deque[int] = deque()
         self.acks_ms = Summary()
-        self.pings_ms: deque[tuple[int, int]] = deque()
+        self.pings_ms: deque[SentPing] = deque()
         self._last_ack_ms = 0
 
     @compiled
@@ -131,7 +139,9 @@ class LearnerHandler:
             return self.new_leader is None or self.has_adopted or message.zxid <= self.new_leader.zxid
         if type(message) in RELAYED:
             return self.is_up_to_date
-        return self.stage != WAITING if type(message) is Pong else self._expects_while_joining(message)
+        if type(message) is Pong:
+            return self.stage != WAITING
+        return self._expects_while_joining(message)
 
     def _expects_while_joining(self, message: LinkMessage) -> bool:
         match message:
@@ -173,20 +183,24 @@ class LearnerHandler:
         """Record that the learner has everything up to `zxid` on disk."""
         if zxid > self.acked_zxid:
             self.acked_zxid = zxid
-        while self.unacked and self.unacked[0][0] <= zxid:
-            self.unacked_bytes -= self.unacked.popleft()[1]
+        while self.unacked:
+            last_zxid, size = self.unacked[0]
+            if last_zxid > zxid:
+                break
+            self.unacked.popleft()
+            self.unacked_bytes -= size
             self._last_ack_ms = running_ms - self.unacked_since_ms.popleft()
             self.acks_ms.add(self._last_ack_ms)
 
     @compiled
     def latency_ms(self, running_ms: int) -> int:
-        """Return how long the last acknowledgement took, or the next one if that is longer already."""
+        """Return how long the last acknowledgement took, or how long the next one has been awaited if longer."""
         waits = self.unacked_since_ms
         return max(self._last_ack_ms, running_ms - waits[0]) if waits else self._last_ack_ms
 
     def echoed(self, probe: int) -> None:
         """Record that the learner has replied to all Pings up to this one."""
-        while self.pings_ms and self.pings_ms[0][0] <= probe:
+        while self.pings_ms and self.pings_ms[0].probe <= probe:
             self.pings_ms.popleft()
 
     @property

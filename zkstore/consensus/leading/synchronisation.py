@@ -13,6 +13,16 @@
 Each learner has a cursor into the log and a send window that its acknowledgements advance. Segments are read from the
 log when they are due, so a slow learner needs no queue. If the leader's disk is slow to read, the learner waits until
 the next call of `place` or `feed`.
+
+Invariants:
+
+- Segments are sent only from a position at which both zxid and CRC match, so the learner's log is a prefix of ours.
+- A learner adopts the epoch only after it has the whole *initial history*: the leader's log when the epoch began.
+- A learner is never told a commit point beyond the segments that it has been sent.
+
+For example, let 4:7 be the seventh txn of epoch 4. The leader of epoch 5 has 4:7 and then 5:1. The old leader returns
+with a log that ends at 4:8, which it never committed. `place` sends it Truncate to 4:7. The learner reports its new
+position, `place` finds that the logs match there, and `feed` sends NewLeader and then 5:1.
 """
 
 from __future__ import annotations
@@ -93,21 +103,24 @@ class Synchronisation:
         if handle.awaits_log:
             return None
         self._progress_ms = core.running_ms
+
         own_end = self._end_at_or_before(zxid)
-        if own_end is None or (own_end == point and zxid < self._readable_from(handle)):
+        is_prefix = own_end == point  # Each CRC covers the one before it, so all earlier segments match too.
+        if own_end is None or (is_prefix and zxid < self._readable_from(handle)):
             self._send_snapshot(handle, zxid)
-        elif own_end == point and handle.stage == PLACED and self._is_far_behind(zxid):
+        elif is_prefix and handle.stage == PLACED and self._is_far_behind(zxid):
             # The snapshot need not be the newest possible, as long as few txns follow it.
             handle.stage = SNAPSHOT
             recent_zxid = core.known_committed - limits.CATCH_UP_TXNS_MAX // 4
             core.effects.append(SendSnapshot(handle.link, zxid + 1, recent_zxid, core.takes_lineages(handle.server_id)))
-        elif own_end == point:
+        elif is_prefix:
             handle.stage = FEEDING
             handle.sent = point
             handle.clear_unacked()
             handle.ack(zxid, core.running_ms)
             return self.feed(handle)
         elif own_end.zxid == zxid:
+            # One history never has two txns with the same zxid. Overwriting the learner's could lose committed writes.
             reason = (
                 f"the log of server {handle.server_id} and that of its leader {core.server_id} differ at zxid {zxid:#x}"
                 f" (CRC {crc:#x} and {own_end.crc:#x}): their histories have forked (see `zkstore manual recovery`)"
@@ -116,6 +129,7 @@ class Synchronisation:
             core.send(handle.link, Refusal(REFUSAL, reason))
             return reason
         else:
+            # The learner has txns that we lack. Discovery has shown that they were never committed.
             handle.stage = TRUNCATING
             core.send(handle.link, Truncate(TRUNCATE, own_end.zxid))
         return None
@@ -123,10 +137,12 @@ class Synchronisation:
     def _readable_from(self, handle: LearnerHandler) -> int:
         """Return the zxid from which the learner's release can certainly read the tree and the txns.
 
-        An older release is admitted only if it speaks the version of the committed configuration. Any configuration but
-        the first, whose version is the start of an epoch, may have followed one of a higher version.
+        An older release is admitted only if it speaks the version of the committed configuration. But the
+        ensemble may have been downgraded, so the txns before that configuration may be too new for the learner. The
+        ensemble's first configuration is the exception, and is recognised by the counter 0 in its version.
         """
-        core, ability = self._core, self._core.abilities.get(handle.server_id)
+        core = self._core
+        ability = core.abilities.get(handle.server_id)
         stored_version = min(core.settings.ability.versions.most, ENSEMBLE_VERSION_MAX)
         is_older = ability is not None and ability.versions.most < stored_version
         return core.config.version if is_older and counter_of(core.config.version) else 0
@@ -181,6 +197,7 @@ class Synchronisation:
         if handle.stage != FEEDING:
             return None
         core = self._core
+        # An observer gets only committed segments.
         limit = core.end.zxid if core.is_voter(handle.server_id) else core.known_committed
         window = core.settings.window_bytes
         if handle.new_leader is None:
@@ -202,7 +219,8 @@ class Synchronisation:
     @compiled
     def _advance_committed(self, handle: LearnerHandler) -> bool:
         """Advance `sent_committed` over the committed segments that were sent. Return whether it changed."""
-        committed, sent = self._core.known_committed, handle.sent.zxid
+        committed = self._core.known_committed
+        sent = handle.sent.zxid
         if handle.sent_committed >= committed or handle.sent_committed >= sent:
             return False
         handle.sent_committed = committed if committed < sent else sent
@@ -211,9 +229,10 @@ class Synchronisation:
     @compiled
     def _next_segments(self, zxid: int) -> list[Segment] | None:
         """Return some segments after `zxid`, or None if they are still being read."""
-        segment, history = self._broadcast.after(zxid), self._core.history
+        segment = self._broadcast.after(zxid)
         if segment is not None:
             return [segment]
+        history = self._core.history
         return history.read(zxid, _READ_BYTES) if history.prefetch(zxid, _READ_BYTES) else None
 
     @compiled
@@ -229,7 +248,11 @@ class Synchronisation:
             self._send_new_leader(handle)
 
     def _send_new_leader(self, handle: LearnerHandler) -> None:
-        """Send NewLeader after the whole initial history and before the first txn of this epoch."""
+        """Send NewLeader after the whole initial history and before the first txn of this epoch.
+
+        A learner that adopted the epoch any earlier could win the next election by that epoch, although its log lacks
+        committed txns.
+        """
         if handle.sent.zxid >= self._initial.zxid:
             handle.new_leader = handle.sent
             self._core.send(handle.link, NewLeader(NEW_LEADER, self._epoch, *handle.sent))
@@ -248,7 +271,8 @@ class Synchronisation:
         log, so the snapshot is required to be later than `zxid`.
         """
         handle.stage = SNAPSHOT
-        core, after_zxid = self._core, max(zxid + 1, self._readable_from(handle))
+        core = self._core
+        after_zxid = max(zxid + 1, self._readable_from(handle))
         core.effects.append(SendSnapshot(handle.link, after_zxid, with_size=core.takes_lineages(handle.server_id)))
 
 

@@ -6,18 +6,26 @@ It looks at the commit point once in each call of `tick`, so that a write costs 
 from __future__ import annotations
 
 from collections import deque
+from typing import NamedTuple
 
 from zkstore.consensus.core import Core
 from zkstore.consensus.leading.learner_handler import LearnerHandler
 
 
+class _SeenCommit(NamedTuple):
+    """A commit point, and the time of the tick that first saw it."""
+
+    seen_ms: int
+    zxid: int
+
+
 class Watchdog:
-    """One leader's timers of progress."""
+    """Tracks how long a leader has waited for a commit, and how far each learner lags."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
         self._waiting_since_ms: int | None = core.running_ms
-        self._commits: deque[tuple[int, int]] = deque()  # (when it was first seen, commit point), oldest first
+        self._commits: deque[_SeenCommit] = deque()  # oldest first
 
     @property
     def waited_ms(self) -> int:
@@ -27,7 +35,7 @@ class Watchdog:
     @property
     def commit_age_ms(self) -> int | None:
         """How long ago the commit point has last advanced, or None before the first tick."""
-        return self._core.running_ms - self._commits[-1][0] if self._commits else None
+        return self._core.running_ms - self._commits[-1].seen_ms if self._commits else None
 
     def note_progress(self) -> None:
         """Record a step towards the first commit."""
@@ -36,10 +44,10 @@ class Watchdog:
     def tick(self) -> None:
         """Look at the commit point of an established leader."""
         core, commits = self._core, self._commits
-        has_advanced = not commits or commits[-1][1] != core.known_committed
+        has_advanced = not commits or commits[-1].zxid != core.known_committed
         if has_advanced:
-            commits.append((core.running_ms, core.known_committed))
-        while len(commits) > 1 and core.running_ms - commits[1][0] > core.settings.silence_ms:
+            commits.append(_SeenCommit(core.running_ms, core.known_committed))
+        while len(commits) > 1 and core.running_ms - commits[1].seen_ms > core.settings.silence_ms:
             commits.popleft()
         if core.known_committed == core.end.zxid:
             self._waiting_since_ms = None
@@ -47,5 +55,11 @@ class Watchdog:
             self._waiting_since_ms = core.running_ms
 
     def lag_ms(self, handle: LearnerHandler) -> int:
-        """Return the age of the oldest commit that a learner has not stored. Beyond `silence_ms`, it may be older."""
-        return next((self._core.running_ms - seen_ms for seen_ms, zxid in self._commits if zxid > handle.acked_zxid), 0)
+        """Return the age of the oldest commit that a learner has not stored, or 0.
+
+        Older commits are forgotten, so a result above `silence_ms` is only a lower bound.
+        """
+        for seen_ms, zxid in self._commits:
+            if zxid > handle.acked_zxid:
+                return self._core.running_ms - seen_ms
+        return 0

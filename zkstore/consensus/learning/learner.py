@@ -14,15 +14,21 @@
 Messages arrive in order, and the disk works in order. So a segment appended after NewLeader reaches the disk after the
 epoch that it belongs to.
 
+Invariants:
+
+- A reply that counts towards a quorum is sent only once the promise, epoch or txn that it confirms is on disk.
+- A learner never follows an epoch below the one that it has promised.
+- A learner never discards a txn that it knows to be committed, whatever the leader asks (see `validation`).
+
 A server with a slow disk may join an established leader *ahead of its disk*, so that it can serve clients meanwhile. It
 queues the same disk effects, but replies without waiting for them. `zkstore manual consensus` says why that is safe.
 """
 
 from __future__ import annotations
 
-from typing import Final, final
+from typing import Final, NamedTuple, final
 
-from zkstore.consensus.core import Core
+from zkstore.consensus.core import Core, LastStall
 from zkstore.consensus.effects import (
     Adopt,
     Append,
@@ -99,6 +105,21 @@ _FEEDABLE: Final = frozenset({SYNCING, ADOPTING, ADOPTED, SERVING})
 _REPORT_MS: Final = 10_000
 
 
+class _Timeout(NamedTuple):
+    """When a role ends unless the leader acts, and the arguments for `Core.leave`."""
+
+    due_ms: int
+    reason: Reason
+    facts: tuple[int, ...]
+
+
+class _AnnouncedCommit(NamedTuple):
+    """A commit point that the leader has named in a vote, and when that vote arrived."""
+
+    heard_ms: int
+    zxid: int
+
+
 @compiled
 @final
 class Learner:
@@ -132,7 +153,7 @@ class Learner:
         self._began_ms = core.evidence.leader_heard_ms = core.running_ms
         self._dial_at_ms: int | None = None
         self._dials = 0
-        self._acked_epoch = -1
+        self._acked_epoch = -1  # The adopted epoch to report in EpochAck. -1 keeps the promise from counting.
         self._leader_lineage: Lineage | None = None
         self._arriving = BEGINNING
         self._serve_from_zxid = 0
@@ -143,7 +164,7 @@ class Learner:
         self._probe = 0
         self.meter = CatchUpMeter(Received(core.end.zxid, core.running_ms), is_snapshot=False)
         self._deposed_ms: int | None = None  # when a vote has shown that the leader has stepped down
-        self._lacking: tuple[int, int] | None = None  # when a vote has named a commit that is not here, and its zxid
+        self._lacking: _AnnouncedCommit | None = None  # a commit that the link may not have delivered yet
 
     # --- the link ---------------------------------------------------------------------------------
 
@@ -165,11 +186,18 @@ class Learner:
             return
         self.stage = JOINING
         self._began_ms = core.evidence.leader_heard_ms = core.running_ms
-        version, wish = core.config.version, core.local_members_crc
-        ensemble_id = core.ensemble_id or b""
-        spoken = core.version_with(self.leader)
+        # Ahead of its disk, this server confirms things that a crash could undo. LOST keeps its replies from counting.
         enrolment = LOST if self._joins_ahead else core.declared_enrolment
-        join = Join(JOIN, spoken, core.server_id, ensemble_id, core.last_promise, version, enrolment, wish)
+        join = Join(
+            JOIN,
+            core.version_with(self.leader),
+            core.server_id,
+            core.ensemble_id or b"",
+            core.last_promise,
+            core.config.version,
+            enrolment,
+            core.local_members_crc,
+        )
         core.send(link, join._replace(lineage=core.lineage_for(self.leader)))
 
     def on_link_broken(self, link: int) -> None:
@@ -197,33 +225,36 @@ class Learner:
         """Whether this server is catching up with the leader."""
         return self.stage >= SYNCING and not self.is_established
 
-    def _first_timeout(self) -> tuple[int, Reason, tuple[int, ...]]:
-        """Return when the role ends unless the leader acts, with the reason and its facts."""
+    def _first_timeout(self) -> _Timeout:
+        """Return the earliest of the timeouts that apply at this stage."""
         settings, leader = self.core.settings, self.leader
         if self.stage == DIALLING:
-            return self._began_ms + self._dial_ms, Reason.UNREACHABLE, (leader, self._dial_ms)
-        silent_ms, late_ms = self.core.evidence.leader_heard_ms + settings.silence_ms, self._began_ms + settings.init_ms
-        if self._deposed_ms is not None and self._deposed_ms + settings.ping_ms < silent_ms:
-            return self._deposed_ms + settings.ping_ms, Reason.LEADER_STEPPED_DOWN, (leader,)
-        if self.stage >= SYNCING or silent_ms < late_ms:
-            return silent_ms, Reason.LEADER_SILENT, (leader, settings.silence_ms)
+            return _Timeout(self._began_ms + self._dial_ms, Reason.UNREACHABLE, (leader, self._dial_ms))
+
+        silence_due_ms = self.core.evidence.leader_heard_ms + settings.silence_ms
+        step_due_ms = self._began_ms + settings.init_ms
+        if self._deposed_ms is not None and self._deposed_ms + settings.ping_ms < silence_due_ms:
+            return _Timeout(self._deposed_ms + settings.ping_ms, Reason.LEADER_STEPPED_DOWN, (leader,))
+        if self.stage >= SYNCING or silence_due_ms < step_due_ms:
+            return _Timeout(silence_due_ms, Reason.LEADER_SILENT, (leader, settings.silence_ms))
         if self.stage == JOINING:
-            return late_ms, Reason.NO_EPOCH, (leader, settings.init_ms)
-        return late_ms, Reason.PROMISE_NOT_STORED, (settings.init_ms,)
+            return _Timeout(step_due_ms, Reason.NO_EPOCH, (leader, settings.init_ms))
+        return _Timeout(step_due_ms, Reason.PROMISE_NOT_STORED, (settings.init_ms,))
 
     @property
     def next_due_ms(self) -> int:
         """The latest time at which `tick` must be called."""
-        lag_ms = None if self._lacking is None else self._lacking[0] + self.core.settings.ping_ms
-        return min(each for each in (self._first_timeout()[0], self._dial_at_ms, lag_ms) if each is not None)
+        lag_ms = None if self._lacking is None else self._lacking.heard_ms + self.core.settings.ping_ms
+        return min(each for each in (self._first_timeout().due_ms, self._dial_at_ms, lag_ms) if each is not None)
 
     def tick(self) -> None:
         """Check the timeouts, and dial again if a retry is due."""
-        core, (timeout_ms, reason, facts) = self.core, self._first_timeout()
-        if core.running_ms >= timeout_ms:
-            self._disconnect(reason, *facts)
-        elif self._lacking is not None and core.running_ms - self._lacking[0] >= core.settings.ping_ms:
-            self._check_lag(self._lacking[1])
+        core = self.core
+        timeout = self._first_timeout()
+        if core.running_ms >= timeout.due_ms:
+            self._disconnect(timeout.reason, *timeout.facts)
+        elif self._lacking is not None and core.running_ms - self._lacking.heard_ms >= core.settings.ping_ms:
+            self._check_lag(self._lacking.zxid)
         elif self._joins_ahead and self.stage < SYNCING and core.is_disk_idle:
             self._disconnect(Reason.CAN_VOTE_AGAIN)
         elif self._dial_at_ms is not None and core.running_ms >= self._dial_at_ms:
@@ -233,9 +264,11 @@ class Learner:
             self._report_progress()
 
     def on_vote(self, vote: Vote, *, leads: bool) -> None:
-        """Learn from a vote what a slow or stuck link cannot tell. The link then gets a moment to say it itself.
+        """Learn from the leader's vote that it has stepped down, or that this server lags.
 
-        An established leader repeats its vote to the members that are not in sync with it.
+        An established leader repeats its vote to the members that are not in sync with it. Votes have their own
+        connections, so they arrive even if the link is slow or stuck. A serving learner waits `ping_ms` before it acts,
+        in case the link is about to deliver a HandOver or the missing txns.
         """
         core, lineage = self.core, vote.lineage
         if vote.sender != self.leader or lineage is None or not 0 < self.epoch <= lineage.adopted_epoch:
@@ -244,18 +277,21 @@ class Learner:
             if self._deposed_ms is None:
                 self._deposed_ms = core.running_ms if self.is_established else core.running_ms - core.settings.ping_ms
         elif leads and self.is_established:
-            self._lacking = self._lacking or (core.running_ms, lineage.committed_zxid)
+            if self._lacking is None:
+                self._lacking = _AnnouncedCommit(core.running_ms, lineage.committed_zxid)
         elif leads and self.stage in _FEEDABLE:
             self.meter.set_left(
                 txns_between(core.end.zxid, max(core.end.zxid, lineage.committed_zxid)), core.running_ms
             )
 
     def _check_lag(self, committed_zxid: int) -> None:
-        core, self._lacking = self.core, None
+        """Leave if the link has still not delivered a commit that the leader's vote has named."""
+        core = self.core
+        self._lacking = None
         if committed_zxid > core.end.zxid:
             self._disconnect(Reason.LAGGING, self.leader)
             core.log(f"{core.leaving}; it serves no clients until it has caught up", is_warning=True)
-            core.last_stall = StallKind.LAG, core.running_ms - core.settings.silence_ms
+            core.last_stall = LastStall(StallKind.LAG, core.running_ms - core.settings.silence_ms)
 
     def _report_progress(self) -> None:
         """Repeat the last Pong while Pings wait behind other data, and log how a long catch-up is going."""
@@ -268,7 +304,7 @@ class Learner:
             core.log(f"this server is catching up: it has {self.meter.read(core.running_ms)}")
 
     def _check_disk(self) -> None:
-        """Leave if the disk hangs. Do so early if no more txns fit, because the clients would hang here too."""
+        """Leave if the disk hangs. Leave sooner if the backlog is full, because this server's clients then hang too."""
         core = self.core
         if not (self.is_established and core.is_backlog_full):
             self._had_room_ms = core.running_ms
@@ -306,7 +342,9 @@ class Learner:
             return self._proposed(message)
         if type(message) is LeaderAck and self.stage == SERVING:
             return self._leader_acked(message.zxid)
-        return self._committed(message.zxid) if type(message) is Commit else self._dispatch_control(message)
+        if type(message) is Commit:
+            return self._committed(message.zxid)
+        return self._dispatch_control(message)
 
     def _dispatch_control(self, message: LinkMessage) -> str | None:
         core = self.core
@@ -365,13 +403,17 @@ class Learner:
             return problem
         if core.ensemble_id != message.ensemble_id:
             core.set_ensemble_id(message.ensemble_id)
-        self.epoch, self._leader_lineage = message.epoch, message.lineage
-        self.stage, self._began_ms = PROMISING, core.running_ms
+        self.epoch = message.epoch
+        self._leader_lineage = message.lineage
+        self.stage = PROMISING
+        self._began_ms = core.running_ms
+
         if self._joins_ahead:
             if message.epoch > core.last_promise:
                 core.promise(message.epoch)
             self._ack_epoch()
         elif message.epoch > core.promised_epoch:
+            # Only the first promise of an epoch counts. Otherwise two leaders could each get a quorum for that epoch.
             self._acked_epoch = core.adopted_epoch
             core.promise(message.epoch)
         elif core.is_disk_idle:
@@ -454,12 +496,15 @@ class Learner:
         problem = validation.check_new_leader(self.core, self.leader, message)
         if problem is None:
             self.stage = ADOPTING
+            # This write queues behind the history. If it came first, a crash could leave the new epoch with a log that
+            # lacks committed txns, and that log could win an election.
             self.core.adopt(self.epoch)
             if self._joins_ahead:
                 self._ack_new_leader()
         return problem
 
     def _ack_new_leader(self) -> None:
+        assert self._joins_ahead or self.core.adopted_epoch == self.epoch, "a NewLeaderAck that counts is on disk"
         self.stage = ADOPTED
         self._reply(NewLeaderAck(NEW_LEADER_ACK, self.epoch))
 
@@ -480,7 +525,8 @@ class Learner:
         """Emit `Follow` once everything that was committed at the time of UpToDate is here."""
         core = self.core
         if self.stage == SERVING and not self.is_established and core.committed_zxid >= self._serve_from_zxid:
-            self.is_established, self.meter.received.ended_ms = True, core.running_ms
+            self.is_established = True
+            self.meter.received.ended_ms = core.running_ms
             assert self.link is not None
             core.effects.append(Follow(self.epoch, self.leader, self.link, core.is_voter(core.server_id)))
 
@@ -530,7 +576,10 @@ class Learner:
 
     @compiled
     def done(self, effect: DiskEffect) -> None:
-        """Handle the completion of a disk effect. If this server has joined ahead, it may be an earlier role's."""
+        """Handle the completion of a disk effect.
+
+        If this server has joined ahead of its disk, an earlier role may have requested the effect.
+        """
         if type(effect) is not Append:
             self._continue_joining(effect)
         elif self.core.durable.zxid > self._joined_zxid:
@@ -547,7 +596,8 @@ class Learner:
             case SetEnsembleId() if self.stage == PROMISING and core.promised_epoch == self.epoch:
                 self._ack_epoch()
             case TruncateLog() | Install() if self.stage in (TRUNCATING, INSTALLING):
-                self.stage, self.meter = SYNCING, CatchUpMeter(self.meter.received, is_snapshot=False)
+                self.stage = SYNCING
+                self.meter = CatchUpMeter(self.meter.received, is_snapshot=False)
                 self._reply(Position(POSITION, *core.durable))
             case Adopt() if self.stage == ADOPTING:
                 self._ack_new_leader()

@@ -35,7 +35,8 @@ def check_new_epoch(core: Core, leader: int, message: NewEpoch) -> str | None:
 @compiled
 def check_segment(core: Core, leader: int, segment: Segment) -> str | None:
     """Reject a segment that does not continue this log, because the histories differ or there is a gap."""
-    end, first = core.end, segment.first_zxid
+    end = core.end
+    first = segment.first_zxid
     if (segment.prev_zxid, segment.prev_crc) != end:
         return (
             f"server {leader} sent the segment after {segment.prev_zxid:#x} (CRC {segment.prev_crc:#x});"
