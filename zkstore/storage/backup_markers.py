@@ -1,4 +1,4 @@
-"""Small files in a data directory, through which its running server and commands that copy it inform each other.
+"""Small files in a data directory, through which a running server and the commands that copy its data communicate.
 
     committed     the zxid that an ensemble member has applied. Its log alone cannot show that the newest txns are
                   committed, because only a later segment says so.
@@ -7,7 +7,9 @@
     synced        a random ticket, written before each such sync begins, and the applied zxid once it has succeeded
     last-backup   when the last backup of this server was completed
 
-A start takes its commit point from the first. A file that is missing or damaged just says nothing.
+A sync here is ZooKeeper's `sync`: the member catches up with its leader, so that the copy has all acknowledged writes.
+
+A starting member also reads its commit point from `committed`. Readers ignore a file that is missing or damaged.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ _SYNCED_BYTES: Final = 128
 
 
 class SyncMarker(NamedTuple):
-    """A member's newest sync for a copy. `zxid` is None unless it has succeeded."""
+    """The newest sync that a member has begun for a copying command. `zxid` is None until the sync has succeeded."""
 
     ticket: str
     zxid: int | None = None
@@ -42,25 +44,27 @@ class SyncMarker(NamedTuple):
 
 def write_committed(data_dir: Path, zxid: int) -> None:
     """Record the zxid that a member has applied. Raises OSError."""
-    _overwrite(f"{data_dir}/{COMMITTED}", checked_json.encode({"zxid": f"{zxid:#018x}"}))  # This is frequent.
+    # This runs often, and formatting a string is cheaper than joining Paths.
+    _overwrite(f"{data_dir}/{COMMITTED}", checked_json.encode({"zxid": f"{zxid:#018x}"}))
 
 
 def read_committed(data_dir: Path) -> int | None:
-    """Return a zxid that is committed, or None if the server does not say."""
+    """Return the zxid in the file `committed`, or None if the file is missing or damaged."""
     return _read(data_dir / COMMITTED, "zxid")
 
 
 @contextmanager
 def sync_requests(data_dir: Path) -> Iterator[Callable[[], None]]:
-    """Yield a function that asks the directory's server to sync, again and again until this context ends.
+    """Yield a function that asks the directory's server to keep syncing until this context ends.
 
-    It never blocks, since the server may be frozen while it tests the lock. So call it repeatedly.
+    The function does not wait for the lock, because a frozen server may be holding it. So a call can fail silently, and
+    the caller should repeat it.
     """
     with ExitStack() as stack:
 
         def ask() -> None:
             stack.close()
-            with suppress(OSError):  # Where the file or locks are not to be had, the server syncs unasked.
+            with suppress(OSError):  # Without this file, or without locks, the server syncs unasked.
                 fcntl.flock(stack.enter_context((data_dir / SYNC_WANTED).open("rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
 
         yield ask
@@ -85,7 +89,7 @@ def write_synced(data_dir: Path, marker: SyncMarker) -> None:
 
 
 def read_synced(data_dir: Path) -> SyncMarker | None:
-    """Return the newest sync, or None if the server does not say."""
+    """Return the content of the file `synced`, or None if the file is missing or damaged."""
     with suppress(OSError, ValueError, TypeError):
         return SyncMarker(**checked_json.decode((data_dir / SYNCED).read_bytes()))
     return None
@@ -120,7 +124,7 @@ def read_last_backup(data_dir: Path) -> int | None:
 
 
 def last_backup_stamp(data_dir: Path) -> tuple[int, ...]:
-    """Return something that changes with `read_last_backup`, and is cheaper to poll."""
+    """Return a value that changes whenever the file `last-backup` does, and is cheaper to poll than its content."""
     try:
         status = os.lstat(f"{data_dir}/{LAST_BACKUP}")
     except OSError:

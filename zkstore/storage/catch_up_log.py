@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from zkstore.common import failpoints
 from zkstore.common.background import BackgroundCall
@@ -19,7 +19,13 @@ Uncommitted: TypeAlias = Callable[[], Iterable[tuple[Segment, object]]]
 """Returns a replica's `pending`: the segments that it holds until their commit."""
 
 _Key: TypeAlias = tuple[int, int, RewrittenRange | None]
-_Fetch: TypeAlias = BackgroundCall[tuple[SegmentEnd | None, list[Segment]]]
+
+
+class _Fetched(NamedTuple):
+    """What a background thread has read for one zxid: the answers for `end_at_or_before` and for `read`."""
+
+    end: SegmentEnd | None
+    segments: list[Segment]
 
 
 class CatchUpLog:
@@ -40,7 +46,7 @@ class CatchUpLog:
         self._on_damage = on_damage
         self._uncommitted = uncommitted
         self._damage = log.generation, 0
-        self._fetches: dict[_Key, _Fetch] = {}
+        self._fetches: dict[_Key, BackgroundCall[_Fetched]] = {}
 
     @property
     def start(self) -> SegmentEnd:
@@ -59,18 +65,20 @@ class CatchUpLog:
         return zxid if generation == self._log.generation else 0
 
     def prefetch(self, zxid: int, bytes_max: int) -> bool:
-        """Read the segments after `zxid` in a thread, unless they are in memory. Return whether they are there."""
+        """Read the segments after `zxid` in a thread, unless they are in memory. Return True once they are."""
         unflushed = self._log.unflushed
         if zxid >= self._log.end.zxid or (unflushed and unflushed[0].prev_zxid <= zxid):
             return True
-        key, fetches = self._key(zxid), self._fetches
+        key = self._key(zxid)
+        fetches = self._fetches
         if key in fetches:
-            return fetches[key].wait()
+            return fetches[key].wait()  # Without a timeout, this only polls.
+
         done = [each for each, fetch in fetches.items() if fetch.wait()]
         is_disk_slow = len(done) < len(fetches)
         for abandoned in done[:-_FETCHES_KEPT]:
             del fetches[abandoned]
-        fetches[key] = BackgroundCall(lambda: (self._find_end(zxid), self._read(zxid, bytes_max)))
+        fetches[key] = BackgroundCall(lambda: _Fetched(self._find_end(zxid), self._read(zxid, bytes_max)))
         return fetches[key].wait(0.0 if is_disk_slow else _WAIT_S)
 
     def _key(self, zxid: int) -> _Key:
@@ -84,11 +92,13 @@ class CatchUpLog:
         """
         fetch = self._fetches.get(self._key(zxid))
         is_fetched = fetch is not None and fetch.wait() and zxid >= self._log.start.zxid
-        end = fetch.result()[0] if fetch is not None and is_fetched else self._find_end(zxid)
+        end = fetch.result().end if fetch is not None and is_fetched else self._find_end(zxid)
         if end is None and (held := self._from_memory(zxid)):
             end = SegmentEnd(held[0].prev_zxid, held[0].prev_crc)
         rewritten = self._log.rewritten
-        return None if end is not None and rewritten is not None and rewritten.contains(end.zxid) else end
+        if end is not None and rewritten is not None and rewritten.contains(end.zxid):
+            return None
+        return end
 
     def _from_memory(self, after_zxid: int) -> list[Segment]:
         """Return the log's next segment after `after_zxid`, if it is uncommitted."""
@@ -109,7 +119,7 @@ class CatchUpLog:
     def read(self, after_zxid: int, bytes_max: int) -> list[Segment]:
         """Like `Log.read_some`, but return an empty list if the next segment is purged or damaged."""
         fetch = self._fetches.pop(self._key(after_zxid), None)
-        segments = fetch.result()[1] if fetch is not None and fetch.wait() else self._read(after_zxid, bytes_max)
+        segments = fetch.result().segments if fetch is not None and fetch.wait() else self._read(after_zxid, bytes_max)
         return segments or self._from_memory(after_zxid)
 
     def _read(self, after_zxid: int, bytes_max: int) -> list[Segment]:

@@ -10,6 +10,10 @@ the batch; it is flushed in chunks afterwards. Until that is complete, `lmdb_fil
 LMDB keeps every dirty page of a batch in memory until it commits. If that would exceed the memory limit, the file is
 copied, the changes go into the copy in many small batches, and the copy is synced and renamed over the original.
 
+Invariant: the mark is committed in the same batch as the last znodes, so the checkpoint is always the tree at exactly
+its mark's zxid. For example, the checkpoint is at zxid 100, and the txns up to 900 have changed 50 znodes. The update
+writes those 50 records and the mark 900. A power cut before the sync is complete leaves the tree at 100.
+
 The environment is open only while it is written, read or copied, so that its mapped pages do not add to the server's
 memory afterwards. Calls may come from different threads, but only one at a time.
 """
@@ -22,7 +26,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import lmdb
 
@@ -42,6 +46,13 @@ _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 _BATCH_BYTES_MIN: Final = 1 << 20
 
 Znodes = Sequence[tuple[bytes, bytes | None]]
+
+
+class _Cost(NamedTuple):
+    """What some znodes add to a write batch: their number, and the size of the new pages that they need."""
+
+    znodes: int
+    new_bytes: int
 
 
 class Checkpoint:
@@ -141,17 +152,22 @@ class Checkpoint:
             self._write(znodes)
             return
         bytes_max = max(bytes_max, _BATCH_BYTES_MIN)
-        size = sum(map(len, filter(None, chain.from_iterable(znodes))))
+        size = sum(map(len, filter(None, chain.from_iterable(znodes))))  # of all paths and records
         new_bytes = size + min(size, len(znodes) * _PAGE_BYTES)
-        pieces: Iterable[tuple[Znodes, tuple[int, int]]] = [(znodes, (len(znodes), new_bytes))]
-        if self._is_copy or self._cost.total_bytes + len(znodes) * _PAGE_BYTES + new_bytes > bytes_max:
-            pieces = _chunks(znodes, min(bytes_max, _COMMIT_BYTES) // 2)
+        small_bytes_max = min(bytes_max, _COMMIT_BYTES)  # the limit for each of the batches in a copy
+        may_exceed = self._cost.total_bytes + len(znodes) * _PAGE_BYTES + new_bytes > bytes_max
+        pieces: Iterable[tuple[Znodes, _Cost]] = [(znodes, _Cost(len(znodes), new_bytes))]
+        if self._is_copy or may_exceed:
+            pieces = _chunks(znodes, small_bytes_max // 2)
+
         for piece, cost in pieces:
             self._cost.add(cost)
-            if self._cost.total_bytes > (min(bytes_max, _COMMIT_BYTES) if self._is_copy else bytes_max):
+            limit_bytes = small_bytes_max if self._is_copy else bytes_max
+            if self._cost.total_bytes > limit_bytes:
                 if self._is_copy:
                     self._commit_partial()
                 else:
+                    # A partial commit in the checkpoint itself would leave a tree of no single zxid.
                     self._continue_in_copy()
                 self._cost = _BatchMemory(self._leaf_bytes())
                 self._cost.add(cost)
@@ -226,7 +242,7 @@ class Checkpoint:
         counts: TreeCounts | None = None,
         urgency: Urgency | None = None,
     ) -> bool:
-        """Commit and sync all changes as the tree at `mark`, and return whether that has an overflowed counter.
+        """Commit and sync all changes as the tree at `mark`, and return whether a sequence counter has overflowed.
 
         The sync is paced until `urgency` is set. Without an `urgency`, it runs at full speed. Raises GivenUpError if
         the deadline passes first.
@@ -243,6 +259,7 @@ class Checkpoint:
             has_overflowed = tree_image.write_mark(env, self._batch, mark, sessions, counts)
             failpoints.hit("checkpoint.finish.before_commit", lmdb_error)
             if not self._is_copy:
+                # The undo record must be durable first. A power cut could leave the new meta page without its pages.
                 with PageFile(self._file) as pages:
                     undo_record.write(self.path, pages.next_undo_record())
             self._batch.commit()
@@ -277,7 +294,8 @@ class Checkpoint:
     def replace_by(self, path: Path) -> None:
         """Make the environment at `path` the checkpoint, and delete the old one. Raises StorageError.
 
-        A crash or an error may leave neither in place. So recovery must be able to find the new tree without it.
+        A crash or an error may leave neither in place. So recovery must be able to rebuild the tree without a
+        checkpoint.
         """
         assert self._env is None, "a checkpoint is in progress"
         shutil.rmtree(self._old_path, ignore_errors=True)
@@ -408,10 +426,10 @@ class _BatchMemory:
         self._leaf_bytes = leaf_bytes
         self._znodes = self._new_bytes = 0
 
-    def add(self, cost: tuple[int, int]) -> None:
-        """Account for more znodes, given as (count, bytes of the new pages that they need)."""
-        self._znodes += cost[0]
-        self._new_bytes += cost[1]
+    def add(self, cost: _Cost) -> None:
+        """Account for more znodes."""
+        self._znodes += cost.znodes
+        self._new_bytes += cost.new_bytes
 
     @property
     def total_bytes(self) -> int:
@@ -419,7 +437,7 @@ class _BatchMemory:
         return min(self._znodes * _PAGE_BYTES, self._leaf_bytes) + self._new_bytes
 
 
-def _chunks(znodes: Znodes, bytes_max: int) -> Iterator[tuple[Znodes, tuple[int, int]]]:
+def _chunks(znodes: Znodes, bytes_max: int) -> Iterator[tuple[Znodes, _Cost]]:
     """Split the znodes into chunks that need about `bytes_max` of memory each. Yield each chunk with its cost."""
     start = new_bytes = 0
     for end, (path, record) in enumerate(znodes, 1):
@@ -427,5 +445,6 @@ def _chunks(znodes: Znodes, bytes_max: int) -> Iterator[tuple[Znodes, tuple[int,
             size = len(path) + len(record)
             new_bytes += size + (size if size < _PAGE_BYTES else _PAGE_BYTES)  # Pages may stay half empty.
         if new_bytes + (end - start) * _PAGE_BYTES >= bytes_max or end == len(znodes):
-            yield znodes[start:end], (end - start, new_bytes)
-            start, new_bytes = end, 0
+            yield znodes[start:end], _Cost(end - start, new_bytes)
+            start = end
+            new_bytes = 0

@@ -1,12 +1,13 @@
-"""What a running server knows to be damaged, and what follows from that. Like `retention`, this only decides.
+"""Tracks which files a running server has found damaged, and plans their repair. `repair` does the I/O.
 
-    part         the cure                                                        what is lost
-    checkpoint   the next checkpoint writes the whole tree into a new file       nothing
-    snapshot     it is removed, and a new one is taken                           the trees that only it led to
-    log          a new file gets the segments after the last damaged one         the history before that segment
-    the others   they are written again from memory                              nothing
+    part         the repair                                                   what is lost
+    checkpoint   the next checkpoint writes the whole tree into a new file    nothing
+    snapshot     it is removed, and a new one is taken                        past trees that needed this snapshot
+    log          a new file gets the segments after the last damaged one      the history before that segment
+    the others   they are written again from memory                           nothing
 
-One rule orders the cures: nothing leaves the log before an image that covers it has passed its check.
+One rule orders the repairs: no txn leaves the log before a checkpoint or snapshot that covers it has passed its check.
+Otherwise a repair could remove the last intact copy of a write.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class Part(StrEnum):
 
 
 class Place(NamedTuple):
-    """What is checked and repaired as a whole. Only a snapshot has a `zxid`."""
+    """A file, or a snapshot's directory, that is checked and repaired as a whole. Only a snapshot has a `zxid`."""
 
     part: Part
     zxid: int = 0
@@ -44,7 +45,7 @@ SMALL_FILES: Final = (Place(Part.FORMAT), Place(Part.MYID), Place(Part.JOURNAL))
 
 
 class Step(Enum):
-    """What may follow a checkpoint."""
+    """A step of maintenance or repair that may follow a checkpoint."""
 
     REMOVE_DAMAGED_SNAPSHOTS = auto()
     TAKE_SNAPSHOT = auto()
@@ -75,14 +76,15 @@ class KnownDamage:
 
     @property
     def needs_checkpoint(self) -> bool:
-        """Whether there is damage whose cure begins with a checkpoint."""
+        """Whether there is damage whose repair begins with a checkpoint."""
         return any(place not in SMALL_FILES for place in self.places)
 
     def add(self, place: Place) -> bool:
-        """Record damage, and return whether it is news."""
+        """Record damage, and return whether it was unknown so far."""
         is_new = place not in self._places
         self._places.add(place)
-        self.counts[place.part] += is_new
+        if is_new:
+            self.counts[place.part] += 1
         return is_new
 
     def remove(self, place: Place) -> None:
@@ -94,12 +96,14 @@ class KnownDamage:
         self.is_suspected = True
 
     def steps_after_checkpoint(self, *, is_snapshot_due: bool) -> list[Step]:
-        """Return what to do after a checkpoint, in order. A step that finds damage ends the list."""
+        """Return what to do after a checkpoint, in order. The caller stops at a step that finds new damage."""
         if not (is_snapshot_due or self.needs_checkpoint):
             return []
         # A damaged snapshot goes first, because the new one may have the same name.
         steps = [Step.REMOVE_DAMAGED_SNAPSHOTS, Step.TAKE_SNAPSHOT]
-        return [*steps, Step.REBUILD_LOG, Step.PURGE] if LOG in self else [*steps, Step.PURGE]
+        if LOG in self:
+            steps.append(Step.REBUILD_LOG)
+        return [*steps, Step.PURGE]
 
 
 def may_start_log_at(start_zxid: int, *, checkpoint_zxid: int) -> bool:

@@ -11,7 +11,7 @@
     *.zkstore-move  marks a directory that is being moved file by file, see `directory_moves`
     lock            locked by the server that owns the directory
     clean           the clean-shutdown marker
-    log-end         how far the log has come, see `end_marker`
+    log-end         a second record of where the log ends, see `end_marker`
     opening         exists during startup and recovery; if it is left behind, that start crashed
     committed, last-backup   what the server and `zkstore backup` tell each other, see `backup_markers`
     last-scrub      when the server last read all its files back, and how far the next scrub is
@@ -225,7 +225,9 @@ def _read_format(directory: DataDirectory) -> dict[str, Any] | None:
         raise unreadable(error, lost) from error
     try:
         content = checked_json.decode(text)
-        format_version, _ = int(content["format_version"]), content["store_id"]
+        format_version = int(content["format_version"])
+        if "store_id" not in content:
+            raise KeyError("store_id")
         reached = int(content.get(_ENSEMBLE_VERSION, versions.FIRST))
     except (ValueError, KeyError, TypeError) as error:
         raise DamageError(
@@ -317,11 +319,14 @@ def _check_not_foreign(root: Path, purpose: str) -> None:
     except OSError as error:
         raise unusable(root, error) from error
     if is_importing:
-        anew = f"run it again; to start with an empty tree, delete {root / IMPORT_TEMP_NAME}"
+        if (root / "log").exists():
+            retry = "run it into a new directory"
+        else:
+            retry = f"run it again; to start with an empty tree, delete {root / IMPORT_TEMP_NAME}"
         raise DirectoryUnusableError(
             "an import or a restore into this directory is in progress, or was interrupted",
             where=root,
-            advice=f"Wait for it to finish, or {'run it into a new directory' if (root / 'log').exists() else anew}",
+            advice=f"Wait for it to finish, or {retry}",
         )
     if apache_entry:
         raise DirectoryUnusableError(
@@ -329,12 +334,14 @@ def _check_not_foreign(root: Path, purpose: str) -> None:
             where=root,
             advice=f"Import it into a new directory with `zkstore import`, or name another {purpose} directory",
         )
-    if taken or root == Path(root.anchor):
-        kind = "directory" if taken and (root / taken[0]).is_dir() else "file"
-        what = f"there is a {kind} {taken[0]} here that is not zkstore's" if taken else "this is the root directory"
+    advice = f"Name an empty or a new directory as {purpose} directory"
+    if taken:
+        kind = "directory" if (root / taken[0]).is_dir() else "file"
         raise DirectoryUnusableError(
-            what, where=root, advice=f"Name an empty or a new directory as {purpose} directory"
+            f"there is a {kind} {taken[0]} here that is not zkstore's", where=root, advice=advice
         )
+    if root == Path(root.anchor):
+        raise DirectoryUnusableError("this is the root directory", where=root, advice=advice)
 
 
 def has_apache_data(root: Path) -> bool:

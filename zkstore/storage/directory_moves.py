@@ -44,14 +44,17 @@ def finish(parent: Path) -> None:
         for marker in list(parent.glob(f"*{_MARKER_SUFFIX}")):
             source, target = _described_by(marker)
             if source.exists() and Path(target).match("*/former-*/log"):
-                _take_back(source, parent.resolve() / target)
+                _undo_log_move(source, parent.resolve() / target)
                 _remove_marker(marker)
             else:
                 _complete_move(marker)
 
 
-def _take_back(log: Path, target: Path) -> None:
-    """Undo the move of a log to the data volume. Releases up to 0.5.0 began that even if it could not fit."""
+def _undo_log_move(log: Path, target: Path) -> None:
+    """Undo an interrupted move of a log to the data volume.
+
+    Releases up to 0.5.0 began such a move even if the log could not fit there, so completing it might never succeed.
+    """
     for file in sorted(target.glob("*")):
         if file.is_file() and not (log / file.name).exists():
             draft = log / f".{file.name}.draft"
@@ -67,6 +70,7 @@ def _take_back(log: Path, target: Path) -> None:
 
 
 def _described_by(marker: Path) -> tuple[Path, str]:
+    """Return the source of a marker's move, and its relative target. The target is "" for a removal."""
     return marker.with_name(marker.name.removesuffix(_MARKER_SUFFIX)), os.fsdecode(marker.read_bytes())
 
 
@@ -104,7 +108,8 @@ def _complete_move(marker: Path) -> None:
 def _remove_marker(marker: Path) -> None:
     sync_directory(marker.parent)
     marker.unlink()
-    sync_directory(marker.parent)  # A power cut must not revive it, for a new directory of the same name.
+    # If a power cut revived the marker, `finish` would move or remove a new directory of the same name.
+    sync_directory(marker.parent)
 
 
 def _move_by_files(source: Path, target: Path) -> None:

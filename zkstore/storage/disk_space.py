@@ -1,4 +1,4 @@
-"""How much of a disk must stay free. The server's warning and fault, and the backups beside it, use these rules."""
+"""How much of a disk must stay free. The server's health checks use these rules, as do backups to the same disk."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _FULL_BYTES_MAX: Final = 64 << 20
 _FULL_DIVISOR: Final = 32
 _LOW_BYTES_MAX: Final = 2 << 30
 _LOW_DIVISOR: Final = 5
-_ALIKE_DIVISOR: Final = 100  # Others may write between two measurements.
+_ALIKE_DIVISOR: Final = 100  # Free space within 1 % counts as equal, because other programs keep writing.
 _ZNODE_BYTES: Final = 240  # What a snapshot takes for a znode, beside its path and data.
 _TREE_COPIES_MAX: Final = 5  # A checkpoint has up to three versions of a page, and two snapshots overlap.
 
@@ -32,7 +32,8 @@ def growth_bytes(used_bytes: int, tree_bytes: int, history_bytes_max: int) -> in
 def shares_space(one: Path, other: Path) -> bool:
     """Return whether a write at one path takes space from the other. Raises OSError.
 
-    Btrfs's subvolumes and ZFS's datasets have device numbers of their own, and ZFS reports different totals too.
+    Device numbers alone do not tell: each Btrfs subvolume and ZFS dataset has its own, and ZFS reports different totals
+    too. So equal free space also counts as sharing.
     """
     first, second = DiskSpace.at(one), DiskSpace.at(other)
     is_alike = abs(first.free_bytes - second.free_bytes) <= first.free_bytes // _ALIKE_DIVISOR
@@ -40,7 +41,7 @@ def shares_space(one: Path, other: Path) -> bool:
 
 
 class DiskSpace(NamedTuple):
-    """The space of a file system. Some report a total of 0; they are never low or full."""
+    """The space of a file system. One that reports a total of 0 never counts as low or full."""
 
     free_bytes: int
     total_bytes: int
@@ -54,7 +55,9 @@ class DiskSpace(NamedTuple):
     @property
     def full_bytes(self) -> int:
         """With less than this free, the next writes may fail."""
-        return self.total_bytes and min(max(self.total_bytes // _FULL_DIVISOR, _FULL_BYTES_MIN), _FULL_BYTES_MAX)
+        if not self.total_bytes:
+            return 0
+        return min(max(self.total_bytes // _FULL_DIVISOR, _FULL_BYTES_MIN), _FULL_BYTES_MAX)
 
     @property
     def is_full(self) -> bool:
@@ -63,7 +66,9 @@ class DiskSpace(NamedTuple):
 
     def needed_bytes(self, tree_bytes: int) -> int:
         """Return the free space that a server needs for its next writes, checkpoint and snapshot."""
-        return self.total_bytes and self.full_bytes + 2 * tree_bytes
+        if not self.total_bytes:
+            return 0
+        return self.full_bytes + 2 * tree_bytes
 
     def low_bytes(self, tree_bytes: int) -> int:
         """Return the free space below which an operator should act."""
@@ -75,4 +80,5 @@ class DiskSpace(NamedTuple):
 
 def mib_text(size_bytes: int) -> str:
     """Format a size on disk."""
-    return f"{size_bytes / (1 << 20):,.{1 if size_bytes < 10 << 20 else 0}f} MiB"
+    decimals = 1 if size_bytes < 10 << 20 else 0
+    return f"{size_bytes / (1 << 20):,.{decimals}f} MiB"

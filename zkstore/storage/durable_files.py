@@ -96,7 +96,7 @@ def replace_file(path: Path, content: bytes, *, like: Path | None = None) -> Non
             temporary.chmod(stat.S_IMODE(model_status.st_mode))
             with suppress(PermissionError):
                 os.chown(temporary, model_status.st_uid, model_status.st_gid)
-        sync_file(temporary)
+        sync_file(temporary)  # Otherwise a power cut could keep the rename, and lose the content.
         failpoints.hit("file.replace.before_rename")
         temporary.rename(path)
         failpoints.hit("file.replace.after_rename")
@@ -108,7 +108,7 @@ def replace_file(path: Path, content: bytes, *, like: Path | None = None) -> Non
 
 
 def is_in_place(descriptor: int, path: Path) -> bool:
-    """Return False if `path` is known to lead no longer to this open file."""
+    """Return whether `path` still names this open file. If an I/O error hides the answer, assume that it does."""
     try:
         return os.path.samestat(os.fstat(descriptor), path.stat())
     except OSError as error:
@@ -175,6 +175,7 @@ def disk_full(where: Path) -> DiskFullError:
 
 
 def unusable(path: Path, error: OSError) -> StorageError:
+    """Return the error for a directory that cannot be created or accessed, with advice."""
     if error.errno in FULL_CODES:
         return disk_full(path)
     return DirectoryUnusableError(
@@ -194,20 +195,26 @@ def advice_on(error: OSError, otherwise: str) -> str:
     return otherwise
 
 
+def _is_data_directory(path: Path) -> bool:
+    return all(map(os.path.isfile, (path / "lock", path / "format")))
+
+
 def _advice_on_owner(path: Path) -> str:
     """Return advice if this part of a data directory belongs to another user, or else "".
 
     Only a data directory is named for `chown -R`, because any other one may hold the files of other programs.
     """
-    places = [each for each in (path, *path.parents) if os.path.lexists(each)]
-    root = next((each for each in places if all(map(os.path.isfile, (each / "lock", each / "format")))), None)
-    owner, user = places[0].stat().st_uid, os.geteuid()
-    if owner == user or (root is None and places[0] != path):
+    existing = [each for each in (path, *path.parents) if os.path.lexists(each)]
+    root = next(filter(_is_data_directory, existing), None)
+    nearest = existing[0]
+    owner = nearest.stat().st_uid
+    user = os.geteuid()
+    if owner == user or (root is None and nearest != path):
         return ""
     cure = "give it the server's files with `chown -R`"
     if root:  # Given a symbolic link, chown would change only the link.
         cure = f"run `chown -R {user} {quote(str(root.resolve()))}` as root"
     return (
-        f"{places[0]} belongs to user {owner}, and this process runs as user {user}. Run it as the owner. Or, if {user}"
+        f"{nearest} belongs to user {owner}, and this process runs as user {user}. Run it as the owner. Or, if {user}"
         f" is the server's user, {cure}"
     )

@@ -1,10 +1,13 @@
-"""The file `log-end`: records outside the log how far the log has come, so that an older log does not pass for whole.
+"""The file `log-end`: a second record of where the log ends, so that a start notices a log that has lost its end.
 
 A chain of segments shows every gap, but not that its end is missing. After a partial restore or a lost write, the log's
 files may be sound and yet lack the newest txns.
 
 The marker is overwritten after each append, and is not synced. So it may be behind the log, but it is never ahead. A
-marker that is missing, blank or of another log says nothing. `zkstore manual formats` has the layout.
+marker that is missing, blank or from another log is ignored. `zkstore manual formats` has the layout.
+
+For example, an operator puts yesterday's copy of `log/` back. That log ends at zxid 500 and passes all its own checks.
+The marker says 800, so recovery reports damage instead of silently dropping 300 acknowledged txns.
 """
 
 from __future__ import annotations
@@ -43,7 +46,7 @@ class LogEnd(NamedTuple):
     crc: int
 
     def is_ahead_of(self, store_id: bytes | None, zxid: int) -> bool:
-        """Return whether the log with this id had come further than `zxid`. An unknown id may be that of this log."""
+        """Return whether this marker belongs to the log `store_id`, and is beyond `zxid`. None matches any log."""
         return store_id in (None, self.store_id) and zxid < self.zxid
 
 
@@ -75,19 +78,22 @@ def read(root: Path) -> LogEnd | None:
         return None
     if not content.startswith(_MAGIC) or content[_FIELDS.size :] != crc32(content[: _FIELDS.size]).to_bytes(4):
         raise DamageError("this marker of the log's end does not match its checksum", where=root / NAME)
-    return LogEnd(*_FIELDS.unpack_from(content)[1:])
+    _magic, *fields = _FIELDS.unpack_from(content)
+    return LogEnd(*fields)
 
 
 def check(marked: LogEnd | None, log: MarkedLog, crc_at: Callable[[int], int | None]) -> DamageError | None:
     """Return the damage if the log lacks something that it had when the marker was written."""
     if marked is None or marked.store_id != log.store_id:
         return None
-    problem, is_rewritten = "", log.rewritten is not None and log.rewritten.contains(marked.zxid)
+    problem = ""
+    is_rewritten = log.rewritten is not None and log.rewritten.contains(marked.zxid)
     if marked.is_ahead_of(log.store_id, log.end.zxid):
         problem = f"ends at {log.end.zxid:#x}, but had reached {marked.zxid:#x}, so acknowledged writes are missing"
     elif log.epochs.accepted < marked.accepted_epoch or log.epochs.current < marked.current_epoch:
         problem = f"has forgotten this member's part in the election of epoch {marked.accepted_epoch:#x}"
-    # An older release leaves the marker as it is, also when it truncates a member's log or rewrites segments.
+    # CRCs are compared only on a standalone server, and outside a rewritten range. An older release does not update the
+    # marker when it truncates a member's log or rewrites segments.
     elif log.ensemble_id is None and marked.zxid > log.start.zxid and not is_rewritten:
         with suppress(DamageError):  # A replay finds the damage that matters.
             if crc_at(marked.zxid) != marked.crc:
@@ -112,21 +118,22 @@ class EndMarker:
         self._descriptor = -1
         self._lock = threading.Lock()
         self._writer: MarkerWriter | None = None
-        if root.stat().st_dev != log_path.stat().st_dev:  # A log has its own disk so that it waits for no other.
+        # If the log has a disk of its own, appends must not wait for the data disk. So a thread writes the marker.
+        if root.stat().st_dev != log_path.stat().st_dev:
             self._writer = MarkerWriter(self._path, self._store_in_background, pauses_max=1)
 
     @compiled
     def write(self, epochs: Epochs, end: SegmentEnd) -> None:
         """Record what the log durably holds."""
-        fields = _FIELDS.pack(_MAGIC, self._store_id, epochs[0], epochs[1], end[0], end[1])
+        fields = _FIELDS.pack(_MAGIC, self._store_id, epochs.accepted, epochs.current, end.zxid, end.crc)
         self._content = fields + crc32(fields).to_bytes(4)
         if self._writer is None:
             self._store()
         else:
-            self._writer.set(self._writer.value + 1)
+            self._writer.set(self._writer.value + 1)  # Any new value makes the thread write `_content`.
 
     def clear(self) -> None:
-        """Blank the marker durably, before the log goes back. Raises StorageError."""
+        """Blank the marker durably, before the log's end or its epochs are lowered. Raises StorageError."""
         with self._lock, storage_errors(self._path), suppress(FileNotFoundError):
             self._content = _BLANK
             with self._path.open("r+b", buffering=0) as file:

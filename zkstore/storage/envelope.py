@@ -47,12 +47,14 @@ def unwrap(stored: bytes) -> bytes:
 
 def row_bytes(rows: bytes, at: int) -> int:
     """Return the length of the row at offset `at`, including its envelope."""
-    return ENVELOPE_BYTES + int(_FIELDS.unpack_from(rows, at)[3])
+    _key, _prev_zxid, _crc, segment_bytes = _FIELDS.unpack_from(rows, at)
+    return ENVELOPE_BYTES + int(segment_bytes)
 
 
 def prev_zxid(rows: bytes, at: int) -> int:
     """Return the zxid that the row at offset `at` continues."""
-    return int(_FIELDS.unpack_from(rows, at)[1])
+    _key, zxid, _crc, _segment_bytes = _FIELDS.unpack_from(rows, at)
+    return int(zxid)
 
 
 use_compiled(__name__)

@@ -84,22 +84,24 @@ def forget(
     joint = _find_joint(log, as_of_zxid)
     if joint is None or joint.zxid > mark.zxid or as_of_zxid < past_zxid:
         return None
+
     versions = SupersededVersions(request.wanted, as_of_zxid)
     for path, record in _znodes_before_log(store, request.wanted):
         versions.begin_with(path, record)
     rechaining.collect_versions(versions, log.read(log.start.zxid))
+
     check_cancelled = _CancelCheck(may_go_on, directory.root)
     _rewrite_checkpoint(directory, check_cancelled)
     store.take_snapshot()  # This ensures that there is a fallback for the checkpoint at all times.
     _rewrite_log(log, versions, joint, request, check_cancelled)
     damaged = _rewrite_snapshots(store, versions, check_cancelled)
     return ForgetResult(
-        versions.as_of_zxid,
-        versions.count or _erased_earlier(log, request),
-        versions.ever_existed,
-        versions.scratches > 0 or not versions.count,
-        [path.decode("utf-8", "replace") for path in versions.still_there],
-        damaged + [str(path) for path in _copies(directory, request.wanted.path)],
+        as_of_zxid=versions.as_of_zxid,
+        versions=versions.count or _erased_earlier(log, request),
+        was_there=versions.ever_existed,
+        is_hidden=versions.scratches > 0 or not versions.count,
+        still_there=[path.decode("utf-8", "replace") for path in versions.still_there],
+        copies=damaged + [str(path) for path in _copies(directory, request.wanted.path)],
     )
 
 
@@ -113,7 +115,8 @@ def _known_committed(log: Log, zxid: int) -> int:
 def _find_joint(log: Log, as_of_zxid: int) -> SegmentEnd | None:
     """Return the end of the first segment whose digest is of `as_of_zxid` or later, or None if there is none yet.
 
-    All servers find the same position in their logs.
+    This is the *joint*, at which the rewritten chain meets the old one (see `rechaining`). All servers find the same
+    position in their logs.
     """
     if log.start.zxid >= as_of_zxid:
         return log.start
@@ -246,12 +249,13 @@ def _rewrite_log(
 def _rewrite_snapshots(store: Store, versions: SupersededVersions, check_cancelled: Callable[[], None]) -> list[str]:
     """Rewrite all snapshots. Return the paths of the damaged ones, which are left unchanged."""
     damaged = []
-    temp_path, renewed = store.snapshots.path / REWRITE_TEMP_NAME, store.log.rewritten
+    temp_path = store.snapshots.path / REWRITE_TEMP_NAME
+    rewritten = store.log.rewritten
     for snapshot in store.snapshots.all():
-        is_renewed = renewed is not None and renewed.contains(snapshot.zxid)
+        has_new_crc = rewritten is not None and rewritten.contains(snapshot.zxid)
         try:
             snapshots.check(snapshot)
-            crc = store.log.crc_at(snapshot.zxid) if is_renewed else None
+            crc = store.log.crc_at(snapshot.zxid) if has_new_crc else None
             rewrite_image(snapshot.path, temp_path, crc, versions.forget_record, check_cancelled)
         except DamageError:
             damaged.append(str(snapshot.path))
@@ -292,8 +296,12 @@ def _mentions(file: Path, path: bytes) -> bool:
 
 
 def _write_request(store: Store, tree: Tree, request: ForgetRequest) -> str:
-    """Log the request, together with its scratch znode of random data, and one more txn. Return its name."""
-    name, time_ms = secrets.token_hex(8), request.time_ms
+    """Log the request together with its scratch znode of random data, and return the request's name.
+
+    A no-op follows in a segment of its own. Its digest covers the request, so that segment can be the joint.
+    """
+    name = secrets.token_hex(8)
+    time_ms = request.time_ms
 
     def create(path: bytes, data: bytes) -> CreateTxn:
         return CreateTxn(CREATE, 0, 0, time_ms, path, data, SUPER_ACL, 0)

@@ -4,7 +4,8 @@
     former-2026-11-24T20-45-12/   from before a reset, or a snapshot that may be of another history; never removed
 
 Each archive is a data directory of its own, which `zkstore inspect` can read. A log never leaves its volume, because
-the other one may be much smaller. It goes into a directory of the same name there, and the archive has a link to it.
+the data volume may be much smaller. The log goes into a directory with the archive's name on its own volume, and the
+archive has a link to it.
 """
 
 from __future__ import annotations
@@ -38,7 +39,10 @@ DATA_NAMES: Final = (
     ".tree.doomed", "tree.incoming", "tree", "tree.damaged", "snapshots", "clean", "opening", backup_markers.COMMITTED,
     end_marker.NAME, "format",
 )  # fmt: skip
-"""What is set aside with the log. Until the last one has gone, no server takes the directory for a new one."""
+"""The entries that are set aside with the log, in order.
+
+`format` moves last, so that no server mistakes a half-moved directory for a new one.
+"""
 
 LOG_FILES: Final = ("data.mdb", "generation", "journal")
 _ROOM_FACTOR: Final = 3  # A copy must leave the server room for its next checkpoints and snapshots.
@@ -61,7 +65,10 @@ def copy(directory: DataDirectory, bytes_max: int) -> Path:
 
 
 def copy_all(directory: DataDirectory) -> Path:
-    """Like `copy`, but with the checkpoint, and for good. Raises DiskFullError if that would leave little room."""
+    """Like `copy`, but include the checkpoint, and make a `former-` archive, which is never removed.
+
+    Raises DiskFullError if the copy would leave the server little room.
+    """
     needed_bytes: Counter[int] = Counter()
     with storage_errors(directory.root):
         for part in filter(Path.exists, (directory.log, directory.tree)):
@@ -100,22 +107,27 @@ def _copy(directory: DataDirectory, target: Path, *, with_tree: bool) -> Path:
 
 
 def copies(directory: DataDirectory) -> list[Path]:
-    """Return the existing copies, oldest first."""
+    """Return the `past-` archives, oldest first."""
     return sorted(directory.root.glob(f"{_PAST}*"))
 
 
 def newest_former(directory: DataDirectory) -> Path | None:
-    """Return the newest archive that is kept for good and is not empty, or None."""
+    """Return the newest `former-` archive that is not empty, or None."""
     return max((entry.parent for entry in directory.root.glob(f"{_FORMER}*/*")), default=None)
 
 
 def unfinished_move(directory: DataDirectory) -> Path | None:
-    """Return the archive of an interrupted `move`: it lacks all that is still in the directory."""
+    """Return the archive of an interrupted `move`, or None.
+
+    A move was interrupted if data is left in the directory, and the newest archive has none of those entries.
+    """
     archive = newest_former(directory)
     pairs = [(directory.root / name, name) for name in DATA_NAMES if name != "opening"]
     pairs += [(directory.log / name, f"log/{name}") for name in LOG_FILES]
     left = [name for path, name in pairs if path.exists()]
-    return archive if archive and left and not any((archive / name).exists() for name in left) else None
+    if archive is None or not left or any((archive / name).exists() for name in left):
+        return None
+    return archive
 
 
 def has_data(directory: DataDirectory) -> bool:
@@ -135,8 +147,9 @@ def move(directory: DataDirectory) -> Path | None:
         target = unfinished_move(directory) or new_archive_path(directory, _FORMER)
         make_directory(target)
         if directory.log.exists():
-            is_free = not (_is_volume(directory.log) or os.path.lexists(target / "log"))
-            if not (is_free and directory_moves.rename(directory.log, target / "log")):
+            may_rename = not (_is_volume(directory.log) or os.path.lexists(target / "log"))
+            was_renamed = may_rename and directory_moves.rename(directory.log, target / "log")
+            if not was_renamed:
                 move_log(directory, target, directory_moves.move)
             sync_directory(directory.log_root)
         for name in DATA_NAMES:
@@ -149,7 +162,7 @@ def move(directory: DataDirectory) -> Path | None:
 
 @contextmanager
 def locked(directory: DataDirectory) -> Iterator[None]:
-    """Keep servers out of the directory, in which no move is half done. Raises StorageError."""
+    """Lock the directory against servers, and complete any interrupted `directory_moves`. Raises StorageError."""
     with ExitStack() as stack:
         for root in directory.roots:
             stack.callback(DirectoryLock(root).release)
@@ -172,7 +185,7 @@ def move_log(directory: DataDirectory, archive: Path, move_one: Callable[[Path, 
 
 
 def log_home(directory: DataDirectory, archive: Path) -> Path:
-    """Return the archive's namesake on the log's volume. That may be the archive itself, and need not exist."""
+    """Return the directory for the archive's log, on the log's volume. It may be the archive itself, or not exist."""
     return (directory.log if _is_volume(directory.log) else directory.log_root) / archive.name
 
 
@@ -182,7 +195,8 @@ def _is_volume(log: Path) -> bool:
 
 
 def _make_log_home(directory: DataDirectory, archive: Path) -> Path:
-    make_directory(home := log_home(directory, archive))
+    home = log_home(directory, archive)
+    make_directory(home)
     if home != archive:
         with suppress(OSError):  # Without the link, the reading commands need --log-directory.
             (archive / "log").symlink_to(home / "log")

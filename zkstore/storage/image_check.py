@@ -1,7 +1,8 @@
 """Verifies a tree image as a load would, but without building the tree, and without LMDB.
 
-The digest covers every path, record and session, and so all data, Stats and ACLs. Nothing in the file covers the mark,
-so it is compared with the one in memory. All functions raise DamageError, and StorageError if a read fails otherwise.
+The digest covers every path, record and session, and so all data, Stats and ACLs. No checksum covers the image's mark
+(`ImageMark`), so the mark is compared with the `expected` one from memory. All functions raise DamageError, and
+StorageError if a read fails for another reason.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ def check(path: Path, expected: ImageMark | None, pause: Pause, *, is_direct: bo
         try:
             digest = sum(session_digest(*session) for session in tree_image.decode_sessions(sessions).items())
             for paths, records in scan.columns(b"znodes"):
+                # This is `crc32(record, crc32(path))` for each znode, without a Python loop.
                 digest += sum(map(crc32, records, map(crc32, paths)))
             for key, value in scan.rows(b"long"):
                 long_path, record = tree_image.long_item(value)
@@ -52,7 +54,8 @@ def _read_metadata(scan: Scan, path: Path, expected: ImageMark | None) -> tuple[
     scan.require_tables(tree_image.DATABASES)
     rows = dict(scan.rows(b"meta"))
     try:
-        mark, sessions = tree_image.decode_mark(rows[b"mark"], path), rows[b"sessions"]
+        mark = tree_image.decode_mark(rows[b"mark"], path)
+        sessions = rows[b"sessions"]
     except (KeyError, FormatTooNewError) as error:
         raise DamageError("the image's metadata cannot be read", where=path) from error
     if expected not in (None, mark):

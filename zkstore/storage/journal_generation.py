@@ -31,7 +31,7 @@ _SLOT_BYTES: Final = 4096
 
 
 class Generation(NamedTuple):
-    """The content of one slot of the file."""
+    """The content of one slot of the file. `is_closed` means that the log was closed, and the journal has no record."""
 
     number: int
     is_closed: bool
@@ -45,7 +45,7 @@ class Generation(NamedTuple):
 
 def create(path: Path) -> None:
     """Create the file for a new log. Raises StorageError."""
-    first = Generation(0, True, os.urandom(KEY_BYTES))
+    first = Generation(0, is_closed=True, key=os.urandom(KEY_BYTES))
     replace_file(path, content_of(first))
     failpoints.hit("log.generation.created")
 
@@ -90,15 +90,19 @@ class GenerationFile:
 
 
 def content_of(generation: Generation) -> bytes:
-    """Return a whole file in which this generation is the newest. Only the first one has an empty slot beside it."""
+    """Return the content of a file whose newest generation is this one.
+
+    The other slot holds a stand-in for the previous generation, or is empty if this is generation 0.
+    """
     number = generation.number
-    other = Generation(number - 1, False, bytes(KEY_BYTES)).encode() if number else bytes(_SLOT_BYTES)
+    other = Generation(number - 1, is_closed=False, key=bytes(KEY_BYTES)).encode() if number else bytes(_SLOT_BYTES)
     return other + generation.encode() if number % 2 else generation.encode() + other
 
 
 def valid_slots(content: bytes) -> list[Generation]:
     """Return the generations in a file's content."""
-    return list(filter(None, map(_decode, (content[:_SLOT_BYTES], content[_SLOT_BYTES:]))))
+    slots = (_decode(content[:_SLOT_BYTES]), _decode(content[_SLOT_BYTES:]))
+    return [generation for generation in slots if generation is not None]
 
 
 def _decode(slot: bytes) -> Generation | None:

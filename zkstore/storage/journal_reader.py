@@ -1,10 +1,15 @@
 """Reads the `journal` and its generation, and finds out whether damage in them can have cost an acknowledged write.
 
-The records that the table lacks lie one after the other from the journal's second page on. So nothing is missing if the
-place after the last of them provably holds no further one. Damage anywhere else is harmless.
+The records that the segment table lacks are consecutive, starting at the journal's second page. So no write is missing
+if the sector after the last readable record provably starts no further record. Damage anywhere else is harmless.
 
-Each file can stand in for the other's header. The journal names its generation's number, and its first record has that
-generation's key.
+For example, the records A and B are intact, and a record C follows that fails its CRC:
+
+- If each of C's sectors has a valid checksum, a crash has torn C. It was never acknowledged, so the log ends after B.
+- If one of C's sectors is corrupt, C may have been complete and acknowledged. That is reported as a `loss`.
+
+The journal and the generation file can each replace the other's damaged header. The journal names its generation's
+number, and its first record has that generation's key.
 """
 
 from __future__ import annotations
@@ -33,7 +38,7 @@ _FIRST_RECORD: Final = PAGE_BYTES // SECTOR_BYTES
 
 
 class JournalFiles(NamedTuple):
-    """The bytes of the two files in the log's directory `path`. A missing file has none."""
+    """The bytes of the two files in the log's directory `path`. A missing file counts as empty."""
 
     path: Path
     generation: bytes
@@ -80,8 +85,12 @@ def decode(files: JournalFiles, table_end: SegmentEnd) -> JournalContent:
     if not has_all_slots or (generation != newest and segments):
         text = "a slot of this file is corrupt" if slots else "this file is missing, or has no valid slot"
         damage.append(DamageError(text, where=files.path / "generation"))
-    if sectors.problem and not (generation.is_closed and len(files.journal) <= PAGE_BYTES):
+    was_emptied_after_stop = generation.is_closed and len(files.journal) <= PAGE_BYTES
+    if sectors.problem and not was_emptied_after_stop:
         damage.append(DamageError(sectors.problem, where=files.path / "journal"))
+
+    # The journal moves to a new generation first, so a crash can leave it one ahead. Any other difference means that
+    # one of the files is from another time.
     if newest is not None and sectors.number not in (None, newest.number, newest.number + 1):
         if not generation.is_closed:
             doubt = f"this journal is of generation {sectors.number}, the log of {newest.number}"
@@ -93,41 +102,62 @@ def decode(files: JournalFiles, table_end: SegmentEnd) -> JournalContent:
         zxid = (segments[-1].last_zxid if segments else table_end.zxid) + 1
         text = f"{doubt}, so acknowledged writes may be missing, beginning"
         loss = DamageError(text, zxid=zxid, where=files.path / "journal", advice=ADVICE)
-    return JournalContent(generation if damage or newest is None else newest, segments, damage, loss, stranded)
+    if newest is not None and not damage:
+        generation = newest
+    return JournalContent(generation, segments, damage, loss, stranded)
 
 
 def _generation(slots: list[Generation], sectors: _Sectors) -> Generation:
-    """Return the newest slot, unless the journal is ahead of it. Then a slot is lost, or was about to be written."""
+    """Return the generation whose records are valid, which is normally that of the newest slot.
+
+    If the journal is ahead of the slots, a slot is lost or was about to be written. The key then comes from the
+    journal's first record. Without such a record, a random key makes sure that no stale record matches.
+    """
     number = sectors.number or 0
     if slots and number <= max(slots).number:
         return max(slots)
     key = sectors.payload(_FIRST_RECORD, KEY_BYTES)
     has_record = any(key) and all(key != slot.key for slot in slots)
-    return Generation(number, False, key if has_record else os.urandom(KEY_BYTES))
+    return Generation(number, is_closed=False, key=key if has_record else os.urandom(KEY_BYTES))
 
 
 def _walk(sectors: _Sectors, generation: Generation, end: SegmentEnd) -> tuple[list[Segment], list[Segment], str]:
-    """Return the segments that continue `end`, those behind a gap, and why some may be missing, or ""."""
+    """Read the journal's records, and return three things.
+
+    1. The segments that continue `end`.
+    2. The intact segments that follow a gap.
+    3. Why acknowledged segments may be missing, or "" if none can be.
+    """
     if generation.is_closed:
         return [], [], ""
-    key, at = generation.key, _FIRST_RECORD
-    next_record, intact = at, list[Segment]()
+    key = generation.key
+    at = _FIRST_RECORD
+    next_record = _FIRST_RECORD  # the sector after the last record that the table lacks
+    intact: list[Segment] = []
     while at < sectors.count:
         rows = sectors.rows(at) if sectors.payload(at, KEY_BYTES) == key else None
-        newer = [segment for segment in _segments_in(rows or b"", key) if segment.last_zxid > end.zxid]
-        at += journal.record_sectors(len(rows or b""))
-        if newer or (rows == b"" and not intact):  # A repaired journal may begin with an empty record.
+        if rows is None:
+            at += journal.record_sectors(0)  # No intact record starts on this page, so try the next one.
+            continue
+        newer = [segment for segment in _segments_in(rows, key) if segment.last_zxid > end.zxid]
+        at += journal.record_sectors(len(rows))
+        if newer or (not rows and not intact):  # A repaired journal may begin with an empty record.
             next_record = at
         intact += newer
+
     segments, stranded = _chained(intact, end)
-    if not stranded and sectors.is_end(next_record, key, segments[-1].last_zxid if segments else end.zxid):
+    last_zxid = segments[-1].last_zxid if segments else end.zxid
+    if not stranded and sectors.is_end(next_record, key, last_zxid):
         return segments, [], ""
+
     doubt = sectors.problem or f"the segment from {stranded[0].first_zxid:#x} follows a gap"
-    # A damaged record may have intact rows.
-    return *_chained(list(_segments_in(sectors.payloads, key)), end), doubt
+    # A damaged record may still have intact rows, so search the whole file for them.
+    segments, stranded = _chained(list(_segments_in(sectors.payloads, key)), end)
+    return segments, stranded, doubt
 
 
 def _chained(segments: list[Segment], end: SegmentEnd) -> tuple[list[Segment], list[Segment]]:
+    """Split the segments into those that continue `end` without a gap, and the later ones that do not."""
     chain, stranded = [], []
     for segment in sorted(segments, key=lambda each: each.first_zxid):
         if (segment.prev_zxid, segment.prev_crc) == end:
@@ -139,7 +169,10 @@ def _chained(segments: list[Segment], end: SegmentEnd) -> tuple[list[Segment], l
 
 
 def _segments_in(content: bytes, key: bytes) -> Iterator[Segment]:
-    """Yield the segments of all intact rows. Each row begins with the key, which no client knows."""
+    """Yield the segments of all intact rows.
+
+    Each row begins with the generation's key. No client knows that key, so a znode's data cannot imitate a row.
+    """
     at = 0
     while (at := content.find(key, at)) >= 0:
         try:
@@ -151,10 +184,12 @@ def _segments_in(content: bytes, key: bytes) -> Iterator[Segment]:
 
 
 class _Sectors:
-    """The journal's sectors. A single flipped bit in one is set back, which counts only if a record's CRC agrees.
+    """The journal's sectors, each checked against its CRC.
+
+    A single flipped bit in a sector is corrected. The correction is trusted only if the record's own CRC then matches.
 
     Attributes:
-        payloads: those of all sectors, joined.
+        payloads: the payloads of all sectors, joined.
         number: the generation in the header, or None if that is damaged.
         count: how many sectors there should be.
         problem: describes the damage, or is empty.
@@ -180,13 +215,16 @@ class _Sectors:
         self._bad.update(range(present, self.count))
 
     def _checked(self, content: bytes, sector: int) -> bytes:
+        """Return a sector's payload, corrected if possible, and record whether the sector is bad."""
         end = sector * SECTOR_BYTES + _PAYLOAD_BYTES
         payload = content[end - _PAYLOAD_BYTES : end]
-        if difference := crc32(payload, sector) ^ int.from_bytes(content[end : end + _CRC_BYTES]):
+        stored_crc = int.from_bytes(content[end : end + _CRC_BYTES])
+        difference = crc32(payload, sector) ^ stored_crc
+        if difference:
             self._bad.add(sector)
             if (bit := _flipped_bits().get(difference)) is not None:
                 self._corrected.add(sector)
-                return (int.from_bytes(payload) ^ 1 << bit).to_bytes(_PAYLOAD_BYTES)
+                return (int.from_bytes(payload) ^ (1 << bit)).to_bytes(_PAYLOAD_BYTES)
             if difference.bit_count() == 1:  # The bit is in the CRC.
                 self._corrected.add(sector)
         return payload
@@ -199,7 +237,8 @@ class _Sectors:
         """Return the rows of the record that starts here, or None unless it is complete and intact."""
         _, length, crc = RECORD_HEADER.unpack_from(self.payloads, sector * _PAYLOAD_BYTES)
         rows = self.payload(sector, RECORD_HEADER.size + length)[RECORD_HEADER.size :]
-        is_wiped = not length and sector in self._bad - self._corrected  # Zeros are the CRC of no rows.
+        # A header that damage has zeroed looks like a valid empty record, because the CRC of no bytes is 0.
+        is_wiped = not length and sector in self._bad - self._corrected
         return rows if len(rows) == length and crc32(rows) == crc and not is_wiped else None
 
     def is_end(self, sector: int, key: bytes, end_zxid: int) -> bool:
@@ -209,14 +248,16 @@ class _Sectors:
         head = self.payload(sector, _PAYLOAD_BYTES)
         if not head.startswith(key) or envelope.prev_zxid(head, RECORD_HEADER.size) < end_zxid:
             return True
-        # A crash tears a record between valid sectors.
-        size = RECORD_HEADER.size + RECORD_HEADER.unpack_from(head)[1]
-        return self._bad.isdisjoint(range(sector, sector + -(-size // _PAYLOAD_BYTES)))
+        # An incomplete record starts here. If all its sectors are valid, a crash has torn it before its
+        # acknowledgement.
+        _, rows_bytes, _ = RECORD_HEADER.unpack_from(head)
+        sector_count = (RECORD_HEADER.size + rows_bytes + _PAYLOAD_BYTES - 1) // _PAYLOAD_BYTES
+        return self._bad.isdisjoint(range(sector, sector + sector_count))
 
 
 @cache
 def _flipped_bits() -> dict[int, int]:
-    """Return each bit of a payload, by the difference that it makes to the CRC."""
+    """Map each CRC difference that a single flipped bit can cause to that bit's position in the payload."""
     blank = crc32(bytes(_PAYLOAD_BYTES))
     return {crc32((1 << bit).to_bytes(_PAYLOAD_BYTES)) ^ blank: bit for bit in range(8 * _PAYLOAD_BYTES)}
 

@@ -29,7 +29,8 @@ def convert(directory: DataDirectory) -> None:
     no data.
     """
     for place in (directory.log, directory.tree):
-        if _is_foreign(file := place / "data.mdb"):
+        file = place / "data.mdb"
+        if _is_foreign(file):
             temporary = place / _TEMP_NAME
             _copy(file, temporary)
             with storage_errors(file):
@@ -37,7 +38,8 @@ def convert(directory: DataDirectory) -> None:
                 sync_directory(place)
     snapshots = Snapshots(directory.snapshots)
     for zxid, path in snapshots.all():
-        if _is_foreign(file := path / "data.mdb"):
+        file = path / "data.mdb"
+        if _is_foreign(file):
             temporary = snapshots.path / _TEMP_NAME
             shutil.rmtree(temporary, ignore_errors=True)
             make_directory(temporary)

@@ -90,7 +90,7 @@ class Environment:
         self.allows_writes = True
         self.descriptor = -1
         self.size_bytes = 0
-        self._may_extend = not checks_pages  # A start that refuses must leave the log's file as it is.
+        self._may_extend = not checks_pages  # If recovery rejects the log, `close` must not change its file.
         self._write_lock = Lock()
         self._views: _ReadViews | None = None
         file = path / "data.mdb"
@@ -129,7 +129,8 @@ class Environment:
                 self.descriptor = os.open(file, os.O_RDWR | os.O_CLOEXEC)
                 self._note_size()
             self.is_blank = read_only and self._env.stat()["entries"] == 0
-            may_create = not (checks_pages and self._env.stat()["entries"])  # Another kind of file must stay as it is.
+            # If a checked file already has other databases, it is not the expected file, and must stay unchanged.
+            may_create = not (checks_pages and self._env.stat()["entries"])
             self.databases = self._open_databases(() if self.is_blank else databases, read_only, may_create)
             self._views = _ReadViews(lambda: self._env.begin()) if shared else None
         except lmdb.Error as error:
@@ -144,10 +145,13 @@ class Environment:
 
     def close(self) -> None:
         """Unmap and close the files. Closing twice is harmless."""
-        needed_bytes = self._needed_bytes() if self.descriptor >= 0 and self._may_extend and not self.is_cut else 0
+        needed_bytes = 0
+        if self.descriptor >= 0 and self._may_extend and not self.is_cut:
+            needed_bytes = self._needed_bytes()
         self._env.close()
         if self.descriptor >= 0:
-            with suppress(OSError):  # If the file reaches to its last page, the next open needs no child process.
+            # Extend the file to its last page, so that `_check_not_truncated` needs no child process at the next open.
+            with suppress(OSError):
                 if os.fstat(self.descriptor).st_size < needed_bytes:
                     os.ftruncate(self.descriptor, needed_bytes)
             os.close(self.descriptor)
@@ -285,7 +289,8 @@ class Environment:
     @property
     def is_cut(self) -> bool:
         """Whether the file has been cut short since the last write. LMDB would then die by SIGBUS."""
-        size_bytes = self.size_bytes  # Another thread may write to the file, or replace it.
+        # Read the expected size before and after the fstat, because another thread may write or replace the file.
+        size_bytes = self.size_bytes
         try:
             return self.descriptor >= 0 and os.fstat(self.descriptor).st_size < min(size_bytes, self.size_bytes)
         except OSError:
@@ -322,7 +327,8 @@ class Environment:
         A valid file may end before its last page, because a page that a batch allocated and freed again is counted but
         not written. So a child process has to tell the two cases apart.
         """
-        file_bytes, needed = file.stat().st_size, self._needed_bytes()
+        file_bytes = file.stat().st_size
+        needed = self._needed_bytes()
         if file_bytes < needed:
             try:
                 lmdb_probe.check_in_subprocess(self.path)

@@ -51,7 +51,7 @@ class LogEnvironment(Environment):
         return is_in_place(self.descriptor, self.path / "data.mdb")
 
     def restore_file(self) -> None:
-        """Go on with a copy of the open file, which has lost its name. Raises StorageError."""
+        """Copy the open file back to its path, after it was deleted or moved, and use the copy. Raises StorageError."""
         draft = self.path / ".data.mdb.draft"
         with self.write_lock(), storage_errors(self.path):
             try:
@@ -82,7 +82,9 @@ class LogEnvironment(Environment):
             except BaseException:
                 self.disable_writes()
                 raise
-            self._env, self.databases, self.size_bytes = opened._env, opened.databases, opened.size_bytes
+            self._env = opened._env
+            self.databases = opened.databases
+            self.size_bytes = opened.size_bytes
             os.close(opened.descriptor)
 
 
@@ -119,7 +121,9 @@ class LogRewriter:
             size += len(segment.data)
             if size >= SLICE_BYTES:
                 self._table.put(batch, _KEY)
-                total, size, batch = total + size, 0, []
+                total += size
+                size = 0
+                batch = []
         if batch:
             self._table.put(batch, _KEY)
         if self._source.end != self._end:

@@ -94,7 +94,7 @@ def _choice() -> dict[str, Any]:
         pass
     else:
         return {"lib_version": _MAJOR}
-    from zkstore.installation import LMDB, reinstall_command  # It would slow every start.
+    from zkstore.installation import LMDB, reinstall_command  # At the top, this import would slow every start.
 
     installed = ".".join(map(str, lmdb.version()))
     raise StorageError(

@@ -80,9 +80,7 @@ class DirectoryLock:
             self._lock()
         except OSError as error:
             holder = _read_holder(self._descriptor)
-            if error.errno in _LOCKED_CODES or (
-                error.errno in _NO_LOCKS_CODES and _is_open_in_holder(self._descriptor, holder)
-            ):
+            if _is_held_by_another(error, self._descriptor, holder):
                 raise DirectoryInUseError(
                     f"in use by {holder or 'another process'}",
                     where=root,
@@ -141,13 +139,18 @@ def holder_of(root: Path) -> str:
         named = _read_holder(descriptor)
         fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except OSError as error:
-        is_held = error.errno in _LOCKED_CODES or (
-            error.errno in _NO_LOCKS_CODES and _is_open_in_holder(descriptor, named)
-        )
-        return (named or "another process") if is_held else ""
+        if _is_held_by_another(error, descriptor, named):
+            return named or "another process"
     finally:
         os.close(descriptor)
     return ""
+
+
+def _is_held_by_another(error: OSError, descriptor: int, holder: str) -> bool:
+    """Return whether a failed flock means that another process is using the directory."""
+    if error.errno in _LOCKED_CODES:
+        return True
+    return error.errno in _NO_LOCKS_CODES and _is_open_in_holder(descriptor, holder)
 
 
 def _read_holder(descriptor: int) -> str:
@@ -159,12 +162,12 @@ def _read_holder(descriptor: int) -> str:
 
 def _is_open_in_holder(descriptor: int, holder: str) -> bool:
     """Return whether `holder` names another process on this machine that has the lock file open."""
-    named = re.fullmatch(r"pid (\d+) on (.*)", holder)
-    if named is None or named[2] != socket.gethostname() or int(named[1]) == os.getpid():
+    named = re.fullmatch(r"pid (?P<pid>\d+) on (?P<host>.*)", holder)
+    if named is None or named["host"] != socket.gethostname() or int(named["pid"]) == os.getpid():
         return False
     lock = os.fstat(descriptor)
     with suppress(OSError):  # The process has exited.
-        for opened in (system.PROCESSES / named[1] / "fd").iterdir():
+        for opened in (system.PROCESSES / named["pid"] / "fd").iterdir():
             with suppress(OSError):
                 if os.path.samestat(opened.stat(), lock):
                     return True

@@ -11,6 +11,16 @@ An append is durable once it is in the `journal`, the WAL. From there, segments 
 Large values skip the journal, so that they are written only once. But an LMDB commit needs two syncs. So if a sync
 takes longer than a second copy would, they use the journal after all.
 
+Invariants:
+
+- The table's segments, followed by `unflushed`, form one chain from `start` to `end`.
+- Each segment up to `end` is synced, in the table or in the journal. So the journal is reused only after a flush.
+- A segment that was truncated, or rejected for a full disk, never comes back after a crash.
+
+For example, the table ends at zxid 100, and three appends put the txns 101 to 130 into the journal, with one sync each.
+A fourth append does not fit there. So all four go into the table in one batch, and the journal is rewound. Its old
+records stay in the file, but recovery skips them, because the table already has their zxids.
+
 Start with `append` and `read`. Only one caller at a time may append, while other threads read and purge. The log also
 stores the few values of `log_metadata`, such as a member's epochs.
 """
@@ -23,7 +33,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain
-from operator import index, lt
+from operator import index
 from pathlib import Path
 from threading import RLock
 from typing import Any, Final, NamedTuple
@@ -53,7 +63,7 @@ FORMAT_VERSION: Final = 4
 """The log's format, which is also the first one that was released."""
 
 _LARGE_BYTES: Final = 64 << 10
-"""From this mean size of its txns, an append skips the journal. Each LMDB commit has about half as much overhead."""
+"""An append skips the journal if its txns are this large on average. An LMDB commit's overhead is about half that."""
 
 _SLOW_SYNC_S: Final = 0.002
 _COPIED_BYTES_PER_S: Final = 0.75 * CLOUD_DISK_BYTES_PER_MS * 1000  # The measured times include one copy already.
@@ -73,7 +83,8 @@ class LogState(NamedTuple):
 class Log(MetadataTable):
     """The log and its metadata, stored in one LMDB environment and a journal.
 
-    With `waits`, opening an existing log changes no file until `begin_writing`, so that recovery can still refuse it.
+    With `waits`, opening an existing log changes no file until `begin_writing`. So if recovery rejects the data, the
+    operator finds it as it was.
 
     Attributes:
         start: the zxid and CRC that precede the oldest segment.
@@ -123,7 +134,9 @@ class Log(MetadataTable):
         found = journal_reader.decode(journal_reader.read(self.path), self._table.end)
         if found.loss is not None:
             raise found.loss
-        self._generation, self.unflushed, self.end = found.generation, found.segments, self._table.end
+        self._generation = found.generation
+        self.unflushed = found.segments
+        self.end = self._table.end
         if self.unflushed:
             self.end = SegmentEnd(self.unflushed[-1].last_zxid, self.unflushed[-1].crc)
         self._journal_damage = found.damage
@@ -140,7 +153,9 @@ class Log(MetadataTable):
         else:
             self._journal = Journal(self.path / "journal")
             self._generation_file = GenerationFile(self.path / "generation")
-        if not self._generation.is_closed:  # Release 0.7.0 overwrote its epochs in place, and synced them later.
+        if not self._generation.is_closed:
+            # Release 0.7.0 overwrote its epochs in place, and synced them later. After its crash, the epochs that were
+            # just read may be only in the page cache.
             with suppress(DiskFullError), storage_errors(self._file):
                 system.sync_data(self._env.descriptor)
         if not self._metadata:
@@ -205,11 +220,13 @@ class Log(MetadataTable):
             end_zxid, end_crc = segment.last_zxid, segment.crc
             size += envelope.ENVELOPE_BYTES + len(segment.data)
             txns += end_zxid - segment.first_zxid + 1
+
         is_large = size >= _LARGE_BYTES * txns
         skips_journal = is_large and not self._is_worth_copying(size)
         began_s = time.perf_counter() if is_large else 0.0
         with self._journal_lock:
             if self._must_end_generation:
+                # It is unknown which generation is on disk, so recovery might ignore a record with the current key.
                 self._end_generation()
             journal_ = self._journal
             if journal_ is not None and self._env.allows_writes and not skips_journal and journal_.has_room(size):
@@ -221,6 +238,7 @@ class Log(MetadataTable):
                 syncs = 2
             self.end = tuple.__new__(SegmentEnd, (end_zxid, end_crc))  # Its constructor is slow.
             if self._end_marker is not None:
+                # This must follow the sync. A marker that is ahead of the log would look like lost writes.
                 self._end_marker.write(self._marked_epochs, self.end)
         if is_large:
             self._syncs_s.append((time.perf_counter() - began_s) / syncs)
@@ -295,7 +313,8 @@ class Log(MetadataTable):
             with self._journal_lock, suppress(DiskFullError):
                 self._flush()
         count, start = self._table.drop_before(zxid, at_most, bytes_max)
-        self.start = start or self.start
+        if start is not None:
+            self.start = start
         return count
 
     def truncate_after(self, zxid: int, known_crc: int | None = None) -> None:
@@ -314,6 +333,7 @@ class Log(MetadataTable):
             raise StorageError(f"no segment ends at {zxid:#x}, so the log cannot be truncated there", where=self.path)
         with self._rolling_back():
             self._end_generation()  # Do this first, so that a crash cannot restore truncated segments from the journal.
+            assert not self.unflushed, "the table has the whole log before it is truncated"
             self._table.drop_after(SegmentEnd(zxid, crc))
             self.end = self._table.end
 
@@ -335,7 +355,8 @@ class Log(MetadataTable):
 
     def _mark_end(self) -> None:
         if self._end_marker is not None:
-            self._marked_epochs = Epochs(0, 0) if self.ensemble_id is None else self.epochs  # They bind only a member.
+            # Only an ensemble member's epochs are promises to others, so only those are checked at the next start.
+            self._marked_epochs = Epochs(0, 0) if self.ensemble_id is None else self.epochs
             self._end_marker.write(self._marked_epochs, self.end)
 
     def rewrite(self, change: Callable[[Segment], Segment], metadata: Callable[[], dict[bytes, Any]]) -> None:
@@ -347,6 +368,7 @@ class Log(MetadataTable):
         """
         rewriter = LogRewriter(self.path / REWRITE_TEMP_NAME, self._table, self.start, change)
         try:
+            # Copy while appends go on, until so little is left that they can wait for the rest.
             while rewriter.catch_up() > SLICE_BYTES:
                 pass
             with self.frozen() as state:
@@ -358,7 +380,9 @@ class Log(MetadataTable):
                     rewriter.close()
                     self._env.swap_file(rewriter.file)
                 self._metadata |= _packed(changed)
-                self.rewritten = RewrittenRange(*changed[b"renewed"]) if changed.get(b"renewed") else self.rewritten
+                if changed.get(b"renewed"):
+                    self.rewritten = RewrittenRange(*changed[b"renewed"])
+                # Old records in the journal may still hold the data that was to be erased.
                 with storage_errors(self._writable_journal.path):
                     self._writable_journal.wipe()
         finally:
@@ -370,7 +394,8 @@ class Log(MetadataTable):
 
         Its servers have different segments before that zxid, so a learner with an older log gets a snapshot.
         """
-        epoch, renewed = epoch_of(first_zxid), RewrittenRange(0, first_zxid)
+        epoch = epoch_of(first_zxid)
+        renewed = RewrittenRange(0, first_zxid)
         metadata = {b"epochs": Epochs(epoch, epoch), b"enrolment": ENROLLED, b"ensemble_id": ensemble_id}
         self._put({**metadata, b"renewed": renewed})
         self.rewritten = renewed
@@ -406,7 +431,8 @@ class Log(MetadataTable):
         """Switch to another LMDB file, whose table has the same end. The log must be `frozen`. Raises StorageError."""
         with self._env.write_lock():
             self._env.swap_file(file)
-        old, self._table = self._table, SegmentTable(self._env, self.path)
+        old = self._table
+        self._table = SegmentTable(self._env, self.path)
         self._table.freed_bytes = old.freed_bytes + old.used_bytes() - self._table.used_bytes()
         self.start = self.stored_start()
 
@@ -418,7 +444,8 @@ class Log(MetadataTable):
         with self.frozen() as state, storage_errors(self.path), ExitStack() as unused:
             self._env.check_enabled()
             key = state.generation.key
-            journal_draft, generation_draft = self.path / ".journal.new", self.path / ".generation.new"
+            journal_draft = self.path / ".journal.new"
+            generation_draft = self.path / ".generation.new"
             journal_draft.unlink(missing_ok=True)
             journal_ = unused.enter_context(closing(Journal(journal_draft)))
             journal_.begin(state.generation.number)
@@ -436,7 +463,8 @@ class Log(MetadataTable):
                 raise
             unused.pop_all()
             self._close_journal()
-            self._journal, self._generation_file = journal_, generation
+            self._journal = journal_
+            self._generation_file = generation
 
     # --- internals ----------------------------------------------------------------------------------
 
@@ -451,7 +479,9 @@ class Log(MetadataTable):
             for name, value in rows.items():
                 batch.put(name, value, db=self._meta)
 
-        is_lowered = any(map(lt, values.get(b"epochs", ()), self._marked_epochs))
+        marked = self._marked_epochs
+        accepted, current = values.get(b"epochs", marked)
+        is_lowered = accepted < marked.accepted or current < marked.current
         with self._rolling_back() if is_lowered else self._journal_lock:
             with storage_errors(self.path):
                 failpoints.hit("log.facts.before_write")
@@ -481,6 +511,7 @@ class Log(MetadataTable):
             failpoints.hit("log.append.after_failure")
             failure = to_storage_error(error, journal_.path)
             if not isinstance(failure, DiskFullError):
+                # After a failed sync the kernel may drop the data, and let the next sync succeed. A retry is unsafe.
                 self._env.disable_writes()
             elif journal_.is_in_doubt:
                 self._invalidate_failed_append()
@@ -516,7 +547,7 @@ class Log(MetadataTable):
         """
         with self._journal_lock:
             journal_, file = self._writable_journal, self._generation_file
-            assert file is not None, "it is opened with the journal"
+            assert file is not None, "the generation file is opened with the journal"
             self._must_end_generation = True
             self._flush()
             try:
@@ -547,19 +578,25 @@ class Log(MetadataTable):
                     raise segment_chain.missing(after_zxid, segment, self.path)
                 previous = SegmentEnd(segment.last_zxid, segment.crc)
                 if segment.last_zxid > after_zxid:
-                    after_zxid, is_over = segment.last_zxid, False
+                    after_zxid = segment.last_zxid
+                    is_over = False  # More may be appended while the caller handles this segment.
                     yield segment
 
 
 def check_metadata(rows: dict[bytes, bytes], path: Path) -> None:
-    """Raise FormatTooNewError, and DamageError for a missing or malformed row. A default would forget promises."""
+    """Raise DamageError if a row of the metadata is missing or malformed, and FormatTooNewError for another format.
+
+    Using a default instead would be unsafe: a member could forget the epoch that it has promised.
+    """
     try:
         values = {name: msgpack.unpackb(row) for name, row in rows.items()}
         check_format_version(values[b"format_version"], FORMAT_VERSION, path, oldest=FORMAT_VERSION)
-        pairs = [values[b"epochs"], values[b"start"], *filter(None, map(values.get, (b"given_up", b"renewed")))]
+        pairs = [values[b"epochs"], values[b"start"]]
+        pairs += [values[name] for name in (b"given_up", b"renewed") if values.get(name)]
         numbers = [number for first, second in pairs for number in (first, second)]
         numbers.append(values.get(b"settled_epoch", 0))
-        if any(index(number) >> 63 for number in numbers) or not FRESH <= values[b"enrolment"] <= ENROLLED:
+        are_in_range = all(0 <= index(number) < 1 << 63 for number in numbers)  # `index` rejects all but integers.
+        if not are_in_range or not FRESH <= values[b"enrolment"] <= ENROLLED:
             raise ValueError("a number is out of range")
         if list(values) != sorted(values):
             raise ValueError("the names are out of order")

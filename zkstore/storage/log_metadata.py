@@ -105,7 +105,8 @@ class MetadataTable(ABC):
     @property
     def epoch_starts(self) -> tuple[EpochStart, ...]:
         """Where the committed epochs start, including purged ones. Newer ones may be missing."""
-        with suppress(ValueError, TypeError):  # A wrong entry would look like a fork, and a missing one does no harm.
+        # A damaged row is ignored. A wrong entry would look like a fork, whereas a missing one does no harm.
+        with suppress(ValueError, TypeError):
             starts, crc = self._get(b"epoch_starts")
             if crc == crc32(msgpack.packb(starts)):
                 return tuple(map(EpochStart._make, starts))
@@ -183,7 +184,8 @@ class MetadataTable(ABC):
     @property
     def last_forget_request(self) -> LastForgetRequest:
         """The newest forget request that this server has completed."""
-        return LastForgetRequest(*self._get(b"last_order") or (0, "", b""))
+        fields = self._get(b"last_order")
+        return LastForgetRequest(*fields) if fields else LastForgetRequest(zxid=0, name="", report=b"")
 
     def set_last_forget_request(self, request: LastForgetRequest) -> None:
         """Record that this forget request, and all earlier ones, are complete."""

@@ -1,6 +1,6 @@
 """Keeps a marker up to date in the background: the file `committed`, or `log-end` if the log has a disk of its own.
 
-No reply waits for these files: that would double a write's syncs, and let a hung disk stop the loop.
+No reply to a client waits for these files. Waiting would double a write's syncs, and let a hung disk block the server.
 """
 
 from __future__ import annotations
@@ -33,15 +33,18 @@ class MarkerWriter:
 
     def __init__(self, file: Path, write: Callable[[int], None], pauses_max: int) -> None:
         self.value = -1
-        self._file, self._write, self._pauses_max = file, write, pauses_max
-        self._is_asleep, self._is_closing = False, False
+        self._file = file
+        self._write = write
+        self._pauses_max = pauses_max
+        self._is_asleep = False
+        self._is_closing = False
         self._wakeups: SimpleQueue[None] = SimpleQueue()  # A `threading.Event` costs ten times as much.
         self._thread = threading.Thread(target=self._run, name=f"marker {file.name}", daemon=True)
         self._thread.start()
 
     @compiled
     def set(self, value: int) -> None:
-        """Have this value written. It must not be negative."""
+        """Ask the thread to write this value, which must not be negative."""
         self.value = value
         if self._is_asleep:
             self._is_asleep = False
@@ -56,10 +59,13 @@ class MarkerWriter:
     def _run(self) -> None:
         value = synced_value = -1
         while True:
-            is_idle = not self._await_change(value, None if synced_value == value else _IDLE_S)
-            if synced_value != value:  # After a lull, a value is written at once.
+            is_synced = synced_value == value
+            is_idle = not self._await_change(value, None if is_synced else _IDLE_S)
+            if not is_synced:  # The first value after an idle period is written at once.
                 self._await_pause()
-            is_last, value = self._is_closing, self.value
+
+            is_last = self._is_closing  # Read this before the value, so that the last value is never missed.
+            value = self.value
             with _IGNORING_ERRORS:  # The disk is full, so try again later.
                 if value >= 0:
                     self._write(value)
@@ -79,6 +85,7 @@ class MarkerWriter:
                 return
 
     def _await_change(self, value: int, timeout_s: float | None) -> bool:
+        """Sleep until there is a newer value than `value`, or `close` is called. Return False on a timeout."""
         self._is_asleep = True  # This comes before the comparison, so that no change is missed.
         try:
             if self.value == value:

@@ -1,6 +1,8 @@
 """Puts back the files that were deleted or moved away under a running server.
 
-The log's table is still open, so it is copied whole. All else comes from memory, the tree with the next checkpoint.
+The server still has the log's LMDB file open, so it copies that file whole. It writes the small files again from
+memory, and the whole tree with the next checkpoint.
+
 Files that somebody has put in their place, such as a restored backup, are never overwritten.
 """
 
@@ -34,7 +36,8 @@ def report_checkpoint(store: Store) -> None:
 def restore(store: Store) -> None:
     """Put back what is missing, except the checkpoint. Writes wait meanwhile.
 
-    What finds no room stays known as damage. Raises GivenUpError if other data is in the way, and StorageError.
+    If the disk has no room for a file, the file stays recorded as damaged. Raises GivenUpError if other data has taken
+    the files' place, and StorageError.
     """
     if not any_missing(store):
         return
@@ -46,7 +49,8 @@ def restore(store: Store) -> None:
             store.report_damage(_GONE, place)
         _take_directories(store)
         with suppress(DiskFullError):
-            for place in filter(missing.__contains__, SMALL_FILES):  # With `format`, no start takes the rest for new.
+            # The format file comes first. Without it, a start could mistake the directory for a new one.
+            for place in [each for each in SMALL_FILES if each in missing]:
                 from zkstore.storage import repair  # Few servers ever need it.
 
                 repair.rewrite_small_file(store, place)
@@ -79,7 +83,7 @@ def _is_gone(file: Path) -> bool:
 
 
 def _take_directories(store: Store) -> None:
-    """Make the directories again, and lock them."""
+    """Create and lock the directories again. Raises GivenUpError if other data or another server is there now."""
     directory = store.directory
     replaced = (root for root, lock in zip(directory.roots, store.locks, strict=True) if not lock.is_in_place)
     in_the_way = GivenUpError(
@@ -95,8 +99,10 @@ def _take_directories(store: Store) -> None:
                 raise in_the_way
             make_directory(root)
             try:
-                lost, store.locks[at] = store.locks[at], DirectoryLock(root)
+                new_lock = DirectoryLock(root)
             except DirectoryInUseError as error:
                 raise in_the_way from error
-            lost.release()
+            old_lock = store.locks[at]
+            store.locks[at] = new_lock
+            old_lock.release()
     make_directory(directory.log)

@@ -49,9 +49,12 @@ class Pacer:
         now_s = system.clock_s()
         if now_s >= self._urgency.until_s:
             raise GivenUpError("The server is stopping")
-        if (took_s := now_s - self._began_s) >= _STEP_S:
-            before_s, self._cpu_s = self._cpu_s, time.thread_time()
-            self._urgency.wait(max(took_s, (self._cpu_s - before_s) / self._share - took_s))
+        took_s = now_s - self._began_s
+        if took_s >= _STEP_S:
+            cpu_s = time.thread_time()
+            cpu_pause_s = (cpu_s - self._cpu_s) / self._share - took_s
+            self._cpu_s = cpu_s
+            self._urgency.wait(max(took_s, cpu_pause_s))  # A pause of `took_s` leaves the disk idle half of the time.
             self._began_s = system.clock_s()
 
 
@@ -69,7 +72,9 @@ def write(source: int, file: Path, size_bytes: int, urgency: Urgency) -> int:
             left = memoryview(chunk)
             while left:
                 left = left[target.write(left) :]
-            is_urgent, has_deadline = urgency.is_set(), urgency.until_s < math.inf
+            is_urgent = urgency.is_set()
+            has_deadline = urgency.until_s < math.inf
+            # With a deadline, even urgent work syncs each chunk, because one long final sync could not be abandoned.
             if len(chunk) == chunk_bytes and (has_deadline or not is_urgent):
                 system.sync_data(target.fileno())
                 if not is_urgent:

@@ -4,13 +4,13 @@
         why                            the error message, as logged
         unfinished                     exists until the new log records that this server has lost data
 
-If a crash interrupts this, the next start completes the move, and adds whatever the interrupted start had written.
+If a crash interrupts this, the next start completes the move, including any files that were created since.
+Without `unfinished`, the emptied member would pass for a new server, which may vote in cases where this one must not.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
-from itertools import count
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -68,7 +68,8 @@ def finish(quarantined: QuarantinePaths, log: Log) -> None:
 
     The accepted epoch and the ensemble id are carried over from the old log, if they are still readable.
     """
-    accepted, ensemble_id = 0, None
+    accepted = 0
+    ensemble_id = None
     with suppress(StorageError):
         lmdb_probe.check_in_subprocess(quarantined.log / "log")
         metadata = read_log_metadata(quarantined.log / "log")
@@ -85,7 +86,7 @@ def finish(quarantined: QuarantinePaths, log: Log) -> None:
 
 
 def record_loss(log: Log, accepted_epoch: int, ensemble_id: bytes | None) -> None:
-    """Give a new log what was readable of the old one's promise and ensemble, but no vote. Raises StorageError."""
+    """Store the old log's promised epoch and ensemble id in a new log, and withdraw its vote. Raises StorageError."""
     log.set_epochs(Epochs(accepted_epoch, 0))
     if ensemble_id is not None:
         log.set_ensemble_id(ensemble_id)
@@ -120,7 +121,15 @@ def _move(directory: DataDirectory, path: Path) -> QuarantinePaths:
 
 
 def _move_one(source: Path, target: Path) -> None:
-    """Move one entry. If the target exists, the source is probably from an interrupted start, but nothing proves it."""
-    if source.exists():
-        names = (target.with_name(f"{target.name}.{number}") if number > 1 else target for number in count(1))
-        directory_moves.move(source, next(name for name in names if not name.exists()))
+    """Move one entry, and add a number to its name if the target exists.
+
+    The source is then probably left from an interrupted start. But nothing proves that, so both are kept.
+    """
+    if not source.exists():
+        return
+    unused = target
+    number = 1
+    while unused.exists():
+        number += 1
+        unused = target.with_name(f"{target.name}.{number}")
+    directory_moves.move(source, unused)

@@ -5,6 +5,9 @@ not change, because the checkpoint refers to it and other servers compare it. So
 affected segment up to the *joint*, a segment that the checkpoint already covers. The joint gets an origin note for a
 fake session, whose id is chosen to restore the joint's original CRC.
 
+For example, the log has the segments A to E, the data is in B, and D is the joint. B loses the data, so B and C get new
+CRCs. D links to the new C, and its note restores D's old CRC. A and E stay as they are.
+
 Two things could still leak the erased data:
 
 - The digests of trees that contained it. Each is replaced by the last unaffected digest.
@@ -133,13 +136,15 @@ def _number_for(wanted: int, crc_of: Callable[[int], int]) -> int:
     for bit in range(_CRC_BITS):
         flips, number = _reduced(crc_of(1 << bit) ^ unset, 1 << bit, rows)
         rows[flips.bit_length()] = flips, number
-    return _reduced(wanted ^ unset, 0, rows)[1]
+    _, solution = _reduced(wanted ^ unset, 0, rows)
+    return solution
 
 
 def _reduced(flips: int, number: int, rows: dict[int, tuple[int, int]]) -> tuple[int, int]:
     """Reduce `flips` by the rows. Return the remaining flips, and the updated bits of the number."""
     for length in range(_CRC_BITS, 0, -1):
         if flips.bit_length() == length and length in rows:
-            flips ^= rows[length][0]
-            number ^= rows[length][1]
+            row_flips, row_number = rows[length]
+            flips ^= row_flips
+            number ^= row_number
     return flips, number

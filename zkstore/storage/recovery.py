@@ -7,6 +7,10 @@ If the checkpoint is missing, unreadable or too old, a snapshot or an empty tree
 continues from there without a gap. The digests verify the result. Damage in the log after the checkpoint cannot be
 repaired locally, so recovery raises an error that says where it is.
 
+For example, there is a snapshot of zxid 400, the checkpoint is at 900, and the log has 301 to 950. Recovery loads the
+checkpoint, and replays 901 to 950. If the checkpoint is corrupt, it loads the snapshot, and replays 401 to 950. The
+tree is the same. If txn 920 is corrupt, recovery refuses, because stopping at 919 would drop acknowledged writes.
+
 `recover` only reads, so a refusal leaves every file as it was. If it had to use another image,
 `install_checkpoint` then makes that image the checkpoint. Neither removes anything from the log or the snapshots.
 """
@@ -109,20 +113,14 @@ def recover(
 
 def recover_from(images: Images, log: Log, up_to_zxid: int | None) -> Recovered:
     """Choose the image that the log continues, and replay the log on it. The simulator runs this on its own disk."""
-    directory = images.directory
     _check_log_covers_snapshots(log, images.snapshots)
-    if log.start == log.end:  # A crash may have interrupted the installation of a tree, after the log was restarted.
-        with suppress(DamageError):
-            arrived = images.load_incoming()
-            if arrived is not None and is_installed(arrived[1], log.start, log.end):
-                return Recovered(arrived[0], None, RecoveryReport("checkpoint", log.end.zxid, image=directory.incoming))
-            del arrived  # Free this tree before the next one is loaded.
+    installed = _recover_incoming(images, log)
+    if installed is not None:
+        return installed
+
     try:
         loaded = images.load_checkpoint()
-        if loaded is not None and (problem := why_not_continued(loaded[1], log.start, log.end, log.crc_at)):
-            raise DamageError(problem, where=directory.tree)
-        if loaded is None and (log.start.zxid or images.snapshots):
-            raise DamageError("there is no checkpoint", where=directory.tree)
+        _check_checkpoint(_mark_of(loaded), images, log)
     except DamageError as error:
         loaded = None  # Free this tree before the next one is loaded.
         return _recover_without_checkpoint(error, log, images, up_to_zxid)
@@ -133,15 +131,51 @@ def recover_from(images: Images, log: Log, up_to_zxid: int | None) -> Recovered:
     return _replayed(tree, SegmentEnd(mark.zxid, mark.crc), log, RecoveryReport("checkpoint", mark.zxid), up_to_zxid)
 
 
+def _recover_incoming(images: Images, log: Log) -> Recovered | None:
+    """Return the incoming tree if a crash interrupted its installation after the log was restarted for it.
+
+    The old log is gone by then, so the old checkpoint is of no use.
+    """
+    if log.start != log.end:
+        return None
+    with suppress(DamageError):
+        arrived = images.load_incoming()
+        if arrived is not None:
+            tree, mark = arrived
+            if is_installed(mark, log.start, log.end):
+                report = RecoveryReport("checkpoint", log.end.zxid, image=images.directory.incoming)
+                return Recovered(tree, last_segment=None, report=report)
+    return None
+
+
+def _mark_of(loaded: Loaded | None) -> ImageMark | None:
+    """Return only the mark. A function that raises must not hold the tree, or its traceback would keep it alive."""
+    if loaded is None:
+        return None
+    _, mark = loaded
+    return mark
+
+
+def _check_checkpoint(mark: ImageMark | None, images: Images, log: Log) -> None:
+    """Raise DamageError if recovery needs another image than the checkpoint. `mark` is None without a checkpoint."""
+    if mark is not None:
+        problem = why_not_continued(mark, log.start, log.end, log.crc_at)
+        if problem:
+            raise DamageError(problem, where=images.directory.tree)
+    elif log.start.zxid or images.snapshots:  # A purge or a snapshot proves that there was a checkpoint.
+        raise DamageError("there is no checkpoint", where=images.directory.tree)
+
+
 def is_installed(mark: ImageMark, start: SegmentEnd, end: SegmentEnd) -> bool:
     """Return whether the log from `start` to `end` has just been restarted for the incoming tree with this mark."""
     return mark.restarts_log and start == end == (mark.zxid, mark.crc)
 
 
 def why_not_continued(mark: ImageMark, start: SegmentEnd, end: SegmentEnd, crc_at: Callable[[int], int | None]) -> str:
-    """Return why the log from `start` to `end` may be used without the checkpoint with this mark, or "".
+    """Return why the checkpoint with this mark is obsolete for the log from `start` to `end`, or "" if it is not.
 
-    Any other checkpoint that does not fit may have the only copy of some writes, so the replay refuses it.
+    Recovery may replace an obsolete checkpoint by another image. A checkpoint that mismatches the log in any other way
+    may have the only copy of some writes. It is not reported here, so that the replay fails on it.
     """
     if mark.zxid < start.zxid:
         return f"it is of {mark.zxid:#x}, before the log begins"
@@ -169,7 +203,10 @@ def install_checkpoint(report: RecoveryReport, checkpoint: Checkpoint, directory
 
 def _check_log_covers_snapshots(log: Log, stored: list[Snapshot]) -> None:
     """Raise DamageError if a snapshot is ahead of the log. Its txns were once in the log, so the log has lost them."""
-    if stored and (newest := stored[-1]).zxid > log.end.zxid:
+    if not stored:
+        return
+    newest = stored[-1]
+    if newest.zxid > log.end.zxid:
         raise _damage(
             f"the log ends at {log.end.zxid:#x}, and there is a snapshot of {newest.zxid:#x}: the log has lost its end,"
             " or an older one was put in its place",
@@ -293,13 +330,19 @@ def add_repair_advice(error: DamageError, directory: DataDirectory, *, has_peers
         )
     if isinstance(error, MisplacedError):
         commands = f"If that does not help: {commands}"
-    for snapshot in () if has_peers else reversed(Snapshots(directory.snapshots).all()):
+    snapshot = None if has_peers else _newest_intact_snapshot(directory)
+    if snapshot is not None:
+        commands += (
+            f"; `zkstore restore {quote(str(snapshot.path))} NEWDIR` restores the newest intact snapshot, which"
+            f" ends at zxid {snapshot.zxid:#x}"
+        )
+    error.args = (f"{str(error).rstrip('.')}. {commands}", *error.args[1:])
+
+
+def _newest_intact_snapshot(directory: DataDirectory) -> Snapshot | None:
+    for snapshot in reversed(Snapshots(directory.snapshots).all()):
         with suppress(StorageError):
             snapshots.check(snapshot)
-            image_check.check(snapshot.path, None, lambda: None)
-            commands += (
-                f"; `zkstore restore {quote(str(snapshot.path))} NEWDIR` restores the newest intact snapshot, which"
-                f" ends at zxid {snapshot.zxid:#x}"
-            )
-            break
-    error.args = (f"{str(error).rstrip('.')}. {commands}", *error.args[1:])
+            image_check.check(snapshot.path, expected=None, pause=lambda: None)
+            return snapshot
+    return None

@@ -30,7 +30,7 @@ from zkstore.storage.store import Store
 
 logger = logging.getLogger(__name__)
 
-_ROUNDS_MAX: Final = 8  # After these, appends wait for the rest of the copy.
+_ROUNDS_MAX: Final = 8  # How often a rebuild tries to catch up with the appends before it makes them wait.
 
 
 def rewrite_small_file(store: Store, place: Place) -> None:
@@ -51,7 +51,8 @@ def rewrite_small_file(store: Store, place: Place) -> None:
 def remove_damaged_snapshots(store: Store) -> None:
     """Remove the snapshots that are known to be damaged. The checkpoint has just been written, and has all their data.
 
-    That is not known of a sound snapshot that was put there from elsewhere, so it is set aside.
+    A snapshot also counts as damaged if it is intact, but from another history. The checkpoint may lack its data, so
+    such a snapshot is set aside instead.
     """
     for place in store.damage.places:
         if place.part is not Part.SNAPSHOT:
@@ -72,7 +73,7 @@ def remove_damaged_snapshots(store: Store) -> None:
 def _is_sound(snapshot: Snapshot) -> bool:
     with suppress(DamageError):
         snapshots.check(snapshot)
-        image_check.check(snapshot.path, None, lambda: None)
+        image_check.check(snapshot.path, expected=None, pause=lambda: None)
         return True
     return False
 
@@ -85,28 +86,34 @@ def rebuild_log(store: Store, pause: Pause) -> None:
     log, mark = store.log, store.checkpoint_mark
     start = log.start
     needed = start if mark is None else SegmentEnd(mark.zxid, mark.crc)
-    if mark is not None:  # A full disk may have left no snapshot of it, and then it becomes the only copy.
+    if mark is not None:
+        # The rebuild may drop txns that the checkpoint covers. If a full disk has prevented a snapshot, the checkpoint
+        # is then their only copy, so it must be intact.
         image_check.check(store.checkpoint.path, mark, pause)
     try:
         is_done = _rebuild(log, start, needed.zxid, pause)
     except DiskFullError:
         is_done = False
-    # What a start needs takes less room, and a damaged key cannot hide it from a reader that begins after that key.
-    if not (is_done or _rebuild(log, needed, needed.zxid, pause)):
+    if not is_done:
+        # Give up the history, and copy only the segments after the checkpoint. They need less room, and a damaged key
+        # among the older segments cannot hide them.
+        is_done = _rebuild(log, needed, needed.zxid, pause)
+    if not is_done:
         raise GivenUpError("the damage is in txns that no checkpoint holds yet", where=log.path)
     history = "with all its history" if log.start == start else f"and its history now begins at {log.start.zxid:#x}"
     store.report_repair(LOG, f"it was written again, {history}")
 
 
 def _rebuild(log: Log, start: SegmentEnd, checkpoint_zxid: int, pause: Pause) -> bool:
-    """Rebuild the log from `start` on. Return False, and change nothing, if a start would miss segments."""
+    """Rebuild the log from `start` on. Return False, and change nothing, if recovery would miss segments."""
     path = log.path / REWRITE_TEMP_NAME
     shutil.rmtree(path, ignore_errors=True)
     try:
         with closing(Environment(path, LOG_DATABASES)) as env:
             table = SegmentTable(env, path)
             with log.frozen() as state:
-                generation, start = state.generation, min(start, state.table_end)
+                generation = state.generation
+                start = min(start, state.table_end)
             table.restart(start)
             for _ in range(_ROUNDS_MAX):
                 if _copy(_intact_segments(log, table.end.zxid, pause), table, generation.key) < SLICE_BYTES:
@@ -128,25 +135,28 @@ def _rebuild(log: Log, start: SegmentEnd, checkpoint_zxid: int, pause: Pause) ->
 
 
 def _copy(segments: Iterator[Segment], table: SegmentTable, key: bytes) -> int:
-    """Append segments to the table, and return their size. A log is a chain, so it starts again after a gap."""
+    """Append segments to the table, and return their size. A log has no gaps, so a gap drops all earlier segments."""
     batch: list[Segment] = []
-    end, size, written = table.end, 0, 0
+    end = table.end
+    size = written = 0
     for segment in segments:
         if (segment.prev_zxid, segment.prev_crc) != end:
             batch = []
             table.restart(SegmentEnd(segment.prev_zxid, segment.prev_crc))
         batch.append(segment)
-        end, size = SegmentEnd(segment.last_zxid, segment.crc), size + len(segment.data)
+        end = SegmentEnd(segment.last_zxid, segment.crc)
+        size += len(segment.data)
         if size - written >= SLICE_BYTES:
             table.put(batch, key)
-            batch, written = [], size
+            batch = []
+            written = size
     if batch:
         table.put(batch, key)
     return size
 
 
 def _intact_segments(log: Log, after_zxid: int, pause: Pause) -> Iterator[Segment]:
-    """Yield those of the table's segments after `after_zxid` that can be read without LMDB."""
+    """Yield the table's intact segments after `after_zxid`. This avoids LMDB, which a damaged page could crash."""
     with ExitStack() as stack, suppress(DamageError):
         with log.frozen():
             file = stack.enter_context(ScannedFile(log.path / "data.mdb"))

@@ -46,7 +46,9 @@ class Replay:
         name: str = "tree",
         digests: dict[int, int] | None = None,
     ) -> None:
-        self._tree, self._where, self._name = tree, where, name
+        self._tree = tree
+        self._where = where
+        self._name = name
         self.position = start
         self.digests = {} if digests is None else digests
         self.digests[start.zxid] = tree.digest

@@ -1,8 +1,14 @@
 """The epochs that restored data skips, so that no zxid is used twice, and running clients can reconnect.
 
-A backup does not know what came after it: elections, and perhaps an earlier restore of the same file. So the first
-leader takes the seconds since 2025 as its epoch, which elections do not keep up with. The restore itself skips a fixed
-number, in case the clock is wrong. That number is the same on all members, however late one of them is restored.
+A backup cannot show which epochs were used after it: by later elections, or by an earlier restore of the same file. So
+the first leader after a restore takes the number of seconds since 2025 as its epoch. Elections are far rarer than one a
+second, so that epoch is above all that were used.
+
+In case the clock is wrong, the restore itself also skips a fixed number of epochs. That number is the same on all
+members, however late one of them is restored.
+
+For example, a backup is from epoch 7, and the ensemble went on to epoch 9. The restore promises epoch 1,007. A server
+that starts on that data in January 2026 leads an epoch above 31,000,000.
 """
 
 from __future__ import annotations
@@ -28,19 +34,29 @@ def _epoch_at(time_s: float) -> int:
 
 
 def promise_after(epoch: int) -> int:
-    """Return the epoch that a restore promises. It must not overtake the clock, or two restores would begin alike."""
+    """Return the epoch that a restore promises, if the backup is from `epoch`.
+
+    Close to the clock's epoch, only one epoch is skipped. If the promise overtook the clock, two restores of the same
+    backup would begin with the same epoch.
+    """
     clock_epoch = _epoch_at(time.time())
-    return epoch + (1 if clock_epoch and abs(clock_epoch - epoch) <= _EPOCHS_AHEAD else _EPOCHS_AHEAD)
+    if clock_epoch and abs(clock_epoch - epoch) <= _EPOCHS_AHEAD:
+        return epoch + 1
+    return epoch + _EPOCHS_AHEAD
 
 
 def to_skip(log: Log) -> int:
-    """Return the epoch after which restored data begins, or 0 if it has begun. This can wait for a moment."""
+    """Return the last epoch that freshly restored data must skip. This may sleep for a few seconds.
+
+    Returns 0 if the data was not restored, or has got a new epoch or txn since.
+    """
     after_zxid, before_zxid = log.discarded_zxids
     if log.end.zxid != after_zxid or log.epochs.current >= epoch_of(before_zxid):
         return 0
     time_s = time.time()
     epoch = max(_epoch_at(time_s), epoch_of(before_zxid) - 1)
-    if (ahead_s := _ORIGIN_S + epoch + 1 - time_s) <= _WAIT_S_MAX:
+    ahead_s = _ORIGIN_S + epoch + 1 - time_s
+    if ahead_s <= _WAIT_S_MAX:
         time.sleep(max(0.0, ahead_s))  # The next restore must find the clock beyond this epoch.
     return epoch
 

@@ -9,8 +9,12 @@ History can be read from the oldest snapshot that the log continues, or from zxi
 only the number of snapshots is too high, the oldest one is kept and one in the middle is purged. That spreads the
 snapshots over the log, and little history is lost when the budget later forces out the oldest.
 
-The log that a learner still needs is kept beyond the budget, or its catch-up might never end. One whose link is slower
-than the writes would fill the disk that way, so the excess may take only half of the free space.
+The log that a learner still needs is kept beyond the budget, or its catch-up might never end. A learner whose link is
+slower than the writes would fill the disk that way, so the excess may take only half of the free space.
+
+For example, there are snapshots of the zxids 100 and 500, the checkpoint is at 700, and the budget is exceeded. The
+purge drops the log up to 100, then the snapshot of 100, then the log up to 500. It stops as soon as the rest fits, and
+never goes further than that.
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ PURGE_DIVISOR: Final = 8
 """A purge is due when the log has grown by this part of the budget."""
 
 PURGE_SEGMENTS: Final = 256
-"""The segments that a quiet server purges in one batch. That takes about a millisecond, and the syncs."""
+"""The segments that a quiet server purges in one batch. That takes about a millisecond, plus the batch's two syncs."""
 
 _LOG_PER_SNAPSHOT: Final = 4
 _SMALL_TREE_BYTES: Final = 4 << 20  # Copies of this size are too cheap to put off.
@@ -109,21 +113,25 @@ def next_drop(
     used_bytes = history.log_bytes + sum(size for _, size in snapshots)
     if used_bytes <= history_bytes_max or not snapshots:
         return None
-    oldest_zxid = min(snapshots[0][0], history.checkpoint_zxid)
+
+    oldest_snapshot_zxid, _ = snapshots[0]
+    _, newest_snapshot_bytes = snapshots[-1]
+    oldest_zxid = min(oldest_snapshot_zxid, history.checkpoint_zxid)
     # The next checkpoint and its snapshot need room too.
-    has_room = used_bytes - history_bytes_max + 2 * snapshots[-1][1] < free_bytes
+    has_room = used_bytes - history_bytes_max + 2 * newest_snapshot_bytes < free_bytes
     if needed_zxid is not None and needed_zxid < oldest_zxid and has_room:
         return DropLog(needed_zxid) if history.log_start_zxid < needed_zxid else None
     if history.log_start_zxid < oldest_zxid:
         return DropLog(oldest_zxid)
     if len(snapshots) > 1:
-        return DropSnapshot(snapshots[0][0])
+        return DropSnapshot(oldest_snapshot_zxid)
     return None
 
 
 def _least_useful_snapshot(history: RetainedHistory, history_bytes_max: int) -> int:
     """Return the zxid of the least useful snapshot: the first that is too close to its predecessor, or the oldest."""
-    start_zxid, zxids = history.log_start_zxid, [zxid for zxid, _ in history.snapshots]
+    start_zxid = history.log_start_zxid
+    zxids = [zxid for zxid, _ in history.snapshots]
     begins = zxids if start_zxid else [0, *zxids]  # the zxids from which the log can be replayed
     gaps = len(begins) - 2  # after one has been removed
     if zxids[0] < start_zxid or not gaps:
@@ -131,6 +139,8 @@ def _least_useful_snapshot(history: RetainedHistory, history_bytes_max: int) -> 
     distances = [txns_between(begins[at], begins[at + 1]) for at in range(len(begins) - 1)]
     log_budget_bytes = history_bytes_max - sum(size for _, size in history.snapshots)
     for zxid, txns in zip(begins[1:-1], distances, strict=False):
+        # A snapshot is too close if the log since its predecessor is smaller than an even share of the budget:
+        # txns / sum(distances) * log_bytes < log_budget_bytes / gaps, here without the divisions.
         if txns * history.log_bytes * gaps < log_budget_bytes * sum(distances):
             return zxid
     return zxids[0]

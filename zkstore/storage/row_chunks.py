@@ -42,7 +42,10 @@ def zxid_of(key: bytes) -> int:
 
 @compiled
 def split(zxid: int, row: bytes, head: bytes = b"") -> list[tuple[bytes, bytes | memoryview]]:
-    """Split a row, with a short `head` before it, into (key, chunk) pairs in key order. Only the first is a copy."""
+    """Split a row, with a short `head` before it, into (key, chunk) pairs in key order.
+
+    Only the first chunk is copied. The others are views of `row`.
+    """
     first_bytes: i64 = CHUNK_BYTES - len(head)
     pieces: list[tuple[bytes, bytes | memoryview]] = [(_ZXID.pack(zxid), head + row[:first_bytes])]
     if len(row) > first_bytes:
@@ -59,7 +62,8 @@ def joined(pieces: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes
 
 
 def _row_key(piece: tuple[bytes, bytes]) -> bytes:
-    return piece[0][:KEY_BYTES]
+    key, _ = piece
+    return key[:KEY_BYTES]
 
 
 use_compiled(__name__)

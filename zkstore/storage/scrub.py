@@ -1,7 +1,7 @@
 """Reads an open store's files back from the disk, and compares them with their checksums and with memory.
 
 Nothing here reads through LMDB, which a damaged page can crash. Appends may go on meanwhile. A checkpoint or a purge
-may look like damage, so a finding counts only if the caller has kept those out.
+may look like damage, so a DamageError counts only if the caller has made sure that neither was running.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ from zkstore.storage.store import Store
 
 
 def places(store: Store) -> list[Place]:
-    """Return all that a scrub reads. What a start needs comes first."""
-    return [*SMALL_FILES, CHECKPOINT, LOG, *(Place(Part.SNAPSHOT, each.zxid) for each in store.snapshots.all()[::-1])]
+    """Return the files that a scrub reads. The files that recovery needs come first."""
+    snapshots = [Place(Part.SNAPSHOT, each.zxid) for each in reversed(store.snapshots.all())]
+    return [*SMALL_FILES, CHECKPOINT, LOG, *snapshots]
 
 
 def check(store: Store, place: Place, pause: Pause) -> None:
@@ -36,7 +37,7 @@ def check(store: Store, place: Place, pause: Pause) -> None:
         case Part.MYID:
             _check_myid(store.directory.myid, store.myid_content)
         case Part.JOURNAL:
-            store.log.mark_end_in(store.directory.root)  # That is quicker than a check.
+            store.log.mark_end_in(store.directory.root)  # Rewriting the end marker is quicker than checking it.
             _check_journal(store.log)
         case Part.CHECKPOINT:
             if store.checkpoint_mark is not None:
@@ -56,7 +57,7 @@ def _content(file: Path) -> bytes:
 
 
 def _check_myid(file: Path, expected: bytes | None) -> None:
-    """This file is the operator's, so only a single flipped bit counts as damage."""
+    """Raise DamageError if exactly one bit of `myid` has flipped. Any other change may be the operator's edit."""
     if expected is not None and file.exists():
         content = _content(file)
         if len(content) == len(expected) and (int.from_bytes(content) ^ int.from_bytes(expected)).bit_count() == 1:
@@ -66,10 +67,13 @@ def _check_myid(file: Path, expected: bytes | None) -> None:
 def _check_journal(log: Log) -> None:
     """Check that a start after a crash would find the segments that are not in the table yet."""
     with log.frozen() as state:
-        slots, content = _content(log.path / "generation"), _content(log.path / "journal")
+        slots = _content(log.path / "generation")
+        content = _content(log.path / "journal")
     found = journal_reader.decode(journal_reader.JournalFiles(log.path, slots, content), state.table_end)
-    if error := next(iter(found.damage), found.loss):
-        raise error
+    if found.damage:
+        raise found.damage[0]
+    if found.loss is not None:
+        raise found.loss
     if found.generation != state.generation:
         raise DamageError("the file does not hold the journal's generation", where=log.path / "generation")
     if found.segments[: len(state.unflushed)] != state.unflushed:  # A failed append may have left one more.
@@ -78,14 +82,15 @@ def _check_journal(log: Log) -> None:
 
 def _check_log(log: Log, pause: Pause) -> None:
     with ExitStack() as stack:
-        with log.frozen() as state:  # These few pages are all that an append changes.
+        with log.frozen() as state:  # Appends wait only while the few pages that they would change are read.
             file = stack.enter_context(ScannedFile(log.path / "data.mdb", is_direct=True))
             scan = Scan(file, in_key_order=True)
             scan.require_tables(LOG_DATABASES)
             if dict(scan.rows(b"meta")) != state.metadata:
                 raise file.damage("the log's metadata is not as it was written")
             file.pin_last_pages(scan.tables[b"segments"])
-        scan.pause, end = pause, state.start
+        scan.pause = pause
+        end = state.start
         try:
             for key, row in row_chunks.joined(scan.rows(b"segments")):
                 segment = segment_table.decode_row(key, row, log.path)

@@ -19,7 +19,7 @@ MEMBER_ADVICE: Final = (
     "A member of an ensemble gets its data from the others: while they serve, move everything but myid out of its data"
     " and log directories, and start it with its usual configuration"
 )
-"""The only cure for one member. A restored or repaired directory would have another history than its ensemble."""
+"""The only safe way to repair one member. A restored or repaired directory would fork from its ensemble's history."""
 
 
 SegmentEnd: TypeAlias = LogPosition

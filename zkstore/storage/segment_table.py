@@ -75,7 +75,7 @@ class SegmentTable:
             if not cursor.last():
                 return None
             cursor.set_range(_row_key(cursor))
-            # A damaged key may lead to an older row, which is sound but is not the end.
+            # A damaged key may send the cursor to an older row that looks sound. So read on, and keep the last row.
             (row,) = deque(row_chunks.joined(cursor.iternext()), maxlen=1)
         return self._decoded(*row)
 
@@ -100,9 +100,9 @@ class SegmentTable:
             cursor = view.cursor(db=self._segments)
             if not self._seek(cursor, after_zxid + 1):
                 return rows
-            for row in row_chunks.joined(cursor.iternext()):
-                rows.append(row)
-                size += len(row[1])
+            for key, stored in row_chunks.joined(cursor.iternext()):
+                rows.append((key, stored))
+                size += len(stored)
                 if len(rows) == _SLICE_SEGMENTS or size >= bytes_max:
                     break
         return rows
@@ -138,7 +138,8 @@ class SegmentTable:
         def put_all(batch: Any) -> None:
             """Write all rows in one batch. Zxids only grow, so LMDB can append them."""
             failpoints.hit("log.settle.before_write", lmdb_error)
-            if batch.cursor(db=self._segments).putmulti(rows, append=True)[1] != len(rows):  # LMDB skips them silently.
+            _, added = batch.cursor(db=self._segments).putmulti(rows, append=True)
+            if added != len(rows):  # LMDB silently skips a row whose key is not above the last one.
                 raise segment_chain.damage("the table's last key is too high", segments[0].first_zxid, self._path)
             failpoints.hit("log.settle.before_sync", lmdb_error)
 
@@ -189,7 +190,7 @@ class SegmentTable:
         """Remove every segment after `end`, which is the end of a segment or the start of the chain."""
 
         def drop(batch: Any) -> None:
-            """Delete all of them in one batch, however many there are, so that a crash cannot leave a gap."""
+            """Delete the segments in one batch, however many there are, so that a crash cannot leave a gap."""
             failpoints.hit("log.cut.before_write", lmdb_error)
             cursor = batch.cursor(db=self._segments)
             has_row = cursor.set_range(row_chunks.key_of(end.zxid + 1))
@@ -216,10 +217,12 @@ class SegmentTable:
         self.end = start
 
     def _write(self, change: Callable[[Any], T]) -> T:
-        """Run a write batch. The size is noted here, so that asking for it never leads LMDB into a damaged file."""
+        """Run a write batch, and record the table's size. `used_bytes` then never has to read a damaged file."""
 
         def measured(batch: Any) -> tuple[int, T, int]:
-            return self._env.bytes_in(batch, b"segments"), change(batch), self._env.bytes_in(batch, b"segments")
+            before = self._env.bytes_in(batch, b"segments")
+            result = change(batch)
+            return before, result, self._env.bytes_in(batch, b"segments")
 
         before, result, after = self._env.write(measured)
         self._used_bytes = after

@@ -99,6 +99,7 @@ class Snapshots:
                 if self.checks_source:
                     image_check.check(checkpoint.path, mark, Pacer(self.urgency))
                 checksum = checkpoint.copy_to(temp_path / "data.mdb", self.urgency)
+                # The checksum would also match damage that was copied, and a purge relies on this snapshot.
                 mark = image_check.check(temp_path, mark, Pacer(self.urgency))
                 failpoints.hit("snapshot.take.before_checksum")
                 replace_file(temp_path / "checksum", b"%08x\n" % checksum)
@@ -178,9 +179,11 @@ def load(snapshot: Snapshot, progress: tree_image.Progress | None = None) -> tup
             raise unreadable(damage.__cause__, damage) from damage
         raise
     loaded = tree_image.load(snapshot.path, progress)
-    if loaded is None or loaded[1].zxid != snapshot.zxid:
-        raise DamageError("the content does not match the name", zxid=snapshot.zxid, where=snapshot.path)
-    return loaded
+    if loaded is not None:
+        _, mark = loaded
+        if mark.zxid == snapshot.zxid:
+            return loaded
+    raise DamageError("the content does not match the name", zxid=snapshot.zxid, where=snapshot.path)
 
 
 def open_image(path: Path) -> Environment:

@@ -218,11 +218,9 @@ class Store:
         self, committed_only: bool, loaded: tuple[Tree, ImageMark] | None, check: Callable[[Recovered], None]
     ) -> Recovered:
         marker, unreadable = recovery.try_read_shutdown_marker(self.directory)
-        warnings = (
-            [f"{unreadable}. The server starts as it does after a crash, with all the usual checks"]
-            if unreadable
-            else []
-        )
+        warnings = []
+        if unreadable is not None:
+            warnings.append(f"{unreadable}. The server starts as it does after a crash, with all the usual checks")
         up_to_zxid = None
         if committed_only:
             marked_zxid = backup_markers.read_committed(self.directory.root) or 0
@@ -235,6 +233,7 @@ class Store:
         warnings += recovery.check_end_marker(self.log, self.directory)
         check(recovered)
 
+        # All checks have passed. Only from here on are files changed.
         self._is_suspect = False
         recovery.install_checkpoint(recovered.report, self.checkpoint, self.directory)
         self.log.begin_writing()
@@ -301,14 +300,16 @@ class Store:
         """Commit and sync the checkpoint at `zxid`, the end of a segment. Raises DiskFullError and GivenUpError."""
         try:
             crc = self.log.crc_at(zxid)
-        except DamageError as error:  # The next segment has that CRC too, and an election may wait for this checkpoint.
+        except DamageError as error:
+            # Take the CRC from the next segment instead. Giving up could block an election that needs this checkpoint.
             self.report_damage(error)
             end = self.log.end_at_or_before(zxid)
             crc = end.crc if end is not None and end.zxid == zxid else None
         assert crc is not None, f"no segment of the log ends at the checkpoint's zxid {zxid:#x}"
         mark = ImageMark(zxid, digest, crc)
         self._has_checkpoint_overflowed = self.checkpoint.finish(mark, sessions, counts, self.snapshots.urgency)
-        self._checkpoint_zxid, self.checkpoint_mark = zxid, mark
+        self._checkpoint_zxid = zxid
+        self.checkpoint_mark = mark
 
     def abandon_checkpoint(self) -> None:
         """Discard the update in progress, and keep the previous checkpoint."""
@@ -352,7 +353,8 @@ class Store:
 
     def load_incoming(self, incoming: Checkpoint) -> tuple[Tree, ImageMark]:
         """Return the tree and mark of a finished incoming checkpoint. Raises DamageError if they do not match."""
-        mark, expected = incoming.mark(), self._expected
+        mark = incoming.mark()
+        expected = self._expected
         if mark is not None and expected is not None and (expected.zxid, expected.digest) == (mark.zxid, mark.digest):
             self._expected = None
             return expected, mark
@@ -368,9 +370,11 @@ class Store:
         """
         arrived = incoming.load() if loaded is None else loaded
         assert arrived is not None, "the incoming checkpoint is not finished"
-        mark = arrived[1]
+        tree, mark = arrived
         assert mark.restarts_log, "an incoming tree restarts the log"
-        del arrived  # Free this tree, because recovery may be about to load another one.
+        del arrived, tree  # Free this tree, because recovery may be about to load another one.
+
+        # The old snapshots go first. After a crash, recovery must not find them beside a log of another history.
         for snapshot in self.snapshots.all():
             self.snapshots.remove(snapshot.zxid)
         self.log.restart(SegmentEnd(mark.zxid, mark.crc))  # From here on, a start finds the new tree, wherever it is.
@@ -391,11 +395,14 @@ class Store:
     # --- damage -------------------------------------------------------------------------------------------
 
     def report_damage(self, error: DamageError | str, place: Place | None = None) -> None:
-        """Log damage, and have it repaired. Without a `place`, the error's file names it, or else a scrub has to."""
+        """Log damage, and have it repaired.
+
+        Without a `place`, the path in the error shows what is damaged. If it does not, this asks for a scrub.
+        """
         text = str(error)
         if isinstance(error, DamageError):
             place = place or self._place_of(Path(error.where or ""))
-            text = error.problem  # Its advice is for a server that cannot start.
+            text = error.problem  # Omit the error's advice, which is for a server that cannot start.
         if place is None:
             self.damage.suspect()
         elif self.damage.add(place):
@@ -414,18 +421,19 @@ class Store:
         if where.is_relative_to(self.directory.log):
             return LOG
         if any(where.is_relative_to(snapshot.path) for snapshot in self.snapshots.all()):
-            return None  # The cure removes it, so only a check of its own may condemn it.
+            return None  # A damaged snapshot is removed, so the scrub has to confirm the damage first.
         # Every other image is the checkpoint, or an unfinished copy of it.
         return CHECKPOINT if where.is_relative_to(self.directory.root) else None
 
     def check_snapshot_content(self, snapshot: Snapshot, pause: Callable[[], None]) -> None:
         """Raise DamageError unless a snapshot, whose checksum is right, has a tree that the log passes through."""
-        mark, log = self.snapshots.check_content(snapshot, pause), self.log
+        mark = self.snapshots.check_content(snapshot, pause)
+        log = self.log
         if LOG in self.damage or (log.rewritten and log.rewritten.contains(mark.zxid)):
             return
         try:
             crc = log.crc_at(mark.zxid)
-        except DamageError:  # That is the log's damage.
+        except DamageError:  # The log is damaged, which says nothing about the snapshot.
             return
         if crc != mark.crc and mark.zxid >= log.start.zxid:
             raise tree_image.damage(snapshot.path, mark.zxid, "it is of another history than the log")
@@ -452,9 +460,8 @@ class Store:
         verified, self._fallback = self._fallback, None
         for _ in range(steps_max):
             history = self.history()
-            history = replace(
-                history, snapshots=[each for each in history.snapshots if each[0] not in self._unremovable]
-            )
+            removable = [(zxid, size) for zxid, size in history.snapshots if zxid not in self._unremovable]
+            history = replace(history, snapshots=removable)
             drop = retention.next_drop(
                 history,
                 history_bytes_max=self.history_bytes_max,
@@ -481,8 +488,10 @@ class Store:
 
     def _drop_log(self, zxid: int) -> bool:
         """Purge one batch of the segments up to `zxid`, and return whether there were any."""
-        before, self._log_bytes_at_drop = self._log_bytes_at_drop, self.log.added_bytes()
-        segments_max, bytes_max = retention.batch_limits(0 if before is None else self._log_bytes_at_drop - before)
+        before = self._log_bytes_at_drop
+        self._log_bytes_at_drop = self.log.added_bytes()
+        appended_bytes = 0 if before is None else self._log_bytes_at_drop - before
+        segments_max, bytes_max = retention.batch_limits(appended_bytes)
         return self.log.drop_before(zxid, segments_max, bytes_max) > 0
 
     def _free_bytes(self) -> int:
@@ -517,13 +526,12 @@ class Store:
         """
         known = self.version_state
         overflowed_zxid = max(known.overflowed_zxid, overflowed_zxid)
-        history = self.log, self.snapshots, overflowed_zxid
-        is_downgrade = version == versions.FIRST < known.version
+        is_downgrade = version == versions.FIRST and known.version > versions.FIRST
         if is_downgrade and self._has_checkpoint_overflowed:
             version = known.version
-        elif is_downgrade and _has_overflowed_history(*history):
+        elif is_downgrade and _has_overflowed_history(self.log, self.snapshots, overflowed_zxid):
             if is_ending and overflowed_zxid <= self._checkpoint_zxid:
-                _drop_overflowed_history(*history)
+                _drop_overflowed_history(self.log, self.snapshots, overflowed_zxid)
             else:
                 version = known.version
         wanted = directory_.VersionState(version, overflowed_zxid if version > versions.FIRST else 0)
@@ -534,10 +542,8 @@ class Store:
 
     def sizes(self) -> Sizes:
         """Measure the disk usage of the directory and its parts."""
-        log_file, tree = (
-            durable_files.disk_usage_bytes(self.directory.log),
-            durable_files.disk_usage_bytes(self.directory.tree),
-        )
+        log_file = durable_files.disk_usage_bytes(self.directory.log)
+        tree = durable_files.disk_usage_bytes(self.directory.tree)
         total = sum(durable_files.disk_usage_bytes(root) for root in self.directory.roots)
         kept = durable_files.disk_usage_bytes(self.directory.snapshots)
         return Sizes(total, log_file, self.log.used_bytes(), tree, kept)
@@ -580,7 +586,8 @@ class HistoryGauge:
         start_zxid = history.log_start_zxid
         images = [zxid for zxid, _ in history.snapshots if zxid >= start_zxid]
         oldest_zxid = min([*images, history.checkpoint_zxid]) if start_zxid else 0
-        if oldest_zxid != self._oldest[0] or self._oldest[1] is None:
+        cached_zxid, cached_ms = self._oldest
+        if oldest_zxid != cached_zxid or cached_ms is None:
             self._oldest = oldest_zxid, self._time_ms_after(oldest_zxid)
         used_bytes = history.log_bytes + sum(size for _, size in history.snapshots)
         return HistoryExtent(used_bytes, self._store.history_bytes_max, *self._oldest)
@@ -619,6 +626,7 @@ def _open_own_log(directory: DataDirectory, store_id: bytes | None, map_bytes: i
         raise DamageError("the log and the format file are missing, though there is other data", where=directory.root)
     log = Log(directory.log, map_bytes=map_bytes, waits=True)
     try:
+        # A directory is new if its log has no segments, and has a position exactly if there is an installed tree.
         if store_id is None and log.last() is None and has_tree == bool(log.end.zxid):
             log.begin_writing()
             if log.store_id is None:

@@ -1,7 +1,8 @@
 """The tree image: the format in which the checkpoint and every snapshot store a whole tree in LMDB.
 
-The mark is written in the same batch as the znodes. So an image is the tree at exactly one zxid, unlike ZooKeeper's
-fuzzy snapshots, and its digest verifies that. `zkstore manual formats` has the layout.
+An image's *mark* says which tree it holds: the zxid, the tree's digest, and the log's CRC at that zxid. The mark is
+written in the same batch as the znodes. So an image is the tree at exactly one zxid, unlike ZooKeeper's fuzzy
+snapshots, and its digest verifies that. `zkstore manual formats` has the layout.
 """
 
 from __future__ import annotations
@@ -76,7 +77,9 @@ def write_znodes(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, byt
     short, long = env.databases[b"znodes"], env.databases[b"long"]
     _track_overflowed(env, batch, znodes)
     ordered = sorted(znodes, key=_path_of)  # Adjacent keys share pages.
-    if max(map(len, map(_path_of, znodes)), default=0) <= _KEY_BYTES_MAX and None not in map(_record_of, znodes):
+    has_long_paths = max(map(len, map(_path_of, znodes)), default=0) > _KEY_BYTES_MAX
+    has_deletions = None in map(_record_of, znodes)
+    if not has_long_paths and not has_deletions:
         batch.cursor(db=short).putmulti(ordered)  # the common case
         return
     puts: list[tuple[bytes, bytes]] = []
@@ -108,6 +111,7 @@ def write_mark(
 
 
 def _track_overflowed(env: Environment, batch: Any, znodes: Sequence[tuple[bytes, bytes | None]]) -> None:
+    """Keep one row in "meta" for each znode whose sequence counter has overflowed, so that no scan has to find them."""
     meta = env.databases[b"meta"]
     if _has_overflowed(env, batch):
         for path, _ in znodes:
@@ -224,14 +228,15 @@ def load(path: Path, progress: Progress | None = None) -> tuple[Tree, ImageMark]
 
 def _with_progress(slices: Iterable[Columns], progress: Progress) -> Iterator[Columns]:
     count = 0
-    for rows in slices:
-        count += len(rows[0])
+    for paths, records in slices:
+        count += len(paths)
         progress(f"{count:,} znodes read")
-        yield rows
+        yield paths, records
 
 
 def _long_rows(rows: Columns) -> Columns:
-    items = list(map(long_item, rows[1]))
+    _, values = rows
+    items = list(map(long_item, values))
     return [path for path, _ in items], [record for _, record in items]
 
 

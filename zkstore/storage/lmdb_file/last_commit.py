@@ -3,7 +3,11 @@
 LMDB has no checksums, and keeps old pages. So a flipped bit in a transaction's number, a page's number or a count of
 nodes can present an older state that looks sound. A chain of segments shows any gap, but not that its end is missing.
 
-The free list is the witness: each commit enters the pages that it has replaced, under its own number.
+The free list reveals that: each commit lists the pages that it has replaced there, under its own transaction number. So
+the free list's newest key must equal the meta page's number.
+
+For example, the meta pages have the numbers 8 and 9, and a flipped bit turns the 9 into 1. LMDB would open commit 8,
+and silently lose the last one. But the free list of "commit 1" ends with the key 9, which gives its true number.
 """
 
 from __future__ import annotations
@@ -22,8 +26,8 @@ from zkstore.storage.lmdb_file.structure import StructureCheck
 def check(file: PageFile) -> list[DamageError]:
     """Raise DamageError if the newest rows may be hidden. This reads few pages, and a server may write meanwhile.
 
-    If a complete commit only has too low a number, `file` shows it from now on, and that damage is returned. It cannot
-    be refused, because LMDB leaves the same behind if the disk fails to sync a meta page.
+    If the last commit is complete, and merely has too low a number, `file` is corrected to show it. That damage is
+    returned instead of raised, because LMDB leaves the same state if the disk fails to sync a meta page.
     """
     _correct_number(file)
     newest = file.newest()
@@ -40,11 +44,15 @@ def check(file: PageFile) -> list[DamageError]:
 
 
 def prepare(path: Path, *, read_only: bool) -> list[DamageError]:
-    """Like `check`, before LMDB opens the file. So a wrong number or count is mended on disk. Raises StorageError."""
+    """Like `check`, for a file that LMDB is about to open. Raises StorageError.
+
+    LMDB cannot see corrections in memory, so this writes a corrected transaction number or free-page count to the file.
+    """
     with PageFile(path) as file:
         damage = check(file) if file.size_bytes else []
         if read_only and damage:
             raise damage[0]
+        # Both dictionaries map a position in the file to the number that belongs there.
         txnids = {meta.number * file.page_bytes + TXNID_AT: meta.txnid for meta in file.corrected.values()}
         counts = {} if read_only else _right_counts(file)
         for at, number in (txnids | counts).items():
@@ -57,7 +65,8 @@ def prepare(path: Path, *, read_only: bool) -> list[DamageError]:
 def _right_counts(file: PageFile) -> dict[int, int]:
     """Return `Scan.lowered_counts`, if the whole file proves that the pages which they leave out are free."""
     with suppress(DamageError):
-        if (scan := Scan(file)).lowered_counts:
+        scan = Scan(file)
+        if scan.lowered_counts:
             scan.finish(as_corrected=True)
             return scan.lowered_counts
     return {}
@@ -80,5 +89,7 @@ def _freed_by(file: PageFile, meta: Meta) -> int:
         return 0
     page = file.page(meta.free.page)
     for _ in range(DEPTH_MAX):
-        page = page if page.is_leaf else file.page(file.branches(page)[1][-1])
+        if page.is_leaf:
+            break
+        page = file.page(file.last_child(page))
     return int.from_bytes(file.last_key(page), "little")

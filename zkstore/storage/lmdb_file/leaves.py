@@ -36,11 +36,12 @@ class _UniformLayout(NamedTuple):
 
 @lru_cache(maxsize=256)
 def _uniform_layout(page_bytes: int, count: int, key_bytes: int, value_bytes: int) -> _UniformLayout:
-    pad = "x" * (key_bytes + value_bytes & 1)
+    pad = "x" if (key_bytes + value_bytes) % 2 else ""  # LMDB pads each node to an even length.
     nodes = Struct("<" + f"Q{key_bytes}s{value_bytes}s{pad}" * count)
     node_bytes = nodes.size // count
     offsets = tuple(range(page_bytes - node_bytes, page_bytes - nodes.size - 1, -node_bytes))
-    return _UniformLayout(offsets, nodes, (value_bytes | key_bytes << 48,) * count)
+    head = value_bytes | (key_bytes << 48)  # A node's header has the value's length first, and the key's length last.
+    return _UniformLayout(offsets, nodes, (head,) * count)
 
 
 def decode_uniform_leaves(
@@ -51,22 +52,25 @@ def decode_uniform_leaves(
     The leaves with the page `numbers` are stored back to back in `content`, starting at `at`. `offsets` are the node
     offsets of the first one. Each leaf costs only one comparison of its header and one unpack.
     """
-    low, high, flags, key_bytes = _NODE.unpack_from(content, at + offsets[0])
-    node_bytes = _NODE_BYTES + key_bytes + low + 1 & ~1
-    if flags | high or offsets[-1] != page_bytes - len(offsets) * node_bytes:
+    value_bytes, value_bytes_high, flags, key_bytes = _NODE.unpack_from(content, at + offsets[0])
+    node_bytes = (_NODE_BYTES + key_bytes + value_bytes + 1) & ~1  # rounded up to an even length
+    if flags or value_bytes_high or offsets[-1] != page_bytes - len(offsets) * node_bytes:
         return 0, ((), ())
-    layout = _uniform_layout(page_bytes, len(offsets), key_bytes, low)
+    layout = _uniform_layout(page_bytes, len(offsets), key_bytes, value_bytes)
     if offsets != layout.offsets:
         return 0, ((), ())
     keys: list[bytes] = []
     values: list[bytes] = []
-    unpack_from, heads, first_node = layout.nodes.unpack_from, layout.heads, offsets[-1]
+    unpack_from = layout.nodes.unpack_from
+    heads = layout.heads
+    first_node = offsets[-1]
     head_bytes = _HEADER_BYTES + 2 * len(offsets)
     head = content[at + _NUMBER_BYTES : at + head_bytes]
     count = 0
     for number in numbers:
         if content[at : at + head_bytes] != number.to_bytes(_NUMBER_BYTES, "little") + head:
             break
+        # The fields repeat as header, key, value. The page has its last row first, so the slices run backwards.
         fields = unpack_from(content, at + first_node)
         if fields[::3] != heads:
             break

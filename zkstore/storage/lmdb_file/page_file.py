@@ -159,6 +159,7 @@ class PageFile:
         undo = undo_record.read(self.path.parent)  # Read this first: once it is gone, the whole batch is on disk.
         while (heads := self._heads()) != self._heads():
             pass  # A meta page was being written.
+        # The record applies if its batch has overwritten one meta page, and no later batch the other.
         is_needed = undo is not None and heads[1 - undo.page] == undo.beside and heads[undo.page] != undo.head
         self.active_undo = undo if is_needed else None
         if self.active_undo is not None:
@@ -167,8 +168,10 @@ class PageFile:
 
     def next_undo_record(self) -> UndoRecord:
         """Return the undo record for the next batch."""
-        newest, heads = self.newest().number, self._heads()
-        return UndoRecord(1 - newest, heads[1 - newest], heads[newest])
+        newest = self.newest().number
+        older = 1 - newest
+        heads = self._heads()
+        return UndoRecord(page=older, head=heads[older], beside=heads[newest])
 
     def newest(self) -> Meta:
         """Return the newest valid meta page. Raises DamageError."""
@@ -220,6 +223,11 @@ class PageFile:
             raise self.page_damage(page.number, "a branch has fewer than two children")
         return keys, children
 
+    def last_child(self, page: TreePage) -> int:
+        """Return the number of the child page that holds a branch's highest keys."""
+        _, children = self.branches(page)
+        return children[-1]
+
     def key_position(self, page: TreePage, key: bytes) -> int:
         """Return how many of the page's keys are less than or equal to `key`."""
         return bisect_right(page.offsets, key, key=lambda offset: _key_at(page.content, offset))
@@ -233,14 +241,17 @@ class PageFile:
         at = self.key_position(page, key)
         if not at or _key_at(page.content, page.offsets[at - 1]) != key:
             return None
-        return self.columns(page, at - 1, at)[1][0]
+        _, values = self.columns(page, at - 1, at)
+        return values[0]
 
     def value_position(self, page: TreePage, offset: int) -> int:
         """Return where in the file the value of a leaf's node begins."""
         _, _, flags, key_bytes = _NODE.unpack_from(page.content, offset)
         at: int = offset + _NODE_BYTES + key_bytes
-        number, at = (_NUMBER.unpack_from(page.content, at)[0], _HEADER_BYTES) if flags == _BIG else (page.number, at)
-        return int(number) * self.page_bytes + at
+        if flags == _BIG:
+            (overflow_page,) = _NUMBER.unpack_from(page.content, at)
+            return int(overflow_page) * self.page_bytes + _HEADER_BYTES
+        return page.number * self.page_bytes + at
 
     def rows(self, page: TreePage, first: int = 0, *, flags_known: int = 0) -> Rows:
         """Return a leaf's rows from index `first` on. Large values are limited to about `SLICE_BYTES`."""
@@ -267,14 +278,19 @@ class PageFile:
                 return columns
         read = large or self.large
         keys, values = [], []
-        end, large_bytes, unpack_from = len(content), 0, _NODE.unpack_from
+        end = len(content)
+        large_bytes = 0
+        unpack_from = _NODE.unpack_from
         for offset in offsets[first:stop]:
             low, high, flags, key_bytes = unpack_from(content, offset)
-            at, length = offset + _NODE_BYTES + key_bytes, low | high << 16
+            at = offset + _NODE_BYTES + key_bytes
+            length = low | high << 16
             if not flags & ~flags_known and at + length <= end:
                 values.append(content[at : at + length])
             elif flags == _BIG and at + _NUMBER.size <= end:
-                values.append(read(_NUMBER.unpack_from(content, at)[0], length)[0])
+                (overflow_page,) = _NUMBER.unpack_from(content, at)
+                value, _ = read(overflow_page, length)
+                values.append(value)
                 large_bytes += length
             else:
                 raise self.page_damage(page.number, "a value extends past the page")
@@ -366,4 +382,5 @@ def _decode_meta(number: int, head: bytes) -> Meta | str:
 
 def _key_at(page: bytes, offset: int) -> bytes:
     key_at = offset + _NODE_BYTES
-    return page[key_at : key_at + int(_NODE.unpack_from(page, offset)[3])]
+    _, _, _, key_bytes = _NODE.unpack_from(page, offset)
+    return page[key_at : key_at + key_bytes]

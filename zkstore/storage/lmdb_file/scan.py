@@ -1,7 +1,7 @@
 """Checks an LMDB file within a running server: in short steps, in little memory, and from the disk if asked to.
 
-It checks more than `structure` does. That only has to keep a start from crashing, while this must also find what would
-mislead a later look-up or write: a key in the wrong place, or a page whose bookkeeping is off.
+`structure` only has to keep a start from crashing. A scan also finds the damage that would mislead a later look-up or
+write: a key in the wrong place, or a page whose header does not match its nodes.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import errno
 import mmap
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from operator import itemgetter, lt
+from operator import attrgetter, lt
 from pathlib import Path
 from struct import Struct
 from typing import Final, NamedTuple
@@ -74,7 +74,8 @@ class BlockReader:
 def blocks_on_disk(path: Path) -> Iterator[bytes]:
     """Yield a file's content, bypassing the page cache. Raises DamageError if it is lost, and StorageError."""
     try:
-        reader, number = BlockReader(path, is_direct=True), 0
+        reader = BlockReader(path, is_direct=True)
+        number = 0
         try:
             while len(block := reader.block(number)) == _BLOCK_BYTES:
                 yield block
@@ -87,7 +88,7 @@ def blocks_on_disk(path: Path) -> Iterator[bytes]:
 
 
 class ScannedFile(PageFile):
-    """A `PageFile` whose pages do not change while they are read, except for those that are pinned."""
+    """A `PageFile` that caches blocks. A writer may replace only the pages that are *pinned*: copied into memory."""
 
     def __init__(self, path: Path, *, is_direct: bool = False) -> None:
         self._is_direct = is_direct
@@ -107,7 +108,7 @@ class ScannedFile(PageFile):
         number = root.page
         while number != NO_PAGE and number not in self._pinned:
             page = self._pinned[number] = self.page(number)
-            number = NO_PAGE if page.is_leaf else self.branches(page)[1][-1]
+            number = NO_PAGE if page.is_leaf else self.last_child(page)
 
     def check_not_overwritten(self, txnid: int) -> None:
         """Do nothing, because the pages that a writer may reuse are pinned."""
@@ -117,8 +118,10 @@ class ScannedFile(PageFile):
 
     def large(self, first: int, length: int) -> tuple[bytes, int]:
         # A damaged length must not fill a server's memory.
-        if length > _BLOCK_BYTES and length > super().large(first, 0)[1] * self.page_bytes:
-            raise self.page_damage(first, f"it cannot hold {length} bytes")
+        if length > _BLOCK_BYTES:
+            _, pages = super().large(first, 0)
+            if length > pages * self.page_bytes:
+                raise self.page_damage(first, f"it cannot hold {length} bytes")
         return super().large(first, length)
 
     def _pread(self, at: int, length: int) -> bytes:
@@ -129,15 +132,18 @@ class ScannedFile(PageFile):
         return b"".join(blocks)[start : start + length]
 
     def _block(self, number: int) -> bytes:
-        self._reader = self._reader or BlockReader(self.path, is_direct=self._is_direct)
-        block = self._blocks[number] = self._blocks.pop(number, b"") or self._reader.block(number)
+        """Return a block through the cache, which evicts the least recently used one."""
+        if self._reader is None:
+            self._reader = BlockReader(self.path, is_direct=self._is_direct)
+        block = self._blocks.pop(number, b"") or self._reader.block(number)
+        self._blocks[number] = block
         if len(self._blocks) > _BLOCKS_KEPT:
             del self._blocks[next(iter(self._blocks))]
         return block
 
 
 class _Child(NamedTuple):
-    """A page, and the keys that its parent sends there: from `low` on, and below `high` unless that is None."""
+    """A page, and the keys that its parent assigns to it: from `low` on, and below `high` unless that is None."""
 
     number: int
     low: bytes
@@ -149,8 +155,8 @@ class Scan(StructureCheck):
 
     Attributes:
         pause: called after each page, or a few large values.
-        lowered_counts: the right count of each entry of the free list that has a lower one, by its position in the
-            file. Such an entry hides no row, but lmdb 3 fails the write that reaches it.
+        lowered_counts: for each entry of the free list that counts fewer pages than it holds, its position in the file
+            and the right count. Such an entry hides no row, but py-lmdb 3 fails the write that reaches it.
     """
 
     def __init__(self, file: PageFile, *, in_key_order: bool = False) -> None:
@@ -185,10 +191,13 @@ class Scan(StructureCheck):
 
     def check_last_pages(self, name: bytes) -> None:
         """Check only the pages that lead to a table's last row."""
-        root, what = self.tables[name], f"database {name!r}"
+        root = self.tables[name]
+        what = f"database {name!r}"
         if root.page == NO_PAGE and not root.entries:
             return
-        number, low, free = root.page, b"", set(self._free_lists)
+        number = root.page
+        low = b""
+        free = set(self._free_lists)
         for depth in range(min(max(root.depth, 1), DEPTH_MAX), 0, -1):
             page = self._enter(number, what, is_leaf=depth == 1)
             self._check_nodes(page)
@@ -196,7 +205,8 @@ class Scan(StructureCheck):
             if number in free or last_key < low:
                 raise self._file.page_damage(number, f"it is not where {what} ends")
             if not page.is_leaf:
-                number, low = self._file.branches(page)[1][-1], last_key
+                number = self._file.last_child(page)
+                low = last_key
 
     def _slices(self, what: str, root: Root, flags_known: int) -> Iterator[Columns]:
         if root.page == NO_PAGE and not root.depth:
@@ -205,30 +215,40 @@ class Scan(StructureCheck):
             raise self._file.damage(f"{what} is {root.depth} pages deep")
         # The keys of the free list are the numbers of past transactions.
         high = (self._file.newest().txnid + 1).to_bytes(8) if what == FREE_LIST else None
-        leaves = self._leaves(_Child(root.page, b"", high), root.depth, what)
-        for leaf in leaves if self._in_key_order else sorted_in_steps(leaves, itemgetter(0)):
+        leaves: Iterable[_Child] = self._leaves(_Child(root.page, b"", high), root.depth, what)
+        if not self._in_key_order:
+            leaves = sorted_in_steps(leaves, attrgetter("number"))
+        for leaf in leaves:
             page = self._enter(leaf.number, what, is_leaf=True)
             if root.depth == 1 or what == FREE_LIST:  # In a large table, a wrong length fails the rows' checksum.
                 self._check_nodes(page, flags_known)
-            all_keys: list[bytes] = []
-            while len(all_keys) < len(page.offsets):
-                keys, values = self._file.columns(
-                    page, len(all_keys), flags_known=flags_known, large=self._large, large_bytes_max=_BLOCK_BYTES
-                )
-                if what == FREE_LIST:
-                    for offset, value in zip(page.offsets[len(all_keys) :], values, strict=False):
-                        self._note_count(page, offset, value)
-                all_keys += _comparable(keys, what)
-                yield keys, values
-                self.pause()
-            is_within = leaf.low <= all_keys[0] and (leaf.high is None or all_keys[-1] < leaf.high)
-            if not is_within or not all(map(lt, all_keys, all_keys[1:])):
-                raise self._file.page_damage(leaf.number, "its keys are out of order, or do not fit its parent's")
-            self._counts[1] += 1
-            self._counts[3] += len(all_keys)
+            yield from self._leaf_slices(leaf, page, what, flags_known)
+
+    def _leaf_slices(self, leaf: _Child, page: TreePage, what: str, flags_known: int) -> Iterator[Columns]:
+        """Yield the rows of one leaf, and then check the order of its keys."""
+        all_keys: list[bytes] = []
+        while len(all_keys) < len(page.offsets):
+            keys, values = self._file.columns(
+                page, len(all_keys), flags_known=flags_known, large=self._large, large_bytes_max=_BLOCK_BYTES
+            )
+            if what == FREE_LIST:
+                for offset, value in zip(page.offsets[len(all_keys) :], values, strict=False):
+                    self._note_count(page, offset, value)
+            all_keys += _comparable(keys, what)
+            yield keys, values
+            self.pause()
+
+        is_within = leaf.low <= all_keys[0] and (leaf.high is None or all_keys[-1] < leaf.high)
+        is_ascending = all(map(lt, all_keys, all_keys[1:]))
+        if not is_within or not is_ascending:
+            raise self._file.page_damage(leaf.number, "its keys are out of order, or do not fit its parent's")
+        self._counts.leaf_pages += 1
+        self._counts.entries += len(all_keys)
 
     def _note_count(self, page: TreePage, offset: int, value: bytes) -> None:
-        count, room = int.from_bytes(value[:_PAGE_NUMBER_BYTES], "little"), len(value) // _PAGE_NUMBER_BYTES - 1
+        """Check an entry of the free list, which is a count followed by that many page numbers."""
+        count = int.from_bytes(value[:_PAGE_NUMBER_BYTES], "little")
+        room = len(value) // _PAGE_NUMBER_BYTES - 1
         self._has_wrong_count |= len(value) != (count + 1) * _PAGE_NUMBER_BYTES
         if count < room:
             self.lowered_counts[self._file.value_position(page, offset)] = room
@@ -241,7 +261,7 @@ class Scan(StructureCheck):
             return
         page = self._enter(top.number, what, is_leaf=False)
         self._check_nodes(page)
-        self._counts[0] += 1
+        self._counts.branch_pages += 1
         keys, numbers = self._file.branches(page)
         bounds = _comparable(keys[1:], what)
         self.pause()
@@ -252,7 +272,7 @@ class Scan(StructureCheck):
         self._mark_used(number, what)
         page = self._file.page(number)
         flags, upper = _FLAGS_AND_UPPER.unpack_from(page.content)
-        # LMDB would not write the next version of a page that has one of the flags for pages in memory.
+        # On disk, a page has exactly one flag. With a stray flag for pages in memory, LMDB would not write its changes.
         if page.is_leaf != is_leaf or flags.bit_count() != 1 or upper != min(page.offsets):
             raise self._file.page_damage(number, "its header does not fit its level or its nodes")
         return page
@@ -262,11 +282,17 @@ class Scan(StructureCheck):
         offsets = sorted(page.offsets)
         for at, end in zip(offsets, (*offsets[1:], self._page_bytes), strict=True):
             length, flags, key_bytes = _NODE.unpack_from(page.content, at)
-            value_bytes = (_PAGE_NUMBER_BYTES if flags & _BIG else length) if page.is_leaf else 0
-            if at + _NODE.size + key_bytes + value_bytes + 1 & ~1 != end or flags_needed & ~flags:
+            if not page.is_leaf:
+                value_bytes = 0
+            elif flags & _BIG:
+                value_bytes = _PAGE_NUMBER_BYTES
+            else:
+                value_bytes = length
+            node_end = (at + _NODE.size + key_bytes + value_bytes + 1) & ~1  # rounded up to an even offset
+            if node_end != end or flags_needed & ~flags:
                 raise self._file.page_damage(page.number, f"the node at {at} has the wrong size or flags")
 
 
 def _comparable(keys: Sequence[bytes], what: str) -> Sequence[bytes]:
-    """Return keys that sort as bytes. Those of the free list are little-endian."""
+    """Return keys that sort as bytes. The free list's keys are little-endian numbers, so they are reversed."""
     return [key[::-1] for key in keys] if what == FREE_LIST else keys

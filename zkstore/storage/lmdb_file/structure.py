@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import astuple, dataclass
 from pathlib import Path
 from struct import Struct
 from typing import Final
@@ -48,6 +49,16 @@ def opened(file: Path) -> Iterator[StructureCheck]:
         yield StructureCheck(pages)
 
 
+@dataclass(slots=True)
+class _TableCounts:
+    """What the check has found in one table so far. The table's root records the same four numbers."""
+
+    branch_pages: int = 0
+    leaf_pages: int = 0
+    overflow_pages: int = 0
+    entries: int = 0
+
+
 class StructureCheck:
     """One check of one file, as of `meta` or else its newest commit. Every method may raise DamageError.
 
@@ -62,7 +73,7 @@ class StructureCheck:
         self._pages = 0
         self._used = bytearray()
         self._beyond: set[int] = set()  # referenced pages beyond the end of the file
-        self._counts = [0, 0, 0, 0]  # branch, leaf and overflow pages, and entries, of the current table
+        self._counts = _TableCounts()  # of the current table
         self._free_lists: list[int] = []
         self._keeps_large = True
         self.tables: dict[bytes, page_file.Root] = {}
@@ -123,12 +134,13 @@ class StructureCheck:
 
     def _columns(self, what: str, root: page_file.Root, flags_known: int = 0) -> Iterator[Columns]:
         """Check all pages of a table, and yield its rows in slices."""
-        self._counts = [0, 0, 0, 0]
+        self._counts = _TableCounts()
         yield from self._slices(what, root, flags_known)
-        counted = [root.branch_pages, root.leaf_pages, root.overflow_pages, root.entries]
-        if self._counts != counted:
+        expected = [root.branch_pages, root.leaf_pages, root.overflow_pages, root.entries]
+        found = list(astuple(self._counts))
+        if found != expected:
             raise self._file.damage(
-                f"{what} should have {counted} branch, leaf and overflow pages and entries; it has {self._counts}"
+                f"{what} should have {expected} branch, leaf and overflow pages and entries; it has {found}"
             )
 
     def _slices(self, what: str, root: page_file.Root, flags_known: int) -> Iterator[Columns]:
@@ -160,8 +172,9 @@ class StructureCheck:
         for numbers, content in self._contents(branches, what):
             for at, number in enumerate(numbers):
                 page = self._page(number, content, at, is_leaf=False)
-                self._counts[0] += 1
-                yield from self._file.branches(page)[1]
+                self._counts.branch_pages += 1
+                _, children = self._file.branches(page)
+                yield from children
 
     def _next_columns(self, numbers: Sequence[int], content: bytes, done: int, flags_known: int) -> tuple[int, Columns]:
         """Decode the next leaf, and any after it with the same uniform layout. Return their count and their rows."""
@@ -170,12 +183,11 @@ class StructureCheck:
             content, done * self._page_bytes, self._page_bytes, numbers[done:], leaf.offsets
         )
         if not count:
-            count, columns = (
-                1,
-                self._file.columns(leaf, flags_known=flags_known, large=self._large, large_bytes_max=self._size),
-            )
-        self._counts[1] += count
-        self._counts[3] += len(columns[0])
+            count = 1
+            columns = self._file.columns(leaf, flags_known=flags_known, large=self._large, large_bytes_max=self._size)
+        keys, _ = columns
+        self._counts.leaf_pages += count
+        self._counts.entries += len(keys)
         return count, columns
 
     def _page(self, number: int, content: bytes, at: int, *, is_leaf: bool) -> page_file.TreePage:
@@ -188,7 +200,7 @@ class StructureCheck:
         """Read an overflow value, and mark its pages as in use."""
         value, pages = self._file.large(first, length)
         self._mark_run_used(first, pages, "a large value")
-        self._counts[2] += pages
+        self._counts.overflow_pages += pages
         # Drop values that nobody needs. One run of leaves can refer to most of a log, and the process would keep that
         # memory after startup.
         return value if self._keeps_large else b"", pages
@@ -247,7 +259,8 @@ class StructureCheck:
                 f"the file has {self._size} bytes where {self._pages * self._page_bytes} were written"
             )
         is_within = page < len(self._used)
-        if self._used[page] if is_within else page in self._beyond:
+        was_seen = self._used[page] if is_within else page in self._beyond
+        if was_seen:
             raise self._file.page_damage(page, f"{what} refers to it, and it is in use elsewhere")
         if is_within:
             self._used[page] = 1

@@ -55,7 +55,8 @@ class Table:
         self.root = root
         self._flags_known = flags_known
         self._branches: dict[int, tuple[list[bytes], list[int]]] = {}
-        self._last_leaf = TreePage(NO_PAGE, True, (), b"")  # cached, because the next key is often on the same leaf
+        # The last leaf is cached, because the next key is often on the same one.
+        self._last_leaf = TreePage(NO_PAGE, is_leaf=True, offsets=(), content=b"")
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key, or None. Raises DamageError and MovedOnError."""
@@ -111,22 +112,24 @@ class Table:
                 self._file.check_not_overwritten(self._meta.txnid)
                 raise
             self._file.check_not_overwritten(self._meta.txnid)
-            if rows and rows[0][0] < start:
-                rows = [row for row in rows if row[0] >= start]
-            if stop is not None and rows and rows[-1][0] >= stop:
-                rows = [row for row in rows if row[0] < stop]
-            if rows and rows[0][0] <= last:
+            if rows and _first_key(rows) < start:
+                rows = [(key, value) for key, value in rows if key >= start]
+            if stop is not None and rows and _last_key(rows) >= stop:
+                rows = [(key, value) for key, value in rows if key < stop]
+            if rows and _first_key(rows) <= last:
                 rows = self._drop_out_of_order(rows, last, damage)
             if rows:
-                last = rows[-1][0]
+                last = _last_key(rows)
                 yield rows
             count = min(count * 4, leaves)
 
     def _get_batch(self, keys: Iterator[bytes]) -> list[bytes | None]:
         """Return the values of the next keys. Large values end the batch early, so that it takes little memory."""
-        values, size = [], 0
+        values = []
+        size = 0
         for key in islice(keys, _BATCH):
-            values.append(value := self._get(key))
+            value = self._get(key)
+            values.append(value)
             size += len(value or b"")
             if size >= SLICE_BYTES:
                 break
@@ -174,7 +177,17 @@ class Table:
         if damage is None:
             raise error
         damage.append(error)
-        return [row for row in rows if row[0] > last]
+        return [(key, value) for key, value in rows if key > last]
+
+
+def _first_key(rows: Rows) -> bytes:
+    key, _ = rows[0]
+    return key
+
+
+def _last_key(rows: Rows) -> bytes:
+    key, _ = rows[-1]
+    return key
 
 
 class _Walk:
@@ -204,7 +217,7 @@ class _Walk:
             if leaf is None:
                 return rows, True
             rows += leaf
-            if stop is not None and leaf and leaf[-1][0] >= stop:
+            if stop is not None and leaf and _last_key(leaf) >= stop:
                 return rows, True
             if self._resume_at is not None:
                 break
