@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 Sleep = Callable[[float], Awaitable[None]]
-"""Pauses between two polls, like `trio.sleep`. An idle server makes the pause about a second long."""
+"""A function like `trio.sleep`, for the pause between two polls. An idle server extends the pause to about a second."""
 
 
 class Alarm:
@@ -21,7 +21,7 @@ class Alarm:
         self._is_woken.set()
 
     async def sleep_until(self, deadline_s: float) -> None:
-        """Sleep until that time of trio's clock, at the longest."""
+        """Sleep until `wake` is called, or until `deadline_s` on trio's clock."""
         with trio.move_on_at(deadline_s):
             await self._is_woken.wait()
         self._is_woken = trio.Event()

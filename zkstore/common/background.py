@@ -1,4 +1,4 @@
-"""Blocking calls for code on the event loop that cannot await, and must not wait for a disk that stands still."""
+"""Runs blocking calls in threads, for code on the event loop that cannot await and must not wait for a hung disk."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class BackgroundCall(Generic[T]):
 
 
 class DiskGauge(Generic[T]):
-    """A figure that `measure` reads from the disk. While the disk is slow, the last figure stands in, or `initial`."""
+    """A value that `measure` reads from the disk. While the disk is slow, the last value or `initial` is used."""
 
     def __init__(self, measure: Callable[[], T], initial: T) -> None:
         self._measure = measure
@@ -56,11 +56,11 @@ class DiskGauge(Generic[T]):
         self._is_slow = False
 
     def read(self) -> T:
-        """Return the figure. Only the first slow measurement is waited for, and only briefly."""
+        """Return the value. This waits briefly for a new measurement, unless the previous one was slow."""
         if self._call is None:
             try:
                 self._call = BackgroundCall(self._measure)
-            except RuntimeError:  # The system refuses another thread. No figure is worth stopping the server.
+            except RuntimeError:  # The system refuses another thread. No metric is worth stopping the server.
                 return self._value
             self._call.wait(0.0 if self._is_slow else _GAUGE_WAIT_S)
         if self._call.wait():

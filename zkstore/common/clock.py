@@ -8,7 +8,10 @@ from zkstore.common import system
 
 
 def monotonic_ms() -> int:
-    """Return the time for timeouts. Its origin is arbitrary. It counts a suspend, in which leases end too."""
+    """Return the time for timeouts. Its origin is arbitrary.
+
+    This clock keeps running while the machine is suspended, because leases run out during a suspend too.
+    """
     return system.clock_ns() // 1_000_000
 
 

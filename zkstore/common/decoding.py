@@ -55,10 +55,12 @@ def lines(text: str) -> list[str]:
 def why_unreadable(path: Path, error: OSError) -> str:
     """Say why a file that the user has named cannot be read, and what to do."""
     advice = "make it readable for this user" if isinstance(error, PermissionError) else "correct the path"
-    return f"cannot be read ({error.strerror}); {advice}" + ("" if path.is_absolute() else f" ({path.absolute()})")
+    text = f"cannot be read ({error.strerror}); {advice}"
+    return text if path.is_absolute() else f"{text} ({path.absolute()})"
 
 
 def _without_mark(content: bytes) -> str:
+    """Guess the encoding of text without a byte-order mark. In UTF-16, every other byte of ASCII text is NUL."""
     if b"\0" in content and len(content) % 2 == 0:
         even, odd = content[::2].count(0), content[1::2].count(0)
         if max(even, odd) > len(content) // 4:

@@ -15,9 +15,10 @@ _KILL_S_MAX: Final = 5.0
 
 
 class Descendants:
-    """Tracks the descendants of `root`, by default this process, apart from the process `spared` and those below it.
+    """Tracks the descendants of `root`, which defaults to this process. `spared` and its descendants are left out.
 
-    It remembers those it has seen, for systems that cannot adopt orphans.
+    Once seen, a descendant is remembered. Otherwise it would be lost when its parent exits, on a system where `root`
+    cannot adopt orphans.
     """
 
     def __init__(self, root: int = 0, spared: int = 0) -> None:
@@ -26,12 +27,14 @@ class Descendants:
         self._known: set[int] = set()
 
     def find(self) -> set[int]:
-        """Return the pids of those that live."""
+        """Return the pids of the living descendants."""
         parents = system.parents_of_processes()
         parents.pop(self._spared, None)
         self._known &= parents.keys()
         generation = self._known | {self._root}
-        while generation := {pid for pid, parent in parents.items() if parent in generation} - self._known:
+        while generation:
+            children = {pid for pid, parent in parents.items() if parent in generation}
+            generation = children - self._known
             self._known |= generation
         return self._known.copy()
 

@@ -27,7 +27,8 @@ def parse(text: str, unit: str = "ms") -> float:
 
 
 def _ms_of(unit: str) -> int:
-    if (known := _UNITS_MS.get(unit) or _UNITS_MS.get(unit.removesuffix("s"))) is None:
+    known = _UNITS_MS.get(unit) or _UNITS_MS.get(unit.removesuffix("s"))
+    if known is None:
         raise ValueError(f"{unit!r} is no unit of time")
     return known
 

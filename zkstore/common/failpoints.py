@@ -274,7 +274,7 @@ class Scope:
         return [each for each in _armed.copy() if each._scope is self]
 
     def enter(self) -> None:
-        """Apply to this thread, and to the tasks and worker threads of its event loop."""
+        """Use this scope in the calling thread, and in the tasks and worker threads of its event loop."""
         _scope.set(self)
 
     def arm(self, text: str) -> Injection:
@@ -291,17 +291,25 @@ class Scope:
             for release in reversed(self._releases):
                 release()
         self._releases.clear()
-        self.crashed_at, self._cause = "", None
+        self.crashed_at = ""
+        self._cause = None
 
     def hit(self, name: str, error_of: Callable[[int], Exception]) -> None:
         if self.crashed_at:
             raise InjectedCrash(self.crashed_at)
-        due = [(each, one) for each in self.injections for one in each._actions.get(name, ()) if one.is_due(name)]
+        # Count the hit for all actions first, because running one may raise.
+        due = [
+            (injection, action)
+            for injection in self.injections
+            for action in injection._actions.get(name, ())
+            if action.is_due(name)
+        ]
         for injection, action in due:
             try:
                 action.act(error_of)
             except InjectedCrash:
-                self.crashed_at, self._cause = name, injection
+                self.crashed_at = name
+                self._cause = injection
                 self._on_crash()
                 raise
 
@@ -312,7 +320,10 @@ _scope: Final = ContextVar("failpoints", default=_PROCESS)
 
 
 def release_after_crash(release: Callable[[], object]) -> None:
-    """Free what the end of a process would free, if this server crashes within its `Scope`. It may be free already."""
+    """Register `release` to be called after this server has crashed within its `Scope`.
+
+    It frees a resource that a real crash would free, such as a lock. It must be harmless if that is free already.
+    """
     if (scope := _scope.get()) is not _PROCESS:
         scope._releases.append(release)
 
@@ -409,7 +420,8 @@ def _unknown_name_message(name: str) -> str:
     from difflib import get_close_matches
 
     near = get_close_matches(name, FAILPOINTS, _NEAR_NAMES_MAX, 0.5)
-    near = near or [other for other in FAILPOINTS if other.startswith(name.partition(".")[0])][:_NEAR_NAMES_MAX]
+    if not near:
+        near = [other for other in FAILPOINTS if other.startswith(name.partition(".")[0])][:_NEAR_NAMES_MAX]
     hint = f"did you mean {' or '.join(near)}? " if near else ""
     return f"there is no failpoint {name}; {hint}`zkstore failpoints` lists all"
 

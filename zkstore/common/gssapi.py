@@ -86,7 +86,9 @@ def keep_replay_cache_writable(last_resort: Path) -> None:
 
 def default_realm() -> str:
     """Return the default realm of the Kerberos configuration, or "" if it has none. Raises GssError."""
-    library, context, realm = _library(), c_void_p(), c_char_p()
+    library = _library()
+    context = c_void_p()
+    realm = c_char_p()
     if library.krb5_init_context(byref(context)):
         return ""
     try:
@@ -131,7 +133,9 @@ def _call(function: str, *arguments: Any) -> int:
 
 
 def _status(code: int, kind: int) -> str:
-    minor, more, text = c_uint32(), c_uint32(), _Buffer()
+    minor = c_uint32()
+    more = c_uint32()
+    text = _Buffer()
     _library().gss_display_status(byref(minor), c_uint32(code), kind, byref(_oid(_KRB5)), byref(more), byref(text))
     return _take_buffer(text).decode("utf-8", "replace")
 
@@ -153,7 +157,11 @@ def _take_buffer(buffer: _Buffer) -> bytes:
 
 
 def _release(function: str, handle: c_void_p) -> None:
-    getattr(_library(), function)(byref(c_uint32()), byref(handle), *([None] if "context" in function else []))
+    release = getattr(_library(), function)
+    if function == "gss_delete_sec_context":
+        release(byref(c_uint32()), byref(handle), None)  # It also takes a buffer for a token, which is not needed.
+    else:
+        release(byref(c_uint32()), byref(handle))
 
 
 class _Handle:
@@ -167,7 +175,8 @@ class _Handle:
 
 
 def _name(text: str, kind: bytes = _PRINCIPAL_NAME) -> _Handle:
-    handle, data = _Handle("gss_release_name"), text.encode()
+    handle = _Handle("gss_release_name")
+    data = text.encode()
     _call("gss_import_name", byref(_input_buffer(data)), byref(_oid(kind)), byref(handle.pointer))
     return handle
 
@@ -244,7 +253,8 @@ class AcceptingContext(_Context):
 
     def step(self, token: bytes) -> bytes:
         """Process the client's token, and return the token to send back."""
-        response, name = _Buffer(), _Handle("gss_release_name")
+        response = _Buffer()
+        name = _Handle("gss_release_name")
         outcome = _call(
             "gss_accept_sec_context",
             byref(self._handle.pointer),

@@ -10,8 +10,8 @@ LINE_EVERY_MS: Final = 1_000
 _CLIENTS_MAX: Final = 5
 _EXACT_KINDS_MAX: Final = 64
 _KINDS_MAX: Final = 512
-_MADE_UP: Final = re.compile(r"""-?\b\d\w*|['"].*['"]""")
-"""The numbers and quoted names in a line. With these, a client can make up any number of kinds."""
+_VARYING_PARTS: Final = re.compile(r"""-?\b\d\w*|['"].*['"]""")
+"""The numbers and quoted names in a line. By varying them, a client can cause any number of distinct lines."""
 
 
 @dataclass(slots=True)
@@ -39,9 +39,11 @@ class LogThrottle:
         A few repeats are logged if each is about another `client`. `every_ms` overrides the interval for this line.
         """
         if what not in self._intervals and len(self._intervals) >= _EXACT_KINDS_MAX:
-            what = _MADE_UP.sub("...", what)  # A flood becomes one kind, and so another cause still gets its line.
+            # Merge a flood of similar lines into one kind, so that there is room left for lines with other causes.
+            what = _VARYING_PARTS.sub("...", what)
         if what not in self._intervals and len(self._intervals) >= _KINDS_MAX:
-            what, client = "lines of other kinds", None
+            what = "lines of other kinds"
+            client = None
         if (interval := self._intervals.get(what)) is None:
             interval = self._intervals[what] = _Interval(now_ms, every_ms or self._every_ms)
         if client in interval.named or len(interval.named) >= _CLIENTS_MAX:
@@ -60,8 +62,10 @@ class LogThrottle:
             if now_ms - interval.start_ms >= interval.length_ms:
                 if interval.suppressed:
                     lines.append((what, interval.suppressed))
-                if interval.suppressed and None in interval.named:  # The count is the next interval's one line.
-                    interval.start_ms, interval.suppressed = now_ms, 0
+                if interval.suppressed and None in interval.named:
+                    # A line about no client is logged once per interval, and this report counts as that line.
+                    interval.start_ms = now_ms
+                    interval.suppressed = 0
                 else:
                     del self._intervals[what]
         return lines

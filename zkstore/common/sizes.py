@@ -14,7 +14,8 @@ def parse(text: str) -> int:
     size_bytes = 0
     if match := _SIZE.fullmatch(text):
         whole, fraction, unit = match.groups("")
-        size_bytes = (int(whole + fraction) << 10 * _UNITS.index(unit.upper())) // int("1" + "0" * len(fraction))
+        unit_bytes = 1024 ** _UNITS.index(unit.upper() or "B")
+        size_bytes = int(whole + fraction) * unit_bytes // 10 ** len(fraction)  # Integers keep large sizes exact.
     if not size_bytes:
         raise ValueError(f"{text!r} is no size")
     return size_bytes
@@ -24,5 +25,6 @@ def size_text(count: float) -> str:
     """Format a number of bytes with a binary unit."""
     unit = 0
     while count >= 1024 and unit < len(_UNITS) - 1:
-        count, unit = count / 1024, unit + 1
+        count /= 1024
+        unit += 1
     return f"{count:.1f} {_UNITS[unit]}iB" if unit else f"{count:.0f} B"

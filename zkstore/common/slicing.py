@@ -1,6 +1,6 @@
 """Divides work on long lists into short steps.
 
-A call into C, such as a sort, keeps the GIL until it returns. So even a worker thread can hold up the server with one.
+A call into C, such as a sort, keeps the GIL until it returns. So even a worker thread can stall the server that way.
 """
 
 from __future__ import annotations
@@ -18,7 +18,11 @@ _RUN_SIZE: Final = 4096
 
 
 def let_threads_run() -> None:
-    """Hand the GIL to a thread that waits for it. Entering a Python function does that, but compiled code does not."""
+    """Let a waiting thread take the GIL.
+
+    The empty body is enough: the interpreter offers the GIL whenever it enters a Python function. Compiled code never
+    offers it, so a long compiled loop calls this function.
+    """
 
 
 def batches(items: Iterable[T], size: int = SLICE_ITEMS) -> Iterator[list[T]]:

@@ -85,7 +85,9 @@ class Summary:
         if not self._recent and not self._before:
             return (nan,) * len(shares)
         if now_ms - self._since_ms >= _WINDOW_MS:
-            self._before, self._recent, self._since_ms = self._recent, {}, now_ms
+            self._before = self._recent
+            self._recent = {}
+            self._since_ms = now_ms
         buckets = dict(self._before)
         for bucket, times in self._recent.items():
             buckets[bucket] = buckets.get(bucket, 0) + times
@@ -103,6 +105,7 @@ class Summary:
         for value, times in self._new.items():
             self._count += times
             self._sum += value * times
+            # A bucket's number is like a small float: `shift` is the exponent, and the value's top bits follow.
             steps = int(value * _STEPS)
             shift = steps.bit_length() - _BITS - 1
             bucket = steps if shift <= 0 else (shift << _BITS) + (steps >> shift)

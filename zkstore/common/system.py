@@ -179,7 +179,8 @@ _DESCRIPTORS: Final = Path("/dev/fd")
 
 def sync_data(descriptor: int) -> None:
     """Make a file's content and length durable across a power loss. Raises OSError."""
-    if (fdatasync := getattr(os, "fdatasync", None)) is not None and not hasattr(fcntl, "F_FULLFSYNC"):
+    fdatasync = getattr(os, "fdatasync", None)
+    if fdatasync is not None and not hasattr(fcntl, "F_FULLFSYNC"):
         fdatasync(descriptor)
     else:
         sync_all(descriptor)
@@ -212,7 +213,8 @@ def write_back(descriptor: int, at: int, length: int) -> bool:
     # On overlayfs, sync_file_range succeeds without doing anything. msync on a mapping reaches the real file.
     import ctypes
 
-    begin, end = at - at % mmap.PAGESIZE, min(at + length, os.fstat(descriptor).st_size)
+    begin = at - at % mmap.PAGESIZE
+    end = min(at + length, os.fstat(descriptor).st_size)
     try:
         mapping = mmap.mmap(descriptor, end - begin, offset=begin)
     except OSError:
@@ -236,7 +238,8 @@ def is_in_memory(descriptor: int) -> bool:
 
 
 def _file_system_of(descriptor: int) -> int:
-    if not _is_linux() or (fstatfs := _c_function("fstatfs")) is None:
+    fstatfs = _c_function("fstatfs") if _is_linux() else None
+    if fstatfs is None:
         return 0
     import ctypes
 
@@ -320,7 +323,7 @@ _STATE_AND_SILENCE: Final = struct.Struct("=B51xI")
 NONBLOCKING_SOCKET: Final[int] = getattr(socket, "SOCK_NONBLOCK", 0)
 _SO_NWRITE: Final = 0x1024  # macOS, sys/socket.h
 _LINUX_OPTIONS: Final = {"TCP_NOTSENT_LOWAT": 25, "TCP_THIN_LINEAR_TIMEOUTS": 16, "TCP_RTO_MAX_MS": 44}
-"""From linux/tcp.h. conda-forge's Python lacks the first name. The second is new in Linux 6.15, and not in Python."""
+"""From linux/tcp.h. conda-forge's Python lacks the first name. The last is new in Linux 6.15, and not in Python."""
 
 _stopped_listeners: Final[weakref.WeakKeyDictionary[socket.socket, Any]] = weakref.WeakKeyDictionary()
 
@@ -346,12 +349,14 @@ def limit_retransmission(connected: socket.socket, *, pause_ms: int, timeout_ms:
 
 
 def delay_backoff(connected: socket.socket) -> None:
-    """Retransmit six times before the pause begins to double. It helps Linux before 6.15, which cannot limit it."""
+    """Retransmit six times before the pause begins to double. Linux before 6.15 cannot limit that pause."""
     _set_tcp_option(connected, "TCP_THIN_LINEAR_TIMEOUTS", 1)
 
 
 def _set_tcp_option(connected: socket.socket, name: str, value: int) -> None:
-    if (option := getattr(socket, name, _LINUX_OPTIONS.get(name) if _is_linux() else None)) is not None:
+    fallback = _LINUX_OPTIONS.get(name) if _is_linux() else None
+    option = getattr(socket, name, fallback)
+    if option is not None:
         with suppress(OSError):  # The kernel is too old, or the connection is already lost.
             connected.setsockopt(socket.IPPROTO_TCP, option, value)
 
@@ -464,6 +469,7 @@ KERBEROS_LIBRARIES: Final = (
 
 _OPEN_FILES_MAX: Final = (1 << 20, 10_240)
 """The default maximum on Linux and on macOS. macOS reports an unlimited hard limit, but rejects it as a soft limit."""
+_START_TIME_FIELD: Final = 19  # In /proc/PID/stat, counted from the field after the command's name.
 _DESCRIPTORS_RESERVED: Final = 1 << 15
 
 _IMPORTED_S: Final = time.time()
@@ -501,7 +507,7 @@ quick_clock_ns: Final = time.perf_counter_ns if _CLOCK is None else partial(time
 def started_s() -> float:
     """Return the process's start as Unix time. It is cached, because each computation differs slightly."""
     try:
-        ticks = int((OWN_PROCESS / "stat").read_text().rpartition(")")[2].split()[19])
+        ticks = int((OWN_PROCESS / "stat").read_text().rpartition(")")[2].split()[_START_TIME_FIELD])
     except OSError:
         return _IMPORTED_S
     return time.time() - clock_s() + ticks / os.sysconf("SC_CLK_TCK")
@@ -516,7 +522,8 @@ def peak_resident_bytes() -> int:
 def raise_open_files_limit() -> None:
     """Raise the soft limit on descriptors as far as the system allows. If that fails, the limit is unchanged."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    for wanted in _OPEN_FILES_MAX if hard == resource.RLIM_INFINITY else (hard, min(hard, _OPEN_FILES_MAX[-1])):
+    candidates = _OPEN_FILES_MAX if hard == resource.RLIM_INFINITY else (hard, min(hard, *_OPEN_FILES_MAX))
+    for wanted in candidates:
         if soft == resource.RLIM_INFINITY or wanted <= soft:
             return
         with suppress(ValueError, OSError):
@@ -526,7 +533,8 @@ def raise_open_files_limit() -> None:
 
 def grow_descriptor_table() -> None:
     """Make room for many descriptors now. Once a process has threads, Linux pauses it for 20 ms at each doubling."""
-    count = min(resource.getrlimit(resource.RLIMIT_NOFILE)[0], _DESCRIPTORS_RESERVED)
+    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    count = min(soft, _DESCRIPTORS_RESERVED)
     with suppress(OSError), Path(os.devnull).open("rb") as file:
         os.close(fcntl.fcntl(file, fcntl.F_DUPFD_CLOEXEC, count - 1))
 
@@ -556,6 +564,9 @@ def ended_child() -> int:
 _PR_SET_PDEATHSIG: Final = 1  # linux/prctl.h
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _SI_KERNEL: Final = 0x80
+_LOCAL_COLUMN: Final = 1  # in /proc/net/tcp
+_REMOTE_COLUMN: Final = 2
+_INODE_COLUMN: Final = 9
 
 
 def adopt_orphans() -> None:
@@ -569,7 +580,8 @@ def die_with_parent() -> None:
 
 
 def _prctl(option: int, value: int) -> None:
-    if _is_linux() and (prctl := _c_function("prctl")) is not None:
+    prctl = _c_function("prctl") if _is_linux() else None
+    if prctl is not None:
         import ctypes
 
         prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0)))
@@ -583,12 +595,18 @@ def parents_of_processes() -> dict[int, int]:
 
         command = ("/bin/ps", "-A", "-o", "pid=", "-o", "stat=", "-o", "ppid=")
         with suppress(OSError), subprocess.Popen(command, stdout=subprocess.PIPE) as ps:
-            rows = [row for line in ps.communicate()[0].splitlines() if int((row := line.split())[0]) != ps.pid]
+            output, _ = ps.communicate()
+            for line in output.splitlines():
+                pid, *fields = line.split()
+                if int(pid) != ps.pid:
+                    rows.append([pid, *fields])
     elif OWN_PROCESS.readlink().name == str(os.getpid()):  # Otherwise /proc belongs to another PID namespace.
         for folder in PROCESSES.glob("[0-9]*"):
             with suppress(OSError):
-                rows.append([folder.name.encode(), *(folder / "stat").read_bytes().rpartition(b")")[2].split()[:2]])
-    return {int(row[0]): int(row[2]) for row in rows if len(row) == 3 and not row[1].startswith(b"Z")}
+                _, _, after_name = (folder / "stat").read_bytes().rpartition(b")")
+                rows.append([folder.name.encode(), *after_name.split()[:2]])
+    complete = [row for row in rows if len(row) == 3]
+    return {int(pid): int(parent) for pid, state, parent in complete if not state.startswith(b"Z")}  # Z is a zombie.
 
 
 def owners_of_connection(pids: Iterable[int], port: int, peer_port: int) -> set[int]:
@@ -597,8 +615,8 @@ def owners_of_connection(pids: Iterable[int], port: int, peer_port: int) -> set[
     for table in ("tcp", "tcp6"):  # Java connects to IPv4 addresses by IPv6 sockets.
         with suppress(OSError):
             for row in map(str.split, (OWN_PROCESS / "net" / table).read_text().splitlines()):
-                if row[1].endswith(f":{port:04X}") and row[2].endswith(f":{peer_port:04X}"):
-                    sockets.add(f"socket:[{row[9]}]")
+                if row[_LOCAL_COLUMN].endswith(f":{port:04X}") and row[_REMOTE_COLUMN].endswith(f":{peer_port:04X}"):
+                    sockets.add(f"socket:[{row[_INODE_COLUMN]}]")
     for pid in pids:
         with suppress(OSError):
             for link in list((PROCESSES / str(pid) / "fd").iterdir()):

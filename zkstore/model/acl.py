@@ -69,8 +69,9 @@ MEMORY_PER_BYTE: Final = 8
 _ENTRY_BYTES: Final = 12  # an entry's fixed wire size: the permissions and two lengths
 _IP_TEXTS_CACHED: Final = 4096  # distinct ACL ids and client addresses; a miss is cheap
 _SCANNED_MAX: Final = 8  # With more entries or more identities, an ACL is checked through an index.
-_INDEX_BYTES: Final = 200  # What an index counts as, beside its ACL.
+_INDEX_BYTES: Final = 200  # The size that the cache counts for each index, in addition to the size of its ACL.
 _INDEXED_BYTES_MAX: Final = 1 << 20  # The wire size of the ACLs in one generation of cached indexes.
+_ALL_BITS: Final = -1  # Every permission, including unknown ones.
 _SASL_SUPER: Final = "super"  # This SASL user matches every sasl entry, but no entry of another scheme.
 
 DIGEST_ALGORITHM: Final = "sha1"
@@ -106,7 +107,7 @@ def allows(acl: tuple[Acl, ...], perm: i64, identities: Collection[Identity], an
 
 @compiled
 def build_index(acl: tuple[Acl, ...]) -> None:
-    """Do the slow part of a later `allows` now."""
+    """Build and cache a long ACL's index now, so that a later `allows` is quick."""
     if len(acl) > _SCANNED_MAX:
         _indexes.of(acl)
 
@@ -122,7 +123,7 @@ def allows_all(
 ) -> bool:
     """Return whether `acl` grants every bit of `perms`. The bits may come from different entries."""
     return all(
-        allows(acl, 1 << bit, identities, any_sasl_user) for bit in range(perms.bit_length()) if perms >> bit & 1
+        allows(acl, 1 << bit, identities, any_sasl_user) for bit in range(perms.bit_length()) if perms & (1 << bit)
     )
 
 
@@ -170,14 +171,16 @@ class _Index:
                 perms |= self._by_identity.get(("sasl", any_sasl_user), 0)
             elif identity.scheme == "ip" and (peer := _peer_network(identity.id)) is not None:
                 for (bits, host_bits), prefixes in self._by_network.items():
-                    perms |= prefixes.get(peer.prefix >> host_bits, 0) if bits == peer.bits else 0
+                    if bits == peer.bits:
+                        perms |= prefixes.get(peer.prefix >> host_bits, 0)
         return perms
 
 
 class _IndexCache:
-    """Recent indexes by the `id` of their ACL, since hashing one visits every entry. An index keeps its ACL alive.
+    """A cache of recently used indexes.
 
-    There are two generations, so that an overflow does not drop the indexes that have just been used.
+    The key is the ACL's `id`, because hashing an ACL would visit every entry. An index keeps its ACL alive, so that id
+    is not reused. There are two generations, so that a full cache does not drop the indexes that have just been used.
     """
 
     def __init__(self) -> None:
@@ -189,12 +192,13 @@ class _IndexCache:
 
     def granted(self, acl: tuple[Acl, ...], identities: tuple[Identity, ...], any_sasl_user: str | None) -> int:
         """Return all permissions that an ACL gives to a client. Any thread may call this."""
-        index, last = self.of(acl), self._last
-        if last[0] is not identities or last[1] != any_sasl_user:
-            last = self._last = identities, any_sasl_user, {}
-        known = last[2]
+        index = self.of(acl)
+        last_identities, last_sasl_user, known = self._last  # One tuple, so that threads see a consistent state.
+        if last_identities is not identities or last_sasl_user != any_sasl_user:
+            known = {}
+            self._last = identities, any_sasl_user, known
         if index not in known:
-            known[index] = -1 if has_super(identities) else index.granted(identities, any_sasl_user)
+            known[index] = _ALL_BITS if has_super(identities) else index.granted(identities, any_sasl_user)
         return known[index]
 
     def of(self, acl: tuple[Acl, ...]) -> _Index:
@@ -202,7 +206,10 @@ class _IndexCache:
         index = self._by_id.get(id(acl))
         if index is None:
             if self._bytes > _INDEXED_BYTES_MAX:
-                self._by_id, self._older, self._bytes, self._last = {}, self._by_id, 0, ((), None, {})
+                self._older = self._by_id
+                self._by_id = {}
+                self._bytes = 0
+                self._last = (), None, {}
             index = self._by_id[id(acl)] = self._older.get(id(acl)) or _Index(acl)
             self._bytes += _INDEX_BYTES + expanded_bytes(acl)
         return index
@@ -261,7 +268,8 @@ def expanded_bytes(entries: Iterable[tuple[int, str | None, str | None]], identi
     size: i64 = 0
     auths: i64 = 0
     for _, scheme, acl_id in entries:
-        auths += scheme == "auth"
+        if scheme == "auth":
+            auths += 1
         size += _ENTRY_BYTES + len(scheme or "") + _text_bytes(acl_id or "")
     return size + auths * _users_bytes(_users_among(identities)) if auths else size
 
@@ -289,7 +297,8 @@ def _checked(perms: int, scheme: str | None, acl_id: str | None, schemes: Collec
         raise InvalidAclError
     if acl_id is None:
         raise MarshallingError
-    if not (acl_id == "anyone" if provider is None else provider.accepts(acl_id)):
+    is_valid = acl_id == "anyone" if provider is None else provider.accepts(acl_id)
+    if not is_valid:
         raise InvalidAclError
     return Acl(perms, scheme, acl_id)
 
@@ -442,7 +451,9 @@ def _ipv4_number(address: str) -> int | None:
     if not _IPV4.fullmatch(address):
         return None
     first, second, third, last = map(int, address.split("."))
-    return first << 24 | second << 16 | third << 8 | last if first | second | third | last <= 255 else None
+    if max(first, second, third, last) > 255:
+        return None
+    return first << 24 | second << 16 | third << 8 | last
 
 
 def _ipv6_number(address: str) -> int | None:

@@ -84,11 +84,12 @@ def _tracks_usage(tree: Tree) -> bool:
 
 def set_acl(tree: Tree, txn: SetAclTxn) -> bytes:
     """Set a znode's ACL and aversion, and return the new record. mzxid and mtime do not change."""
-    _, _, _, _, path, acl, aversion = txn
+    path = txn.path
     tree.flush_writes()
     before = tree.records[path]
-    stat = records_.stat_of(before)._replace(aversion=aversion)
-    owner, entries = tree.stored_owner(path), tuple(Acl(*entry) for entry in acl)
+    stat = records_.stat_of(before)._replace(aversion=txn.aversion)
+    owner = tree.stored_owner(path)
+    entries = tuple(Acl(*entry) for entry in txn.acl)
     after = records_.make(records_.data_of(before), stat, entries, owner, has_overflowed=path in tree.overflowed)
     tree.put(path, after)
     tree.reindex_extras(path, after)
@@ -110,15 +111,19 @@ def change(tree: Tree, zxid: i64, txn: Change) -> bytes | None:
 
 @compiled
 def begin_changes(tree: Tree, changes: tuple[Change, ...]) -> None:
-    """Begin a txn that has many changes, so that these share their costly steps. Those of a multi must be given."""
+    """Begin a txn with many changes. They then share the costly steps: copying long records, and counting subtrees.
+
+    For a multi, pass its `changes`, which are searched for new quotas. For a closeSession, pass an empty tuple.
+    """
     tree.deferred_writes.defers_images = tree.deferred_writes.is_active
     quotas.begin_multi(tree, changes)
 
 
 @compiled
 def end_changes(tree: Tree) -> None:
-    """End such a txn."""
-    tree.totals, tree.deferred_writes.defers_images = None, False
+    """End the txn that `begin_changes` began, and write the data that it has deferred."""
+    tree.totals = None
+    tree.deferred_writes.defers_images = False
     if tree.deferred_writes.has_images:
         tree.flush_writes()
 

@@ -46,10 +46,12 @@ def _are_plain_alike(records: Sequence[bytes], lengths: Sequence[int]) -> bool:
 
     Each byte of the data length and of the owner is compared across all records at once.
     """
-    record_bytes, count = lengths[0], len(records)
+    record_bytes = lengths[0]
+    count = len(records)
     if not IMAGE_OVERHEAD <= record_bytes <= _ALIKE_BYTES_MAX or lengths.count(record_bytes) < count:
         return False
     joined = b"".join(records)
+    # These are (offset, byte) pairs. The owner's offsets are negative, because they count from the record's end.
     wanted = chain(enumerate(pack_int32(record_bytes - IMAGE_OVERHEAD)), enumerate(_NO_OWNER, -OWNER_FROM_END))
     return all(joined[at % record_bytes :: record_bytes].count(byte) == count for at, byte in wanted)
 
@@ -72,7 +74,8 @@ class ChildIndexBuilder:
         The paths are siblings if each starts with the first one's parent and has no further slash. They are joined with
         NUL for this test, which no path contains.
         """
-        first, count = paths[0], len(paths)
+        first = paths[0]
+        count = len(paths)
         parent = first[: first.rfind(b"/") + 1]
         joined = b"\0".join(paths)
         if joined.count(b"\0" + parent) == count - 1 and joined.count(b"/") == parent.count(b"/") * count:
@@ -85,7 +88,8 @@ class ChildIndexBuilder:
                 self.add(paths[at : at + _FEW])
         else:
             self.finish()
-            for parent, grouped in groupby(zip(map(_FIRST, map(_SPLIT, paths)), paths, strict=True), _FIRST):
+            parents = map(_FIRST, map(_SPLIT, paths))
+            for parent, grouped in groupby(zip(parents, paths, strict=True), _FIRST):
                 self._add_siblings(parent or b"/", map(_SECOND, grouped))
 
     def finish(self) -> None:

@@ -39,8 +39,9 @@ class Capture:
     ) -> None:
         """Take ownership of `dirty`, which maps each changed path to its record, or to None if it was deleted."""
         self.paths = dirty
-        # A plain dict has the order of change, so znodes created in path order fill LMDB pages instead of splitting
-        # them. A large table gives that up: in order, each change would be slower the further checkpoints fall behind.
+        # A plain dict yields the paths in the order of their changes. So znodes that were created in path order fill
+        # LMDB's pages instead of splitting them. A `LargeTable` here is unordered, because an ordered one would make
+        # each write slower the further the checkpoints fall behind.
         self._left = iter(dirty.items())
         self.zxid = zxid
         self.digest = digest

@@ -3,7 +3,8 @@
     /zookeeper/limits/NAME      one limit, as JSON: a rate, a refusal, or a request to end a session
 
 A limit counts only if it and its parent have an ACL that only the super user can set, and if it was never changed after
-its creation. So nobody else can make one, under any leader. To a server that knows no limits, they are plain znodes.
+its creation. So no other user can make a limit, even under a leader of an older release. To such a release, limits are
+plain znodes.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _DURATION_S_MAX: Final = 3650 * 86_400
 _TARGET_CHARACTERS_MAX: Final = 2_000
 _USER_SCHEMES: Final = ("digest", "sasl", "x509")
 _NUMBER: Final = re.compile(r"-?(0[xX]\w*|[0-9][0-9a-fA-F]*)")
-_WITH_PORT: Final = re.compile(r"([0-9.]+):[0-9]+|\[(.+)\]:[0-9]+")
+_WITH_PORT: Final = re.compile(r"(?P<ipv4>[0-9.]+):[0-9]+|\[(?P<ipv6>.+)\]:[0-9]+")
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
@@ -115,11 +116,13 @@ def parse(action: Action, fields: Mapping[str, object], who: str) -> ClientLimit
             f"a session is named by its id, such as 0x100003a2b4c0007, not by {quoted(given)};"
             " `zkstore top --clients` shows each client's"
         )
-    target, rate, duration = parse_target(given, action), fields.get("rate"), fields.get("duration_s")
+    target = parse_target(given, action)
     if action is Action.REFUSE and target.kind is not Kind.ADDRESS:
         raise ValueError(f"only an address or a network can be refused, not the {target}")
+    duration = fields.get("duration_s")
     duration_s = None if duration is None else parse_int(duration, "duration_s", 1, _DURATION_S_MAX)
-    return ClientLimit(action, target, _parse_rate(rate) if action is Action.LIMIT else None, duration_s, who)
+    rate = _parse_rate(fields.get("rate")) if action is Action.LIMIT else None
+    return ClientLimit(action, target, rate, duration_s, who)
 
 
 def _parse_rate(given: object) -> float:
@@ -138,12 +141,16 @@ def parse_target(given: object, action: Action = Action.LIMIT) -> Target:
             return _parse_subtree(given)
         scheme, _, name = given.partition(":")
         if scheme in _USER_SCHEMES and name and name.isprintable():
-            # A digest's hash or password is no part of the user's name, and must not be stored.
-            return Target(Kind.IDENTITY, f"{scheme}:{name.partition(':')[0] if scheme == 'digest' else name}")
-        if (network := network_of(name if scheme == "ip" else given)) is not None:
+            if scheme == "digest":  # A hash or password is not part of the user's name, and must not be stored.
+                name = name.partition(":")[0]
+            return Target(Kind.IDENTITY, f"{scheme}:{name}")
+        network = network_of(name if scheme == "ip" else given)
+        if network is not None:
             return Target(Kind.ADDRESS, str(network.network_address if network.num_addresses == 1 else network))
-        if (match := _WITH_PORT.fullmatch(given)) and network_of(host := match[1] or match[2]):
-            raise ValueError(f"a client's port changes with each connection; name {host} alone")
+        if match := _WITH_PORT.fullmatch(given):
+            host = match["ipv4"] or match["ipv6"]
+            if network_of(host) is not None:
+                raise ValueError(f"a client's port changes with each connection; name {host} alone")
     fault = "the target is missing" if given is None else f"{quoted(given)} is no target"
     if action is Action.REFUSE:
         raise ValueError(f"{fault}; name an IP address (10.0.0.7) or a network (10.0.0.0/24), not a host name")
@@ -185,7 +192,7 @@ def encode(limit: ClientLimit) -> bytes:
 
 
 def decode(path: bytes, record: bytes) -> ClientLimit:
-    """Decode a znode, ignoring fields from later versions. Raises ValueError if it is no limit that counts."""
+    """Decode a znode, ignoring fields from later versions. Raises ValueError unless it is a valid limit."""
     stat = stat_of(record)
     if acl_of(record) != SUPER_ACL:
         raise ValueError("super has not made it")

@@ -7,7 +7,7 @@ one txn may change the same znode thousands of times. So while a segment is appl
   are written when the segment ends, or before the record is read.
 - The new data and Stat of a znode with long extras, until the end of a txn that has many changes.
 
-Meanwhile the tree has the earlier record, which is whole. Other threads may read it at any time.
+Meanwhile the tree has the earlier record, which is outdated but well-formed. Other threads may read it at any time.
 """
 
 from __future__ import annotations
@@ -28,11 +28,13 @@ LONG_BYTES: Final = 4096
 @compiled
 @final
 class Owed:
-    """What one record lacks.
+    """The deferred updates of one record.
 
     Attributes:
-        changes, difference, zxid: how often its children have changed, the change in their number, and the last zxid.
-        image: its new data and Stat, or b"".
+        changes: how many children were created or deleted, which is added to cversion.
+        difference: the change in the number of children.
+        zxid: the last txn that created or deleted a child, which becomes pzxid.
+        image: the znode's new data and Stat, or b"" if its data is not deferred.
     """
 
     __slots__ = ("changes", "difference", "image", "zxid")
@@ -46,7 +48,7 @@ class Owed:
 
     @compiled
     def counted(self, record: bytes) -> bytes:
-        """Return the record with a current Stat, and owe no counts any more."""
+        """Return the record with the deferred changes of children applied to its Stat, and reset those counts."""
         if self.changes:
             record = with_children(record, image_end(record), self.changes, self.difference, self.zxid)
             self.changes = self.difference = 0
@@ -61,7 +63,7 @@ class DeferredWrites:
     Attributes:
         is_active: Whether updates are being deferred, which is from `begin` to the end of the segment.
         defers_images: Whether new data is deferred too.
-        has_images: Whether any is waiting.
+        has_images: Whether any new data is waiting to be written.
         owed: The deferred updates, by path.
     """
 
@@ -107,13 +109,15 @@ class DeferredWrites:
         if self.defers_images and len(record) - end > LONG_BYTES:
             if owed is None:
                 owed = self.owed[path] = Owed()
-            record = owed.image = owed.image or record[:end]
+            if not owed.image:
+                owed.image = record[:end]
+            record = owed.image
             self.has_images = True
         return record if owed is None else owed.counted(record)
 
     @compiled
     def deferring(self, path: bytes) -> Owed | None:
-        """Return what holds a znode's image, if that is deferred."""
+        """Return a znode's deferred updates if they include new data, and otherwise None."""
         owed: Owed | None = self.owed.get(path) if self.has_images else None
         return owed if owed is not None and owed.image else None
 
@@ -124,8 +128,12 @@ class DeferredWrites:
         for path, owed in self.owed.items():
             before: bytes = records[path]
             touched.setdefault(path, before)
-            records[path] = owed.counted(owed.image + before[image_end(before) :] if owed.image else before)
-        self.owed, self.has_images = {}, False
+            updated: bytes = before
+            if owed.image:
+                updated = owed.image + before[image_end(before) :]  # The extras stay as they were.
+            records[path] = owed.counted(updated)
+        self.owed = {}
+        self.has_images = False
 
     @compiled
     def end(self, records: Table[bytes], touched: dict[bytes, bytes | None]) -> tuple[dict[bytes, bytes], int]:
@@ -133,12 +141,15 @@ class DeferredWrites:
 
         Return the previous records of the parents that are not in `touched`, and their change to the tree's digest.
         """
-        self.is_active, self._last_parent = False, b""
+        self.is_active = False
+        self._last_parent = b""
         if self._heads:
             for path in self._heads.keys() & touched.keys():
                 del self._heads[path]
         if not self.owed:
             return {}, 0
+
+        # These records change only from cversion on, so the CRC of their long data need not be computed again.
         counted = {path: records[path] for path in self.owed if path not in touched}
         difference = 0
         for path, before in counted.items():

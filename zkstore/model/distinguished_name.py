@@ -4,7 +4,8 @@ ACLs store the subject, so it must exactly match Java's `X500Principal.getName()
 keywords, other attributes as a dotted OID with a hexadecimal value, and a few more escaped characters than the RFC
 requires. The format needs the raw bytes, so this module parses the DER itself.
 
-A certificate without a subject is named by a URI. That cannot be taken for a subject, in which `=` precedes any colon.
+A certificate without a subject is named by a URI. The two cannot be confused, because in a subject an `=` precedes any
+colon.
 """
 
 from __future__ import annotations
@@ -56,9 +57,11 @@ def is_uri(text: str) -> bool:
 def name_of(certificate: bytes) -> str:
     """Return a certificate's subject, or else its URI, as SPIFFE uses it. Raises ProtocolError.
 
-    Unless it has exactly one URI, its hash stands in. Other certificates may share any one of several names.
+    With no URI or several, the name is the certificate's hash. Picking one of several URIs would be unsafe, because
+    another certificate may have that URI too.
     """
-    if (subject := subject_of(certificate)).strip(","):
+    subject = subject_of(certificate)
+    if subject.strip(","):
         return subject
     import hashlib  # Imported late, because clients also use this module.
 
@@ -107,8 +110,9 @@ class _Element(NamedTuple):
 def _elements(der: bytes) -> Iterator[_Element]:
     at = 0
     while at < len(der):
-        length, start = der[at + 1], at + 2
-        if length >= 0x80:
+        length = der[at + 1]
+        start = at + 2
+        if length >= 0x80:  # The long form: the low bits say how many bytes hold the length.
             start += length & 0x7F
             length = int.from_bytes(der[at + 2 : start], "big")
         if start + length > len(der):
@@ -162,9 +166,11 @@ def _relative_name(name: _Element) -> str:
 
 
 def _dotted(content: bytes) -> str:
-    numbers, number = [], 0
+    """Decode an OID. Each byte has 7 bits of a number, and the first number combines the first two parts."""
+    numbers = []
+    number = 0
     for byte in content:
-        number = number << 7 | byte & 0x7F
+        number = (number << 7) | (byte & 0x7F)
         if byte < 0x80:
             numbers.append(number)
             number = 0

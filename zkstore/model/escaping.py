@@ -45,13 +45,16 @@ def escape_line(text: str) -> str:
 
 
 def escape_controls(text: str) -> str:
-    """Escape only control characters. This is for programs, which search for names as they are."""
+    """Escape only control characters. Use this for output in which programs search for a name's exact text."""
     return _escaped(text, _CONTROL)
 
 
 def escape_lines(text: str, *, has_colours: bool = False) -> str:
     """Escape multi-line text, keeping tabs and newlines. With `has_colours`, keep zkstore's own colour codes too."""
-    return text if text.isprintable() else (_BESIDE_COLOURS if has_colours else _IN_LINES).sub(_code, text)
+    if text.isprintable():
+        return text
+    pattern = _BESIDE_COLOURS if has_colours else _IN_LINES
+    return pattern.sub(_code, text)
 
 
 def escape_json(text: str) -> str:

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from zkstore.model import record as records_
 from zkstore.model.acl import ALL, Acl
 from zkstore.model.forgetting import SCRATCH, ForgetTarget
-from zkstore.model.paths import join
+from zkstore.model.paths import join, name_of
 from zkstore.model.tree import Tree
 
 FORGOTTEN: Final = b"/zookeeper/forgotten"
@@ -87,9 +87,8 @@ def find_requests(tree: Tree, after_zxid: int = 0) -> list[ForgetRequest]:
         try:
             value = _object(records_.data_of(record))
             wanted = ForgetTarget(str(value["path"]).encode(), bool(value["with_subtree"]))
-            requests.append(
-                ForgetRequest(wanted, str(value["who"]), stat.ctime_ms, stat.czxid, path.rpartition(b"/")[2].decode())
-            )
+            name = name_of(path).decode()
+            requests.append(ForgetRequest(wanted, str(value["who"]), stat.ctime_ms, stat.czxid, name))
         except (ValueError, LookupError, RecursionError):
             continue  # written by hand or by a later version
     return sorted(requests, key=lambda request: request.zxid)

@@ -56,6 +56,20 @@ class ForgetTarget(NamedTuple):
         return self.path in content or SCRATCH in content
 
 
+class _ChangeId(NamedTuple):
+    """Identifies one change: the zxid of its txn, and its index if that txn is a multi."""
+
+    zxid: int
+    part: int
+
+
+class _ZxidRange(NamedTuple):
+    """The zxids at which the tree held a version: from `begin` up to, but not including, `end`."""
+
+    begin: int
+    end: int
+
+
 class SupersededVersions:
     """Scans a log, oldest txn first, to find the versions that are superseded at `as_of_zxid`.
 
@@ -71,16 +85,17 @@ class SupersededVersions:
         self.as_of_zxid = as_of_zxid
         self.count = self.scratches = self.last_zxid = 0
         self.any_found = False
-        self._newest: dict[bytes, tuple[int, int] | None] = {}
+        self._newest: dict[bytes, _ChangeId | None] = {}  # each znode's last change, or None if it was deleted
         self._live: dict[bytes, tuple[int, int]] = {}  # the zxid that set the data, and its hash
-        self._past: dict[bytes, set[int]] = {}
-        self._ranges: list[tuple[int, int]] = []
+        self._past: dict[bytes, set[int]] = {}  # the hashes of each znode's superseded data
+        self._ranges: list[_ZxidRange] = []
         self._starts: list[int] = []
 
     def begin_with(self, path: bytes, record: bytes) -> None:
         """Record a znode's state before the first scanned txn."""
-        data, zxid = records_.data_of(record), records_.stat_of(record).mzxid
-        self._newest[path] = (zxid, 0)
+        data = records_.data_of(record)
+        zxid = records_.stat_of(record).mzxid
+        self._newest[path] = _ChangeId(zxid, 0)
         if data and data != placeholder(data):
             self._live[path] = (zxid, hash(data))
 
@@ -99,18 +114,18 @@ class SupersededVersions:
             if live is not None:
                 self._end(path, live, zxid)
             self.last_zxid = zxid
-            self._newest[path] = None if isinstance(change, txns.DeleteTxn) else (zxid, part)
+            self._newest[path] = None if isinstance(change, txns.DeleteTxn) else _ChangeId(zxid, part)
             if not isinstance(change, txns.DeleteTxn) and change.data and change.data != placeholder(change.data):
                 self._live[path] = (zxid, hash(change.data))
 
     def finish(self) -> None:
         """Merge the zxid ranges. Call this after the last txn and before any query."""
-        merged: list[tuple[int, int]] = []
-        for begin, end in sorted(self._ranges):
-            if merged and begin <= merged[-1][1]:
-                merged[-1] = merged[-1][0], max(end, merged[-1][1])
+        merged: list[_ZxidRange] = []
+        for each in sorted(self._ranges):
+            if merged and each.begin <= merged[-1].end:
+                merged[-1] = _ZxidRange(merged[-1].begin, max(each.end, merged[-1].end))
             else:
-                merged.append((begin, end))
+                merged.append(each)
         self._ranges = merged if self.any_found else []
         self._starts = [begin for begin, _ in self._ranges]
 
@@ -127,7 +142,7 @@ class SupersededVersions:
     def present_at(self, zxid: int) -> bool:
         """Return whether the tree at `zxid` held any data that is to be erased."""
         at = bisect_right(self._starts, zxid) - 1
-        return at >= 0 and zxid < self._ranges[at][1]
+        return at >= 0 and zxid < self._ranges[at].end
 
     def forget(self, zxid: int, txn: txns.Txn) -> txns.Txn:
         """Return the txn with superseded data replaced, or the same object if it has none."""
@@ -142,22 +157,29 @@ class SupersededVersions:
         """Return a stored record with superseded data replaced, or the same object if it has none."""
         if path not in self._newest:
             return record
-        stat, data, newest = records_.stat_of(record), records_.data_of(record), self._newest[path]
-        if not data or stat.mzxid > self.as_of_zxid or (newest is not None and newest[0] == stat.mzxid):
+        stat = records_.stat_of(record)
+        data = records_.data_of(record)
+        newest = self._newest[path]
+        is_current = newest is not None and newest.zxid == stat.mzxid
+        if not data or stat.mzxid > self.as_of_zxid or is_current:
             return record
         return records_.with_data_of_same_length(record, placeholder(data))
 
     def _end(self, path: bytes, live: tuple[int, int], zxid: int) -> None:
+        """Record that the txn `zxid` supersedes a znode's `live` version."""
         since_zxid, data = live
         is_scratch = path.startswith(SCRATCH)
         self.any_found |= not is_scratch
-        self._ranges.append((since_zxid, zxid))
+        self._ranges.append(_ZxidRange(since_zxid, zxid))
         if since_zxid != _BEFORE:
-            self.count += not is_scratch
-            self.scratches += is_scratch
+            if is_scratch:
+                self.scratches += 1
+            else:
+                self.count += 1
             self._past.setdefault(path, set()).add(data)
 
     def _without(self, zxid: int, part: int, change: txns.Change) -> txns.Change:
+        """Return the change with a placeholder for its data, unless that data is the znode's current version."""
         if (
             not isinstance(change, txns.CreateTxn | txns.SetDataTxn)
             or not change.data
@@ -165,9 +187,9 @@ class SupersededVersions:
         ):
             return change
         data = placeholder(change.data)
-        return (
-            change if data == change.data or self._newest[change.path] == (zxid, part) else change._replace(data=data)
-        )
+        if data == change.data or self._newest[change.path] == (zxid, part):
+            return change
+        return change._replace(data=data)
 
 
 def _changes(txn: txns.Txn) -> Iterator[tuple[int, txns.CreateTxn | txns.SetDataTxn | txns.DeleteTxn]]:

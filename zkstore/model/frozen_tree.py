@@ -1,7 +1,8 @@
 """Lets a job read a subtree as it was at one moment, while the tree keeps changing between its slices.
 
-Nothing is copied. `Tree.seal` hands over the previous records of each segment, which costs a write next to nothing. The
-job takes from them what it needs, as part of its own next slice.
+A *slice* is the part of a long job that runs between two turns of the event loop. The subtree is not copied. After each
+segment, `Tree.seal` passes on the previous records of the changed znodes, which costs a write next to nothing. At the
+start of its next slice, the job saves the oldest record of each changed znode in its subtree.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ class FrozenTree:
     """The znodes at and below `top`, as of entering the context. Within it, a job yields only by `pause`.
 
     Attributes:
-        saved: The records of the znodes that have changed. None stands for a znode that did not exist.
-        size_bytes: Their memory.
+        saved: The frozen records of the znodes that have changed since. None stands for a znode that did not exist.
+        size_bytes: The estimated memory of `saved`.
     """
 
     def __init__(self, tree: Tree, top: bytes) -> None:
@@ -73,7 +74,9 @@ class FrozenTree:
     def records(self, paths: list[bytes]) -> list[bytes]:
         """Return the records of znodes that existed."""
         records, saved = self._tree.records, self.saved
-        return [saved.get(path) or records[path] for path in paths] if saved else list(map(records.__getitem__, paths))
+        if saved:
+            return [saved.get(path) or records[path] for path in paths]
+        return list(map(records.__getitem__, paths))
 
     def acl(self, path: bytes) -> tuple[Acl, ...]:
         """Return the ACL of a znode that existed."""
@@ -86,20 +89,23 @@ class FrozenTree:
         return len(self._tree.children.get(path, ())) if saved is None else stat_of(saved).num_children
 
     def children(self, parent: bytes) -> list[bytes]:
-        """Return the children of a znode that existed, in order of creation. Those deleted since may come last."""
-        now, changed = self._tree.children.get(parent, ()), self._changed_below.get(parent, ())
+        """Return the children of a znode that existed, in order of creation. Children deleted since may come last."""
+        now = self._tree.children.get(parent, ())
+        changed = self._changed_below.get(parent, ())
         new = {path for path in changed if self.saved[path] is None}
         deleted = [path for path in changed if path not in new and path not in now]
-        return [*(filterfalse(new.__contains__, now) if new else now), *deleted]
+        surviving = filterfalse(new.__contains__, now) if new else now
+        return [*surviving, *deleted]
 
     def readable(self, paths: list[bytes], may_read: MayRead) -> list[bytes]:
-        """Return those of these znodes that a client may read."""
+        """Return the paths whose znodes a client may read."""
+        # Any other znode has no extras and is unchanged, so it has the open ACL.
         unusual = [*filter(self._tree.special.__contains__, paths), *filter(self.saved.__contains__, paths)]
         closed = {path for path in unusual if not may_read(self.acl(path))}
         return list(filterfalse(closed.__contains__, paths)) if closed else paths
 
     def parents(self, paths: list[bytes]) -> list[bytes]:
-        """Return those of these znodes that had children."""
+        """Return the paths whose znodes had children."""
         if self.saved:
             return list(filter(self.child_count, paths))
         return list(filter(self._tree.children.__contains__, paths))

@@ -1,7 +1,8 @@
-"""Writes identities for people to read: in logs, reports, pages and the output of commands.
+"""Formats identities for people to read: in logs, reports, pages and the output of commands.
 
 A digest id is the credential up to its first colon, followed by the hash of the whole credential. So if a client sends
-a bare password, the id has that password in place of a user. The hash gives such an id away, also in old files.
+a bare password, the id has that password in place of a user. Such an id can be recognised, also in old files, because
+its hash is that of the name alone.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import base64
 from typing import Final
 
 NO_USER: Final = "(no user)"
-"""Is shown in place of a user name that is a whole credential. Like any name, it has no colon."""
+"""The text shown instead of a user name that is really a password. Like any name, it has no colon."""
 
 _ALGORITHMS_BY_LENGTH: Final = {
     28: ("sha1",),
@@ -44,9 +45,9 @@ def shown_id(scheme: str, full_id: str) -> str:
 
 
 def has_bare_password(digest_id: str) -> bool:
-    """Return whether the name in a digest id is all that it takes to log in.
+    """Return whether the user name in a digest id is enough to log in, so that it must not be shown.
 
-    That includes an empty password, which a form sends if the password was typed into the field for the user.
+    That is also the case if the password is empty, as when somebody has typed the password into a form's user field.
     """
     import hashlib  # Imported late, because most clients never need it.
 

@@ -17,7 +17,7 @@ from zkstore.errors import AuthFailedError
 _PRINCIPAL: Final = re.compile(r"([^/@]*)(?:/([^/@]*))?@([^/@]*)")
 _RULE: Final = re.compile(r"\s*(?:DEFAULT|RULE:\[(\d+):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g?))?)")
 _PARAMETER: Final = re.compile(r"\$(\d+)")
-_REFERENCE: Final = re.compile(r"\\(.)|\$(\d)", re.DOTALL)
+_REFERENCE: Final = re.compile(r"\\(?P<escaped>.)|\$(?P<group>\d)", re.DOTALL)
 
 
 class Rule(NamedTuple):
@@ -71,7 +71,8 @@ def parse_rules(text: str) -> tuple[Rule, ...]:
     Raises ValueError for invalid syntax.
     """
     rules = []
-    start, end = 0, len(text.rstrip())
+    start = 0
+    end = len(text.rstrip())
     while start < end:
         match = _RULE.match(text, start)
         if match is None:
@@ -100,15 +101,16 @@ def _rule(match: re.Match[str]) -> Rule:
     except re.error as error:
         raise ValueError(f"correct patterns in {match[0].strip()!r} ({error})") from None
     groups = 0 if rule.replaced is None else rule.replaced.groups
-    if any(int(part[2] or 0) > groups for part in _REFERENCE.finditer(rule.replacement)):
+    if any(int(part["group"] or 0) > groups for part in _REFERENCE.finditer(rule.replacement)):
         raise ValueError(f"a replacement in {match[0].strip()!r} with groups that its pattern has")
     return rule
 
 
 def _shortened(rule: Rule, parts: list[str], default_realm: str) -> str | None:
-    """Apply a rule to a principal. Return None if the rule does not match."""
+    """Apply a rule to a principal, given as its realm and then its components. Return None if it does not match."""
     if rule.components is None:
-        return parts[1] if parts[0] == default_realm else None
+        realm, first, *_ = parts
+        return first if realm == default_realm else None
     if len(parts) - 1 != rule.components:
         return None
     base = _PARAMETER.sub(lambda match: parts[int(match[1])], rule.form)
@@ -116,9 +118,16 @@ def _shortened(rule: Rule, parts: list[str], default_realm: str) -> str | None:
         return None
     if rule.replaced is None:
         return base
-    # Java writes group references as `$1`.
-    return rule.replaced.sub(
-        lambda found: _REFERENCE.sub(lambda part: part[1] or found[int(part[2])] or "", rule.replacement),
-        base,
-        count=0 if rule.is_global else 1,
-    )
+    count = 0 if rule.is_global else 1
+    return rule.replaced.sub(lambda found: _expanded(rule.replacement, found), base, count=count)
+
+
+def _expanded(replacement: str, found: re.Match[str]) -> str:
+    """Fill in a replacement in Java's syntax, where `$1` is a group of the match, and a backslash escapes."""
+
+    def text_of(part: re.Match[str]) -> str:
+        if part["escaped"] is not None:
+            return part["escaped"]
+        return found[int(part["group"])] or ""
+
+    return _REFERENCE.sub(text_of, replacement)

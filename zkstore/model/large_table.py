@@ -51,7 +51,7 @@ class LargeTable(Mapping[bytes, V]):
 
     @compiled
     def _part_of(self, path: bytes) -> dict[bytes, V]:
-        """Return the dict that has `path`, if any has it."""
+        """Return the dict that has `path`. If none has it, an unordered table returns the dict in which it belongs."""
         part: dict[bytes, V] = self.parts[0]
         if self._shard_by_hash:
             code: i64 = hash(path) & _HASH_MASK
@@ -121,10 +121,16 @@ class LargeTable(Mapping[bytes, V]):
         stop = start + 1
         if not self._shard_by_hash:
             small = limits.ORDERED_DICT_PATHS_MAX // _SHRUNK_DIVISOR
-            start -= start > 0 and len(parts[start - 1]) <= small
-            stop += stop < len(parts) and len(parts[stop]) <= small
+            if start > 0 and len(parts[start - 1]) <= small:
+                start -= 1
+            if stop < len(parts) and len(parts[stop]) <= small:
+                stop += 1
         joined = dict(chain.from_iterable(map(dict.items, parts[start:stop])))
-        parts[start:stop] = [joined] if joined or self._shard_by_hash or stop - start == len(parts) else []
+        # An empty dict stays only as the first part of an unordered table, or as the only part of an ordered one.
+        if joined or self._shard_by_hash or stop - start == len(parts):
+            parts[start:stop] = [joined]
+        else:
+            del parts[start:stop]
 
     def clear(self) -> None:
         """Remove all paths."""
@@ -194,7 +200,8 @@ def is_sparse(table: dict[bytes, V]) -> bool:
     A dict keeps a gap for each deleted key until it next grows, and iteration is slow because it visits every gap.
     """
     count: i64 = len(table)
-    if count & (count - 1) or count > limits.ORDERED_DICT_PATHS_MAX:
+    is_power_of_two: bool = (count & (count - 1)) == 0
+    if not is_power_of_two or count > limits.ORDERED_DICT_PATHS_MAX:
         return False
     return table.__sizeof__() > _SPARSE_BYTES_PER_PATH * (count + _FEW)
 

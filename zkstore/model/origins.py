@@ -59,8 +59,9 @@ def without_passwords(origin: Origin) -> Origin:
 
 
 def _stored_id(scheme: str, name: str) -> str:
+    """Return an identity's id as a note stores it: truncated, and without a bare password."""
     kept = name[:_ID_LETTERS_MAX]
-    # Without its whole hash, nobody could tell whether an id begins with a password.
+    # If the truncation may have cut the hash, `has_bare_password` cannot tell. Such an id is hidden to be safe.
     may_lack_hash = len(kept) == _ID_LETTERS_MAX and len(kept.partition(":")[2]) <= _HASH_LETTERS_MAX
     if scheme == "digest" and (may_lack_hash or has_bare_password(kept)):
         return f"{NO_USER}:x"

@@ -35,7 +35,7 @@ class PathTable(Generic[V]):
         if len(self.shards) == 1:
             return self.shards[0]
         code: i64 = hash(path)
-        return self.shards[code >> _HASH_SHIFT & _SHARDS - 1]
+        return self.shards[(code >> _HASH_SHIFT) & (_SHARDS - 1)]
 
     @compiled
     def shard_for_adding(self, path: bytes) -> dict[bytes, V]:

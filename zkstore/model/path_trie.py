@@ -1,8 +1,11 @@
-"""A set of paths that finds those at or above any path, in time that is linear in its length.
+"""A set of paths that quickly finds its members at or above a given path. The time is linear in that path's length.
 
 Looking up each ancestor in a dict would copy and hash it, which takes the square of the depth. Here a search walks down
 from the root, and compares each byte once. Names that lead to a single branch share one node, so a deep path takes
 little more memory than its bytes.
+
+For example, the set of /a/b/c and /a/b/d has one node below the root, with the edge /a/b. That node has two children,
+with the edges /c and /d.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ _SLASH: Final = 0x2F
 @compiled
 @final
 class _Node:
-    """A path of the set, or a place where paths part.
+    """A path of the set, or a point at which several paths branch.
 
     Attributes:
         edge: the names that lead here from the node above, each with the slash before it.
@@ -38,7 +41,7 @@ class _Node:
 @compiled
 @final
 class PathTrie:
-    """The set. It may hold invalid paths, which are above no valid one."""
+    """A set of paths. It accepts invalid paths too, but never reports one as an ancestor of a valid path."""
 
     __slots__ = ("_root",)
 
@@ -66,7 +69,8 @@ class PathTrie:
 
     def add(self, path: bytes) -> None:
         """Add a path, unless the set has it."""
-        node, at = self._root, 0
+        node = self._root
+        at = 0
         while at < len(path) and path != ROOT:
             name = _name_at(path, at)
             child = node.below.get(name)
@@ -74,31 +78,40 @@ class PathTrie:
                 child = node.below[name] = _Node(path[at:])
             elif not _continues_with(path, at, child.edge):
                 child = node.below[name] = _split(child, path, at)
-            node, at = child, at + len(child.edge)
+            node = child
+            at += len(child.edge)
         node.path = path
 
     def remove(self, path: bytes) -> None:
         """Remove a path that the set has."""
-        above, node, at = self._root, self._root, 0
+        above = node = self._root
+        at = 0
         while at < len(path) and path != ROOT:
-            above, node = node, node.below[_name_at(path, at)]
+            above = node
+            node = node.below[_name_at(path, at)]
             at += len(node.edge)
         node.path = None
         if not node.below and node is not self._root:
             del above.below[_name_at(node.edge, 0)]
             node = above
         if node.path is None and len(node.below) == 1 and node is not self._root:
+            # The node no longer branches, so merge it with its only child.
             (only,) = node.below.values()
-            node.edge, node.path, node.below = node.edge + only.edge, only.path, only.below
+            node.edge += only.edge
+            node.path = only.path
+            node.below = only.below
 
 
 def _split(node: _Node, path: bytes, at: int) -> _Node:
     """Return a new node above `node`, at the last name that its edge shares with the path from `at` on."""
     shared = 0
-    while _continues_with(path, at + shared, name := _name_at(node.edge, shared)):
+    name = _name_at(node.edge, shared)
+    while _continues_with(path, at + shared, name):
         shared += len(name)
+        name = _name_at(node.edge, shared)
     fork = _Node(node.edge[:shared])
-    fork.below[name], node.edge = node, node.edge[shared:]
+    fork.below[name] = node
+    node.edge = node.edge[shared:]
     return fork
 
 

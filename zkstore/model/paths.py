@@ -116,7 +116,9 @@ def sequential(path: bytes, counter: i64) -> bytes:
 def sequence_number_of(path: bytes) -> int | None:
     """Return the sequence number at the end of a name, or None if there is none."""
     match = _NUMBERED.search(path)
-    number = COUNTER_MAX if match is None else int(match[0])
+    if match is None:
+        return None
+    number = int(match[0])
     return number if number < COUNTER_MAX else None
 
 

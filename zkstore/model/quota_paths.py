@@ -26,7 +26,7 @@ def find(children: Mapping[bytes, Iterable[bytes]]) -> dict[bytes, None]:
 
 
 def governed_by(path: bytes) -> bytes | None:
-    """Return the path that a limits or stats znode describes. Return None for other znodes and for the root's."""
+    """Return the path that a limits or stats znode describes. Return None for other znodes, and if that path is /."""
     if not (path.startswith(QUOTA_ROOT) and path.endswith((LIMITS_NAME, STATS_NAME))):
         return None
     governed = parent_of(path)[len(QUOTA_ROOT) :]

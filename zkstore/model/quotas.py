@@ -78,6 +78,7 @@ def usage(tree: Tree, path: bytes) -> Quota | None:
 
 @compiled
 def _parse_head(tree: Tree, path: bytes) -> Quota | None:
+    """Parse only the first bytes of a quota znode's data. Return None if the znode does not exist."""
     record = tree.records.get(path)
     return None if record is None else parse(record[4 : 4 + min(_PARSED_BYTES_MAX, int32_at(record, 0))])
 
@@ -107,7 +108,9 @@ def created(tree: Tree, path: bytes, data_bytes: int) -> None:
             tree.quotas[governed] = None
             tree.quota_trie.add(governed)
         else:
-            _put_usage(tree, path, usage_text(*(tree.totals or _count(tree, governed)).by_top[governed]))
+            totals = tree.totals or _count(tree, governed)
+            znodes, subtree_bytes = totals.by_top[governed]
+            _put_usage(tree, path, usage_text(znodes, subtree_bytes))
     _adjust(tree, path, 1, data_bytes)
 
 
@@ -147,7 +150,8 @@ def _adjust(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
     if governed is not None:
         stats_path = QUOTA_ROOT + governed + STATS_NAME
         if stats_path in tree.records:
-            # Every server must parse the same bytes, whatever its release. A long text is replaced at once.
+            # Parse the whole text, as older releases do, or servers would compute different trees. A long text costs
+            # time only once, because the next line replaces it.
             used = parse(records_.data_of(tree.image(stats_path)))
             _put_usage(tree, stats_path, usage_text(used.znodes + count, used.data_bytes + bytes_))
 
@@ -156,7 +160,8 @@ def _adjust(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
 def _put_usage(tree: Tree, stats_path: bytes, text: bytes) -> None:
     record: bytes = tree.image(stats_path)
     end = records_.image_end(record)
-    mzxid, mtime_ms = int64_at(record, end - MZXID_FROM_END), int64_at(record, end - MTIME_FROM_END)
+    mzxid = int64_at(record, end - MZXID_FROM_END)
+    mtime_ms = int64_at(record, end - MTIME_FROM_END)
     tree.put_data(stats_path, text, mzxid, mtime_ms, int32_at(record, end - VERSION_FROM_END))
     _add_to_totals(tree, stats_path, 0, len(text) + records_.IMAGE_OVERHEAD - end)
 

@@ -23,6 +23,7 @@ from zkstore.model.txns import AclEntries
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int32_at, new_image
 
+_OWNER_FIELD: Final = Stat._fields.index("ephemeral_owner")  # `make` also takes a Stat as a plain tuple.
 _ZXID: Final = Struct(">q")
 
 IMAGE_OVERHEAD: Final[i64] = INT32.size + STAT_BYTES
@@ -61,7 +62,7 @@ def make(
         image = pack_int32(len(data)) + data + STAT.pack(*stat)
     if has_overflowed:
         return image + pack((owner, acl, True))
-    return image if acl == OPEN_ACL and owner == stat[7] else image + pack((owner, acl))
+    return image if acl == OPEN_ACL and owner == stat[_OWNER_FIELD] else image + pack((owner, acl))
 
 
 @compiled

@@ -7,8 +7,8 @@ a busy session costs one move per timeout instead of one per request.
 
 The tracker holds only live sessions. An expired session is removed before its closeSession txn is applied.
 
-No client is blamed for an *outage*, in which the server could not hear it. A session gets as much longer as the longest
-outage since its last touch. Their sum would keep dead sessions for many timeouts on a server that is always late.
+An *outage* is a time in which the server could not hear its clients. Each session's deadline is extended by the longest
+outage since its last touch. Adding the outages up would keep dead sessions for many timeouts on an overloaded server.
 """
 
 from __future__ import annotations
@@ -125,7 +125,8 @@ class SessionTracker:
         self._sessions: dict[int, TrackedSession] = {}
         self._buckets: dict[int, dict[int, TrackedSession]] = {}
         self._bucket_times: list[int] = []  # a heap of the keys of _buckets
-        self._outages: list[tuple[int, int]] = []  # The end and the length of each. A later one is shorter.
+        # Each outage's end and length. A new outage replaces all that are no longer than it.
+        self._outages: list[tuple[int, int]] = []
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -165,11 +166,12 @@ class SessionTracker:
             del self._buckets[session.bucket_ms][session_id]
 
     def note_outage(self, until_ms: int, length_ms: int) -> None:
-        """Prolong the sessions for an outage. Its end may lie ahead, and may be put off by another call."""
-        self._outages = [*(each for each in self._outages if each[1] > length_ms), (until_ms, length_ms)]
+        """Extend the deadlines for an outage. `until_ms` may be in the future, and a later call may move it further."""
+        longer = [(end_ms, took_ms) for end_ms, took_ms in self._outages if took_ms > length_ms]
+        self._outages = [*longer, (until_ms, length_ms)]
 
     def prolong_all(self, by_ms: int) -> None:
-        """Give every session so much longer, on top of earlier calls."""
+        """Extend every session's deadline by `by_ms`. Unlike outages, these extensions add up."""
         for session in self._sessions.values():
             session.touched_ms += by_ms
 
@@ -177,7 +179,8 @@ class SessionTracker:
     def expired(self, now_ms: int, at_most: int, wait_ms: Callable[[int], int] | None = None) -> list[int]:
         """Remove up to `at_most` expired sessions, and return their ids.
 
-        `wait_ms` is asked about each that has timed out. It returns 0 to agree, or else when to ask it again.
+        `wait_ms` is called with the id of each session that has timed out. It returns 0 to let the session expire, or
+        else the time to wait before it is asked again.
 
         Each call examines a bounded number of sessions, so it may return nothing although more are due. Call it again
         in each turn until `next_due_ms` is after `now_ms`.
@@ -189,12 +192,16 @@ class SessionTracker:
             while bucket and checks and len(expired) < at_most:
                 checks -= 1
                 session_id, session = bucket.popitem()
-                left_ms = 1 if self._deadline_ms(session) > now_ms else wait_ms(session_id) if wait_ms else 0
+                if self._deadline_ms(session) > now_ms:
+                    left_ms = 1  # The session was touched or extended, so `_put` moves it to its new deadline.
+                else:
+                    left_ms = wait_ms(session_id) if wait_ms else 0
                 if not left_ms:
                     del self._sessions[session_id]
                     expired.append(session_id)
                 else:
-                    self._put(session_id, session, ((now_ms + left_ms - 1) // self._tick_ms + 1) * self._tick_ms)
+                    earliest_ms = ((now_ms + left_ms - 1) // self._tick_ms + 1) * self._tick_ms  # rounded up to a tick
+                    self._put(session_id, session, earliest_ms)
             if bucket:
                 break
             del self._buckets[heapq.heappop(self._bucket_times)]
@@ -207,16 +214,20 @@ class SessionTracker:
 
     def first_expiry_ms(self, until_ms: int) -> int:
         """Return a time, up to `until_ms`, before which no session can expire. A large bucket is not examined."""
-        for bucket_ms in range(self._bucket_times[0] if self._bucket_times else until_ms, until_ms, self._tick_ms):
+        if not self._bucket_times:
+            return until_ms
+        for bucket_ms in range(self._bucket_times[0], until_ms, self._tick_ms):
             bucket = self._buckets.get(bucket_ms, {})
             if len(bucket) > _IDLE_CHECKS_MAX or any(self._deadline_ms(each) < until_ms for each in bucket.values()):
                 return bucket_ms
         return until_ms
 
     def set_tick(self, tick_ms: int) -> None:
-        """Round deadlines up to multiples of this from now on."""
+        """Round deadlines up to multiples of `tick_ms` from now on."""
         if tick_ms != self._tick_ms:
-            self._tick_ms, self._buckets, self._bucket_times = tick_ms, {}, []
+            self._tick_ms = tick_ms
+            self._buckets = {}
+            self._bucket_times = []
             for session_id, session in self._sessions.items():
                 self._put(session_id, session)
 

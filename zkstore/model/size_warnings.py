@@ -1,4 +1,4 @@
-"""Words the warnings of znodes that clients can hardly fetch, for a running server and for its files alike."""
+"""The warnings about znodes that are close to the size that clients can fetch. Servers and offline tools share them."""
 
 from __future__ import annotations
 
@@ -15,12 +15,13 @@ _LIMIT: Final = "clients fail above {:,} bytes (jute.maxbuffer)"
 
 
 def of_znode(what: str, path: bytes, size_bytes: int, frame_bytes_max: int) -> str:
-    """Return the warning of one znode's `VALUE` or `LIST`."""
+    """Return the warning about one znode. `what` is `VALUE` or `LIST`."""
     name = escape_line(shorten(text_of(path)))
     return f"the {what} of {name} has {size_bytes:,} bytes; {_LIMIT.format(frame_bytes_max)}"
 
 
 def of_rest(what: str, count: int, frame_bytes_max: int, *, follows_named: bool) -> str:
-    """Return the warning of the znodes that are not named."""
-    znodes = f"{count:,} {'other ' if follows_named else ''}{'znode has' if count == 1 else 'znodes have'}"
-    return f"{znodes} a large {what}; {_LIMIT.format(frame_bytes_max)}"
+    """Return one warning about `count` znodes. `follows_named` means that warnings about single znodes precede it."""
+    other = "other " if follows_named else ""
+    znodes_have = "znode has" if count == 1 else "znodes have"
+    return f"{count:,} {other}{znodes_have} a large {what}; {_LIMIT.format(frame_bytes_max)}"

@@ -57,7 +57,7 @@ def children_created(cversion: i64, num_children: i64, *, has_overflowed: bool =
     ZooKeeper stores this number, and shows cversion = 2 x created - present. zkstore stores the shown value and inverts
     the formula. That loses the sign, so the record has a separate `has_overflowed` flag.
     """
-    created = (cversion + num_children) >> 1 & COUNTER_MAX
+    created = ((cversion + num_children) >> 1) & COUNTER_MAX
     return created - COUNTER_MAX - 1 if has_overflowed else created
 
 
@@ -72,7 +72,7 @@ def next_version(version: i64) -> i64:
 
 def wrap32(number: int) -> int:
     """Wrap `number` to a signed 32-bit integer."""
-    return (number + 0x80000000 & 0xFFFFFFFF) - 0x80000000
+    return ((number + 0x80000000) & 0xFFFFFFFF) - 0x80000000
 
 
 use_compiled(__name__)

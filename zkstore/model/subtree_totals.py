@@ -14,7 +14,8 @@ from zkstore.model.paths import ROOT
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int32_at
 
-_SCANNED_PER_WALKED: Final = 16  # A walk that is given up at this share of the tree adds little to the scan.
+_SCANNED_PER_WALKED: Final = 16
+"""Once a subtree exceeds this fraction of the tree, a scan of all records replaces the walk. Little work is wasted."""
 
 
 class SubtreeTotals:
@@ -33,23 +34,24 @@ class SubtreeTotals:
     def add(self, path: bytes, znodes: int, bytes_: int) -> None:
         """Record that a znode was created, deleted or resized."""
         for top in self._tops.at_or_above(path):
-            before = self.by_top[top]
-            self.by_top[top] = before[0] + znodes, before[1] + bytes_
+            znodes_before, bytes_before = self.by_top[top]
+            self.by_top[top] = znodes_before + znodes, bytes_before + bytes_
 
 
 @compiled
 def count(
     records: Table[bytes], children: Table[PathList], top: bytes, known: dict[bytes, tuple[int, int]]
 ) -> tuple[int, int]:
-    """Return the totals of one subtree, given those of some that lie within it. A large one is found by a scan."""
+    """Return a subtree's number of znodes and size of data. `known` has the totals of subtrees counted earlier."""
     found = [top] if top in records else []
     znodes: i64 = 0
     bytes_: i64 = 0
     walked_max: i64 = len(records) // _SCANNED_PER_WALKED
-    for path in found:
+    for path in found:  # The list grows as the walk finds children.
         if path in known:
-            znodes += known[path][0]
-            bytes_ += known[path][1]
+            known_znodes, known_bytes = known[path]
+            znodes += known_znodes
+            bytes_ += known_bytes
             continue
         znodes += 1
         bytes_ += max(0, int32_at(records[path], 0))

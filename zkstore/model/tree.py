@@ -71,7 +71,7 @@ class Tree:
         records: The record of every znode, by path. The root's path is b"/".
         special: The decoded extras by path, for the few znodes that have any.
         acls_held: The ACLs that those znodes have had since loading. It stops growing beyond `ACLS_HELD_MAX`.
-        reserved_acls_held: The same for the other ACLs that only /zookeeper and the znodes below it have had.
+        reserved_acls_held: Like `acls_held`, for ACLs that only /zookeeper and the znodes below it have had.
         children: The full child paths of each parent, in order of creation. Childless znodes have no entry.
         ephemerals: The paths that each session owns, in order of creation.
         reapable: The containers and TTL znodes, with their stored owners.
@@ -84,8 +84,8 @@ class Tree:
         digest: The 64-bit digest of all znodes and sessions at the last `seal`.
         data_bytes: The total length of all paths and data, which is ZooKeeper's approximate_data_size.
         touched: The previous record of each path changed since the last `seal`, or None if the znode is new.
-        deferred_writes: What long records still lack within a segment. `flush_writes` and `seal` write it.
-        on_seal: What `seal` calls with the previous records of the changed znodes (`frozen_tree`).
+        deferred_writes: The updates that wait until `flush_writes` or `seal`, to save copying long records.
+        on_seal: Callbacks to which `seal` passes the previous records of the changed znodes (`frozen_tree`).
     """
 
     __slots__ = (
@@ -135,10 +135,12 @@ class Tree:
         self.deferred_writes: DeferredWrites = DeferredWrites()
         self.on_seal: list[Callable[[Mapping[bytes, bytes | None]], None]] = []
         self._dirty: Table[bytes | None] = {}  # the records that the next checkpoint must write
-        # Some of the newest dirty paths, which no checkpoint has. Locks and queue items are gone before the next one.
+        # Recently created znodes that no checkpoint has. If such a znode is deleted again, as locks and queue items
+        # soon are, the next checkpoint need not write anything for it.
         self._uncaptured: set[bytes] = set()
         self._capture: Capture | None = None
-        self._deep: dict[bytes, tuple[bytes, bytes]] = {}  # The path objects of each deep znode and of its parent.
+        # For each very deep znode, the tree's own bytes objects for its path and its parent's; see `parent_of`.
+        self._deep: dict[bytes, tuple[bytes, bytes]] = {}
 
     @classmethod
     def new(cls) -> Tree:
@@ -220,7 +222,8 @@ class Tree:
         """
         tree = cls()
         tree.records = records
-        tree.digest, tree.data_bytes = sums.digest, sums.data_bytes
+        tree.digest = sums.digest
+        tree.data_bytes = sums.data_bytes
         tree._build_indexes(sums.odd, children, sessions, zxid)
         return tree
 
@@ -264,8 +267,10 @@ class Tree:
         self.zxid = zxid
 
     def _link(self, parent: bytes, paths: Iterable[bytes]) -> None:
+        """Enter a parent's children into `_deep`, if the parent is deep enough."""
         if parent.count(ROOT) > _SHALLOW_DEPTH_MAX:
-            parent = self._deep[parent][0] if parent in self._deep else parent
+            if parent in self._deep:
+                parent, _ = self._deep[parent]
             for path in paths:
                 self._deep[path] = (path, parent)
 
@@ -287,7 +292,10 @@ class Tree:
         Copying and hashing every ancestor would take the square of the depth. These objects keep their hashes.
         """
         link = self._deep.get(path)
-        return parent_of(path) if link is None else link[1]
+        if link is None:
+            return parent_of(path)
+        _, parent = link
+        return parent
 
     def stored_owner(self, path: bytes) -> int:
         """Return an ephemeral's session id, the marker of a container or TTL znode, or 0."""
@@ -360,14 +368,14 @@ class Tree:
     def open_session(self, session_id: int, session: SessionRecord) -> None:
         """Add a session."""
         self.sessions[session_id] = session
-        self.digest = self.digest + session_digest(session_id, session) & DIGEST_MASK
+        self.digest = (self.digest + session_digest(session_id, session)) & DIGEST_MASK
 
     @compiled
     def close_session(self, session_id: int) -> None:
         """Remove a session. Closing one twice is harmless."""
         session = self.sessions.pop(session_id, None)
         if session is not None:
-            self.digest = self.digest - session_digest(session_id, session) & DIGEST_MASK
+            self.digest = (self.digest - session_digest(session_id, session)) & DIGEST_MASK
 
     @compiled
     def flush_writes(self) -> None:
@@ -390,7 +398,7 @@ class Tree:
                 change += crc32(after, path_crc)
             if before is not None:
                 change -= crc32(before, path_crc)
-        self.digest = self.digest + change & DIGEST_MASK
+        self.digest = (self.digest + change) & DIGEST_MASK
         if counted:
             self.mark_dirty(counted)
         for note in self.on_seal:
@@ -446,7 +454,7 @@ class Tree:
         return len(self._dirty)
 
     def read_for_checkpoint(self, paths: Sequence[bytes]) -> list[tuple[bytes, bytes | None]]:
-        """Return records that a checkpoint writes ahead of its capture, which will have all later changes to them."""
+        """Return current records for a checkpoint to write early. Its capture will include any later change to them."""
         self._uncaptured.difference_update(paths)
         return [(path, self.records.get(path)) for path in paths]
 
@@ -504,7 +512,7 @@ class Tree:
                 self.overflowed.pop(path, None)
             return
         if self._deep and path in self._deep:
-            path = self._deep[path][0]  # A dict finds the very same object without comparing its bytes.
+            path, _ = self._deep[path]  # A dict finds the very same object without comparing its bytes.
         self.special[path] = extras
         if len(self.acls_held) <= ACLS_HELD_MAX and extras.acl not in self.acls_held:
             held = self.reserved_acls_held if is_reserved(path) else self.acls_held

@@ -8,7 +8,7 @@ A watcher is any hashable object; the server uses its connections. The layout is
 change that nobody watches costs one or two lookups. And because many paths have exactly one watcher, the table stores a
 sole watcher directly, without a container.
 
-Two kinds of work would grow with the number of watches, and are avoided. A dropped watcher is silent at once, but its
+Two kinds of work would grow with the number of watches, and are avoided. A dropped watcher gets no more events, but its
 entries stay in the index by path until `sweep` removes them. And many persistent or recursive watchers of one path form
 a *crowd*, which a notification refers to instead of listing its members.
 """
@@ -63,9 +63,9 @@ class Notification(NamedTuple, Generic[W]):
 
     Attributes:
         watchers: the distinct watchers that are in none of the crowds. Those of the path itself come first, in order of
-        registration.
+            registration.
         crowds: further watchers. These are the index's own dicts, so they change as watches come and go. They may
-        overlap, and may contain dropped watchers.
+            overlap, and may contain dropped watchers.
     """
 
     event_type: EventType
@@ -171,6 +171,7 @@ class _Table(Generic[W]):
             there[watcher] = None
             self.has_many = self.has_many or len(there) >= self.crowd_min
         elif there is not watcher:
+            # A sole watcher that has been dropped is simply replaced.
             at[path] = {there: None, watcher: None} if there in self.of else watcher
 
     @compiled
@@ -325,8 +326,9 @@ class Watches(Generic[W]):
     """All watches on one server, like ZooKeeper's WatchManager. Adding is idempotent, and modes coexist on a path.
 
     Attributes:
-        listeners: for the watchers that are still setting watches as of an earlier moment, what to call with each
-        notification, its ACL and its zxid. While there are any, even a change without watchers has notifications.
+        listeners: a callback for each watcher whose long request is still setting watches as of an earlier zxid. The
+            callback gets every notification, with the znode's ACL and the zxid. While there are listeners, even a
+            change that nobody watches produces notifications.
     """
 
     __slots__ = ("_child", "_data", "listeners")
@@ -456,7 +458,7 @@ class Watches(Generic[W]):
         return list(dict.fromkeys([*self._data.paths_of(watcher), *self._child.paths_of(watcher)]))
 
     def held_by(self, watcher: W) -> list[tuple[int, Collection[bytes]]]:
-        """Return the watcher's number of watches in each table, with their paths, or with a random part of many."""
+        """Return the watcher's number of watches in each table, with their paths. Of very many, this gives a sample."""
         tables = self._data.of.get(watcher), self._child.of.get(watcher)
         return [(paths.count(), paths.shards[0]) for paths in tables if paths is not None]
 
@@ -499,7 +501,10 @@ class Watches(Generic[W]):
 
 @compiled
 def _united(first: list[W], more: list[W]) -> list[W]:
-    return list(dict.fromkeys(first + more)) if first and more else first or more
+    """Join two lists of distinct watchers, in order and without duplicates."""
+    if first and more:
+        return list(dict.fromkeys(first + more))
+    return first or more
 
 
 def _modes_of_kind(path: bytes, kind: int) -> tuple[int, int]:

@@ -30,10 +30,9 @@ def lag_text(logged_zxid: int, committed_zxid: int) -> str:
     """Say how far a log is behind. Zxids do not show how many txns the epochs before the last one had."""
     is_exact = epoch_of(logged_zxid) == epoch_of(committed_zxid)
     count = committed_zxid - logged_zxid if is_exact else counter_of(committed_zxid)
-    return (
-        f"{'' if is_exact else 'at least '}{count:,} txn{'' if count == 1 else 's'} behind:"
-        f" it ends at {logged_zxid:#x}, and {committed_zxid:#x} is committed"
-    )
+    at_least = "" if is_exact else "at least "
+    txns = "txn" if count == 1 else "txns"
+    return f"{at_least}{count:,} {txns} behind: it ends at {logged_zxid:#x}, and {committed_zxid:#x} is committed"
 
 
 def text(zxid: int) -> str:

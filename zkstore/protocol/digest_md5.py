@@ -26,7 +26,10 @@ def directives(token: bytes) -> dict[bytes, bytes]:
         name, quoted, bare = match.groups()
         if name in fields:
             raise AuthFailedError
-        fields[name] = re.sub(rb"\\(.)", rb"\1", quoted, flags=re.DOTALL) if bare is None else bare
+        if bare is None:
+            fields[name] = re.sub(rb"\\(.)", rb"\1", quoted, flags=re.DOTALL)  # Remove the escaping backslashes.
+        else:
+            fields[name] = bare
         at = match.end()
     blanks = _BLANKS.match(token, at)
     if blanks is None or blanks.end() != len(token):
@@ -37,11 +40,11 @@ def directives(token: bytes) -> dict[bytes, bytes]:
 def secrets_of(user: str, realm: str, password: str) -> list[bytes]:
     """Return the hashes of user, realm and password: the RFC's Latin-1 form, then the UTF-8 form of some clients."""
     parts = (user, realm, password)
-    forms = (b":".join(map(_latin_if_it_can_be, parts)), ":".join(parts).encode())
+    forms = (b":".join(map(_latin1_or_utf8, parts)), ":".join(parts).encode())
     return [_md5(form) for form in dict.fromkeys(forms)]
 
 
-def _latin_if_it_can_be(text: str) -> bytes:
+def _latin1_or_utf8(text: str) -> bytes:
     try:
         return text.encode("latin-1")
     except UnicodeEncodeError:

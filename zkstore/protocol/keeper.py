@@ -52,4 +52,4 @@ def encode_features(features: Collection[Feature]) -> bytes:
 def decode_features(data: bytes) -> frozenset[Feature]:
     """Return the known features that the data of `FEATURE_FLAGS` announces."""
     bits = int.from_bytes(data[:2].ljust(2, b"\0"), "big")
-    return frozenset(feature for feature in Feature if bits & 0x8000 >> feature)
+    return frozenset(feature for feature in Feature if bits & (0x8000 >> feature))

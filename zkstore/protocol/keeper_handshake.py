@@ -1,10 +1,11 @@
-"""The options that ClickHouse requests through the protocol version of its ConnectRequest. Others send version 0.
+"""The options that ClickHouse requests through the protocol version of its ConnectRequest.
 
     10   compression
     11   xids of 64 bits in all headers. One flag follows the version: compression.
     12   a trace context after each request. Two flags follow the version: xids of 64 bits, and compression.
 
-Each flag is a byte that the frame's length does not count. The server accepts an option by echoing the version.
+Other clients send version 0. Each flag is a byte that the frame's length does not count. The server accepts an option
+by echoing the version.
 """
 
 from typing import Final, NamedTuple
@@ -45,14 +46,16 @@ _PLAIN: Final = HandshakeOptions()
 
 
 def options_of(frame: bytes) -> HandshakeOptions:
-    """Return the options of a connection's first frame, which has arrived as far as its length says."""
-    if unpack_int32(frame)[0] <= 4:
+    """Return the options of a connection's first frame. The bytes that the frame's length counts must have arrived."""
+    (length,) = unpack_int32(frame)
+    if length <= 4:
         return _PLAIN
     (version,) = unpack_int32(frame, 4)
     if version == _COMPRESSION:
         return HandshakeOptions(refusal=_NO_COMPRESSION)
     if version == XID_64:
-        return HandshakeOptions(1, 8, _NO_COMPRESSION if frame[_FLAGS_AT] else "")
+        wants_compression = frame[_FLAGS_AT] != 0
+        return HandshakeOptions(flag_bytes=1, xid_bytes=8, refusal=_NO_COMPRESSION if wants_compression else "")
     if version == _TRACING:
-        return HandshakeOptions(2, refusal=_NO_TRACING)
+        return HandshakeOptions(flag_bytes=2, refusal=_NO_TRACING)
     return _PLAIN

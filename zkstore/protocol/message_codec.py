@@ -168,6 +168,7 @@ _IDENTITIES: Final = _rows(_is_text, _is_text)
 _PORT: Final = _integer(0, _PORT_MAX)
 _STARTS: Final = _rows(_EPOCH, _ZXID, _LONG, _is_flag)
 _WRITES: Final = _rows(_COUNT, _COUNT, _LONG)
+# A Lineage has these fields in protocol version 6, and five more since version 7.
 _LINEAGE_6: Final = _STARTS, _ZXID, _ZXID, _EPOCH, _EPOCH, _COUNT, _is_flag, _is_flag, _LONG, _LONG
 _LINEAGES_6: Final = _rows(*_LINEAGE_6)
 _LINEAGES: Final = _rows(
@@ -249,19 +250,26 @@ def decode(data: bytes) -> Message:
     fields = unpack(data)
     if type(fields) is not tuple or not fields or type(fields[0]) is not int or fields[0] not in _RECORDS:
         raise PeerMessageError(f"a message of {len(data)} bytes has an unknown kind")
-    record, checks = _RECORDS[fields[0]]
-    if fields[0] in _OPTIONAL and len(fields) - len(checks) in (1, 2):
-        is_given = len(fields) == len(checks) + 2
-        fields = (*fields[:-1], _OPTIONAL[fields[0]](record, fields[-1])) if is_given else (*fields, None)
+    kind = fields[0]
+    record, checks = _RECORDS[kind]
+
+    # There is one check for each field, except for the kind and an optional last field.
+    if kind in _OPTIONAL and len(fields) == len(checks) + 2:
+        decode_optional = _OPTIONAL[kind]
+        fields = (*fields[:-1], decode_optional(record, fields[-1]))
+    elif kind in _OPTIONAL and len(fields) == len(checks) + 1:
+        fields = (*fields, None)
     elif len(fields) != len(checks) + 1:
         raise PeerMessageError(f"a {record.__name__} with {len(fields)} fields; it has {len(checks) + 1}")
+
     if record is Forward and are_forwards((fields,)):  # On failure, the loop below names the invalid field.
         return new_tuple(Forward, fields)
     for number, fits in enumerate(checks, 1):
         if not fits(fields[number]):
             raise PeerMessageError(f"{record.__name__}.{record._fields[number]} is {fields[number]!r:.60}")
     if record is Forwards:
-        return Forwards(fields[0], tuple([new_tuple(Forward, row) for row in fields[1]]))
+        _, rows = fields
+        return Forwards(kind, tuple([new_tuple(Forward, row) for row in rows]))
     message: Message = new_tuple(record, fields)
     return message
 
@@ -269,10 +277,12 @@ def decode(data: bytes) -> Message:
 def decode_lineage(record: type, fields: Any) -> Lineage:
     """Validate a lineage. A later release may append fields, which are ignored."""
     known = fields[: len(Lineage._fields)] if type(fields) is tuple else ()
-    if not (_LINEAGES((known,)) or _LINEAGES_6((known,))) or len(known[0]) > limits.EPOCH_STARTS_MAX:
-        raise PeerMessageError(f"{record.__name__}.lineage is {fields!r:.60}")
-    lineage = Lineage(tuple(map(EpochStart._make, known[0])), *known[1:])
-    return lineage if lineage.writes is None else lineage._replace(writes=Writes._make(lineage.writes))
+    if _LINEAGES((known,)) or _LINEAGES_6((known,)):
+        starts, *others = known
+        if len(starts) <= limits.EPOCH_STARTS_MAX:
+            lineage = Lineage(tuple(map(EpochStart._make, starts)), *others)
+            return lineage if lineage.writes is None else lineage._replace(writes=Writes._make(lineage.writes))
+    raise PeerMessageError(f"{record.__name__}.lineage is {fields!r:.60}")
 
 
 def _count(record: Any, value: Any) -> Any:

@@ -62,9 +62,13 @@ ENROLLED: Final = 3
 
 
 class EpochStart(NamedTuple):
-    """The first txn of an epoch: the zxid before it, and its time, which tells apart equal epochs of two histories.
+    """Describes the first txn of an epoch.
 
-    `sets_members` means that the txn stores members that no earlier quorum has agreed on: the first, or forced ones.
+    Attributes:
+        prev_zxid: The zxid before that txn.
+        time_ms: The txn's time. It tells apart two histories that have used the same epoch.
+        sets_members: Whether the txn stores members that no earlier quorum has agreed on: an ensemble's first members,
+            or forced ones.
     """
 
     epoch: int
@@ -74,11 +78,12 @@ class EpochStart(NamedTuple):
 
 
 class Writes(NamedTuple):
-    """The clients' writes in a part of a log.
+    """A count of the clients' writes in a part of a log.
 
     Attributes:
-        found, since_ms: How many there are in what was read, and the time of the first.
-        unread: The txns that may be writes too: purged, damaged or not reached yet.
+        found: The number of writes among the txns that were read.
+        unread: The number of other txns, which may be writes too. They are purged, damaged or not reached yet.
+        since_ms: The time of the first write that was found.
     """
 
     found: int
@@ -89,18 +94,20 @@ class Writes(NamedTuple):
 class Lineage(NamedTuple):
     """An outline of the sender's history, for `consensus.forks`. Only servers that advertise `takes_lineages` get it.
 
+    The fields from `has_leader` on came with version 7. The last three are filled in only for a forked receiver.
+
     Attributes:
-        starts: Its newest epochs that have txns, oldest first.
-        config_version: That of its committed members, or 0.
-        is_outsider: It has data, but has not joined an ensemble.
+        starts: The sender's newest epochs that have txns, oldest first.
+        config_version: The version of its committed membership, or 0.
+        is_outsider: The sender has data, but has not joined an ensemble.
         is_moving: All addresses in its `server.N` lines differ from the committed ones.
-        written_ms, served_ms: Wall-clock times up to which its history has gone on, or 0. Only 0.5.0 reads them.
-        has_leader: It has a leader, or has only just lost it. None before version 7, which added the rest too.
-        members_crc: That of its lines if it is moving, else that of its committed members.
-        is_waiting: It has given way to the other side of a fork. Only a forked receiver gets this and the rest.
-        source: What `zkstore diff` takes for its tree: its client address while it serves, else its data
-            directory and any separate log directory.
-        writes: Those that the receiver lacks, once they are counted.
+        written_ms, served_ms: Wall-clock times up to which its history has continued, or 0. Only 0.5.0 reads them.
+        has_leader: The sender has a leader, or has only just lost it. None before version 7.
+        members_crc: The CRC of its `server.N` lines if it is moving, and otherwise of its committed members.
+        is_waiting: The sender has stopped serving, in favour of the other side of a fork.
+        source: The arguments with which `zkstore diff` reads the sender's tree: its client address while it serves, and
+            otherwise its data directory and any separate log directory.
+        writes: The sender's writes that the receiver lacks, or None until they are counted.
     """
 
     starts: tuple[EpochStart, ...]
@@ -192,7 +199,7 @@ class Position(NamedTuple):
 class SnapshotBegin(NamedTuple):
     """Starts a snapshot that replaces the learner's state. It holds the tree at the log position (`zxid`, `crc`).
 
-    `size_bytes` estimates its rows. Only servers that advertise `takes_lineages` get it.
+    `size_bytes` is the estimated size of all rows. Only servers that advertise `takes_lineages` get this field.
     """
 
     kind: int
@@ -255,7 +262,7 @@ class NewLeaderAck(NamedTuple):
 class UpToDate(NamedTuple):
     """Announces that a quorum has adopted the epoch. The learner may serve once it has applied `committed_zxid`.
 
-    From version 9 on, `patient_ms` is how much longer the leader is patient (`consensus.suspicion`), if it is.
+    From version 9 on, `patient_ms` is how much longer the leader is patient (`consensus.suspicion`), or None.
     """
 
     kind: int
@@ -371,13 +378,13 @@ class Revalidate(NamedTuple):
 
 
 OVERTAKEN: Final = -1
-"""From version 8 on, the timeout in a Revalidated whose client has since resumed its session at another server."""
+"""As `Revalidated.timeout_ms`: the client has since resumed its session at another server. From version 8 on."""
 
 
 class Revalidated(NamedTuple):
     """The reply to Revalidate. `timeout_ms` is 0 if the session is gone or does not belong to this client.
 
-    From version 7 on, `zxid` is that of the session's no-op which marks the move, if the leader has proposed one.
+    From version 7 on, `zxid` identifies the no-op txn that marks the session's move, if the leader has proposed one.
     """
 
     kind: int
@@ -419,9 +426,10 @@ class QueryReply(NamedTuple):
 
 
 class Touch(NamedTuple):
-    """Tells a voter which sessions were active `age_ms` ago, as rows of a timeout in ms and the ids that have it.
+    """Tells a voter which sessions were active `age_ms` ago, and asks for grants (see `replica.leases`).
 
-    `resumed` has those whose clients are reconnecting. Only they can shorten a grant, by a new timeout.
+    `sessions` groups the session ids by their timeout in ms. `resumed` lists the sessions whose clients are
+    reconnecting. Only for these sessions can a new timeout shorten an earlier grant.
     """
 
     kind: int
@@ -432,9 +440,10 @@ class Touch(NamedTuple):
 
 
 class Touched(NamedTuple):
-    """Grants the sessions of a Touch their timeout. From the leader on a link, it speaks for a quorum.
+    """The reply to Touch: the sender will not agree to expire those sessions within their timeouts.
 
-    From version 9 on, `config_version` is that of the newest list of members in the sender's log.
+    If the leader sends it on a link, it stands for the grants of a whole quorum. From protocol version 9 on,
+    `config_version` is the version of the newest membership in the sender's log.
     """
 
     kind: int
@@ -460,7 +469,7 @@ class ExpiryReply(NamedTuple):
 
 
 LeaseMessage: TypeAlias = Touch | Touched | ExpiryCheck | ExpiryReply
-"""These came with version 7."""
+"""The messages of `replica.leases`, which came with version 7."""
 
 LinkMessage: TypeAlias = (
     Join

@@ -109,4 +109,5 @@ class MirrorRequest(NamedTuple):
         return cls(reader.int32(), reader.int32(), reader.int64(), reader.int32(), reader.buffer(), reader.buffer())
 
     def encode(self) -> bytes:
-        return _FIXED.pack(*self[:4]) + jute.buffer(self.path) + jute.buffer(self.ticket)
+        fixed = _FIXED.pack(self.verb, self.number, self.zxid, self.taken_bytes)
+        return fixed + jute.buffer(self.path) + jute.buffer(self.ticket)

@@ -45,6 +45,7 @@ OpResponse = (
 
 _HEADER: Final = struct.Struct(">i?i")
 _HEADER_BYTES: Final = 9
+_DONE_AT: Final = 4
 
 TERMINATOR: Final = _HEADER.pack(-1, True, -1)
 """The header that ends both the operations and the results."""
@@ -156,13 +157,15 @@ def decode_ops(reader: Reader, *, is_read: bool, as_keeper: bool = False) -> lis
 
 @compiled
 def decode_parts(reader: Reader, *, is_read: bool, as_keeper: bool = False) -> tuple[tuple[int, ...], list[Operation]]:
-    """Like `decode_ops`, but return the opcodes and the requests apart, which saves an object for each."""
-    allowed = _WRITES if not is_read else _KEEPER_READS if as_keeper else _READS
+    """Like `decode_ops`, but return the opcodes and the requests separately, which saves creating each `Op`."""
+    allowed = _WRITES
+    if is_read:
+        allowed = _KEEPER_READS if as_keeper else _READS
     opcodes: list[int] = []
     requests: list[Operation] = []
     while reader.offset < reader.end:
         start = reader.skip(_HEADER_BYTES)
-        if reader.data[start + 4]:
+        if reader.data[start + _DONE_AT]:
             return tuple(opcodes), requests
         opcode: i64 = INT32.unpack_from(reader.data, start)[0]
         if opcode not in allowed:
@@ -172,7 +175,7 @@ def decode_parts(reader: Reader, *, is_read: bool, as_keeper: bool = False) -> t
             raise MarshallingError
         if type(request) is CreateTtlRequest and request.flags not in _TTL_FLAGS:  # Then it is a plain create.
             opcode = Opcode.CREATE_CONTAINER if request.flags == _CONTAINER else Opcode.CREATE
-            request = CreateRequest(*request[:4])
+            request = CreateRequest(request.path, request.data, request.acl, request.flags)
         elif type(request) is CreateRequest:
             opcode = _create_opcode(opcode, request)
         opcodes.append(opcode)

@@ -14,11 +14,11 @@ class Trait(Enum):
     """A property that several request types share."""
 
     WRITE = auto()  # It goes through the leader. The client's own server replies to all other requests.
-    IN_MULTI = auto()  # It may be an operation of a multi,
-    IN_MULTI_READ = auto()  # of any multiRead,
-    IN_KEEPER_MULTI_READ = auto()  # or only of a multiRead in Keeper's form.
+    IN_MULTI = auto()  # It may be an operation of a multi.
+    IN_MULTI_READ = auto()  # It may be an operation of any multiRead.
+    IN_KEEPER_MULTI_READ = auto()  # It may be an operation of a multiRead only in ClickHouse Keeper's form.
     EPHEMERAL = auto()  # Its flags may ask for an ephemeral znode.
-    OWN_ACL = auto()  # The forecast of this write's work uses the znode's ACL, and not the parent's.
+    OWN_ACL = auto()  # The estimate of this write's cost uses the znode's own ACL, and not the parent's.
     WALK = auto()  # It reads a whole subtree, so its cost is unknown until it is done.
     NO_PATH = auto()  # It is not about one znode.
     UNTHROTTLED = auto()  # No throttle or rate limit applies, because the session or later requests rely on it.
@@ -44,7 +44,9 @@ class Opcode(IntEnum):
     def __new__(cls, number: int, abbreviation: str = "", *traits: Trait) -> Self:
         assert abbreviation, f"opcode {number} needs an abbreviation"  # The default lets mypy accept `Opcode(number)`.
         member = int.__new__(cls, number)
-        member._value_, member.abbreviation, member.traits = number, abbreviation, traits
+        member._value_ = number
+        member.abbreviation = abbreviation
+        member.traits = traits
         return member
 
     NOTIFICATION = 0, "NA"

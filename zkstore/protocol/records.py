@@ -155,7 +155,7 @@ class CreateTtlRequest(NamedTuple):
         return cast("Self", decode_operation(Opcode.CREATE_TTL, reader))
 
     def encode(self) -> bytes:
-        return CreateRequest(*self[:4]).encode() + jute.int64(self.ttl_ms)
+        return CreateRequest(self.path, self.data, self.acl, self.flags).encode() + jute.int64(self.ttl_ms)
 
 
 class DeleteRequest(NamedTuple):
@@ -298,7 +298,8 @@ class ListWithDataRequest(NamedTuple):
         return cast("Self", decode_operation(Opcode.LIST_WITH_STAT_AND_DATA, reader))
 
     def encode(self) -> bytes:
-        return FilteredListRequest(*self[:3]).encode() + jute.boolean(self.with_stat) + jute.boolean(self.with_data)
+        listing = FilteredListRequest(self.path, self.watch, self.kind)
+        return listing.encode() + jute.boolean(self.with_stat) + jute.boolean(self.with_data)
 
 
 class SubtreeRequest(NamedTuple):
@@ -456,7 +457,7 @@ class SetWatches(NamedTuple):
         return cls(reader.int64(), watch_paths(reader), watch_paths(reader), watch_paths(reader))
 
     def encode(self) -> bytes:
-        return jute.int64(self.relative_zxid) + b"".join(map(jute.buffers, self[1:]))
+        return jute.int64(self.relative_zxid) + b"".join(map(jute.buffers, (self.data, self.exist, self.child)))
 
 
 class SetWatches2(NamedTuple):
@@ -474,7 +475,8 @@ class SetWatches2(NamedTuple):
         return cls(*SetWatches.decode(reader), watch_paths(reader), watch_paths(reader))
 
     def encode(self) -> bytes:
-        return jute.int64(self.relative_zxid) + b"".join(map(jute.buffers, self[1:]))
+        path_lists = (self.data, self.exist, self.child, self.persistent, self.persistent_recursive)
+        return jute.int64(self.relative_zxid) + b"".join(map(jute.buffers, path_lists))
 
 
 class AddWatchRequest(NamedTuple):

@@ -1,7 +1,8 @@
 """Version negotiation between servers, which lets different releases run in one ensemble.
 
 A release speaks every version from `least` to `most`, and two servers use the highest that both speak. So a message or
-field of a later version goes only to a server that speaks it (`Core.version_with`). Before version 7, each had a flag.
+field of a later version goes only to a server that speaks it (`Core.version_with`). Before version 7, each such feature
+had its own flag in `VersionSupport` instead.
 
 A txn kind or disk format of a later version is written only after the whole ensemble has switched to that version
 (`Membership.ensemble_version`). Until then, every server can roll back to its previous release.
@@ -61,7 +62,7 @@ RELEASE_0_6: Final = 7
 """The version of the messages and fields that came with release 0.6.0. It changes nothing on disk."""
 
 RELEASE_0_7: Final = 8
-"""The version from which a server without writes gives way to data, and knows OVERTAKEN. It changes no file."""
+"""The version that added giving way (`consensus.fork_notices`) and `messages.OVERTAKEN`. It changes nothing on disk."""
 
 RELEASE_0_8: Final = 9
 """The version from which a Touched says which members its sender knows, and an UpToDate has `patient_ms`."""
