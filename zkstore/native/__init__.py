@@ -6,10 +6,10 @@ extension, or with ZKSTORE_COMPILED=false, it does nothing. The choice holds for
 
     primitives.py, primitives.h   the few routines on bytes, sockets and files that have a body in both languages
     translation.py                turns a module into Cython's input, and has the rules for compiled code
-    checks.py                     finds the code that breaks them
+    checks.py                     finds the code that breaks those rules
     units.py, units.h             joins the translated modules into a few translation units, and shortens their C code
     build.py                      runs Cython and the C compiler
-    object_cache.py               keeps their output for the next install
+    object_cache.py               keeps the object files for the next install
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ def load() -> Loaded:
         extension = import_module(EXTENSION)
         if getattr(extension, "SOURCES", None) is None:
             return Loaded(ExtensionState.STALE)
-        # A package that was stripped to its bytecode has nothing to compare, and nobody edits it.
+        # A package stripped to its bytecode has nothing to compare, and nobody edits it.
         has_sources = os.access(f"{_ROOT}/zkstore/native/__init__.py", os.F_OK)
         if has_sources and source_crc(extension.SOURCES) != extension.SOURCE_CRC:
             return Loaded(ExtensionState.STALE)
@@ -104,7 +104,7 @@ def load() -> Loaded:
         return _read_failure()
     except FileNotFoundError:
         return Loaded(ExtensionState.STALE)
-    except Exception as error:  # noqa: BLE001 - A foreign binary can raise anything, and Python does not need it.
+    except Exception as error:  # noqa: BLE001 - A foreign binary can raise anything, and zkstore runs without it.
         return Loaded(ExtensionState.BROKEN, None, str(error))
     # Compiled code keeps the classes that it saw first, so it cannot serve a second import of the package.
     if vars(extension).setdefault("loaded_by", load) is not load:
@@ -115,7 +115,8 @@ def load() -> Loaded:
 def _read_failure() -> Loaded:
     try:
         with open(f"{_ROOT}/zkstore/native/{FAILURE_FILE}", encoding="utf-8") as file:  # noqa: PTH123
-            return Loaded(ExtensionState(file.readline().strip()), None, file.readline().strip())
+            state = ExtensionState(file.readline().strip())
+            return Loaded(state, error=file.readline().strip())
     except (OSError, ValueError):
         return Loaded(ExtensionState.NOT_BUILT)
 
@@ -155,7 +156,7 @@ def binder_name(module: str) -> str:
 def use_compiled(module: str) -> None:
     """Replace a module's marked functions and classes with the compiled ones, if the extension is used."""
     extension = load().extension
-    if extension is None or module not in extension.UNITS:  # It was marked after the build.
+    if extension is None or module not in extension.UNITS:  # A module may have been marked after the build.
         return
     bind = getattr(_load_unit(extension.UNITS[module], str(extension.__file__)), binder_name(module))
     namespace = vars(sys.modules[module])
@@ -168,7 +169,7 @@ def use_compiled(module: str) -> None:
 @cache
 def _load_unit(index: int, path: str) -> ModuleType:
     if index:
-        _load_unit(index - 1, path)
+        _load_unit(index - 1, path)  # A unit may use the units before it.
     name = unit_name(index)
     loader = ExtensionFileLoader(name, path)
     unit = sys.modules[name] = module_from_spec(ModuleSpec(name, loader, origin=path))
@@ -180,7 +181,8 @@ def _copy_interpreted(source: type, target: type) -> None:
     """Give a compiled class the methods and class attributes that were not compiled, and let it be pickled."""
     target.__name__ = target.__qualname__ = source.__name__
     for name, value in vars(source).items():
-        if name in ("__module__", "__doc__") or not (name in vars(target) or isinstance(value, MemberDescriptorType)):
+        is_compiled = name in vars(target) or isinstance(value, MemberDescriptorType)
+        if name in ("__module__", "__doc__") or not is_compiled:
             setattr(target, name, value)
     # Python refuses to pickle or copy a C struct by default. Here the slots are all of its state.
     setattr(target, "__getstate__", lambda self: object.__getstate__(self))  # noqa: B010

@@ -26,7 +26,7 @@ _CYTHON: Final = (
 _FLAGS: Final = (
     "-Og",  # -O1 takes half as long again to build, and gains less than a tenth.
     "-fPIC", "-fwrapv", "-fvisibility=hidden", "-fno-plt", "-DNDEBUG",
-    # These mean wrong C. Newer compilers refuse it anyway, so an older one must not let it pass.
+    # These warnings mean that the generated C is wrong. Newer compilers reject it, so older ones must too.
     "-Werror=incompatible-pointer-types", "-Werror=int-conversion", "-Werror=implicit-function-declaration",
     "-Werror=implicit-int", "-Werror=return-type",
     "-DCYTHON_USE_TYPE_SPECS=1",  # `use_compiled` can add methods only to heap types.
@@ -58,26 +58,32 @@ def build(
     """
     cython = (*_CYTHON, "-X", f"overflowcheck={checks_overflow}")
     directory = directory.absolute()
-    sources, command = _write_sources(directory), _command(compiler)
+    sources = _write_sources(directory)
+    command = _command(compiler)
 
     def run(*words: str | Path) -> str:
         # With relative paths, the binary does not depend on where it was built.
         relative = [str(each.relative_to(directory)) if isinstance(each, Path) else each for each in words]
         return _run(relative, directory)
 
-    # This has Python's headers and the system's, and the macros that describe the compiler and the processor.
+    # The preprocessor's output goes into the cache's keys. It covers Python's and the system's headers, and the macros
+    # that describe the compiler and the processor.
     headers = run(*command, "-E", "-dD", "-P", "-include", "units.h", "primitives.h")
-    command += () if "#define __clang__" in headers else _GCC_FLAGS
+    if "#define __clang__" not in headers:
+        command += _GCC_FLAGS
     tools = [command, run(*compiler, "--version"), headers, cython, cython_version(), sys.version]
     keys = _keys(sources, repr(tools))
 
     def compile_one(path: Path) -> None:
-        code, target = path.with_suffix(".final.c"), path.with_suffix(".o")
-        if cache and (content := object_cache.read(cache / keys[path])):
+        code = path.with_suffix(".final.c")
+        target = path.with_suffix(".o")
+        content = object_cache.read(cache / keys[path]) if cache else None
+        if content:
             target.write_bytes(content)
             return
         run(sys.executable, *cython, path)
-        text, unit = path.with_suffix(".c").read_text("utf-8"), sources[path]
+        text = path.with_suffix(".c").read_text("utf-8")
+        unit = sources[path]
         _write(code, text if unit is None else units.finish(text, unit))
         run(*command, "-c", code, "-o", target)
         if cache:
@@ -122,23 +128,27 @@ def _run(command: list[str], cwd: Path | None = None, stdin: str = "") -> str:
 
 def _keys(sources: dict[Path, units.Unit | None], tools: str) -> dict[Path, str]:
     """Return a hash of all that each object file depends on. That includes the declarations of the earlier units."""
-    shared, keys = sha256(tools.encode()), {}
+    shared = sha256(tools.encode())
     for path in sorted(Path(__file__).parent.glob("[!.]*")):
-        shared.update(path.read_bytes() if path.suffix in (".py", ".h") else b"")
+        if path.suffix in (".py", ".h"):
+            shared.update(path.read_bytes())
+    keys = {}
     for path, unit in sources.items():
-        shared.update(repr(unit and (unit.modules, unit.declarations)).encode())
+        interface = None if unit is None else (unit.modules, unit.declarations)
+        shared.update(repr(interface).encode())
         keys[path] = sha256(shared.digest() + path.read_bytes()).hexdigest()
     return keys
 
 
 def _write_sources(directory: Path) -> dict[Path, units.Unit | None]:
-    """Write Cython's input. Return the path of each unit, and last that of the extension's own small module."""
+    """Write Cython's input. Return each unit by its path, followed by the extension's entry module with None."""
     package = directory / "zkstore" / "native"
     package.mkdir(parents=True, exist_ok=True)
     _write(package / "__init__.py", "")
     _write(package.parent / "__init__.py", "")
     for header in ("primitives.h", "units.h"):
         _write(directory / header, Path(__file__).with_name(header).read_text("utf-8"))
+
     primitives = translation.translate_primitives()
     _write(directory / _path_of(PRIMITIVES, ".pxd"), primitives.declarations)
     translated = {module: translation.translate(module) for module in translation.compiled_modules()}
@@ -150,6 +160,8 @@ def _write_sources(directory: Path) -> dict[Path, units.Unit | None]:
         _write(path.with_suffix(".pxd"), unit.declarations)
         sources[path] = unit
         homes |= dict.fromkeys(unit.modules, index)
+
+    # The entry module records which unit has each module, and a checksum by which `load` detects a stale build.
     used = primitives.paths.union(*(each.paths for each in translated.values()))
     used |= {Path(translation.__file__), Path(units.__file__), Path(units.__file__).with_suffix(".h")}
     names = sorted(path.relative_to(ROOT).as_posix() for path in used)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final, TypeAlias
 
 Fault: TypeAlias = tuple[int, str]
-"""A line, and what it has that cannot be compiled."""
+"""A line number, and a description of the construct there that cannot be compiled."""
 
 _UNSUPPORTED: Final = {
     ast.AsyncFunctionDef: "an async function",
@@ -37,10 +37,8 @@ _NEED_A_FRAME: Final = {
 }
 _MUTABLE: Final = (ast.List, ast.Dict, ast.Set, ast.Call)
 _DATACLASSES: Final = [f"dataclass(slots=True{more})" for more in ("", ", eq=False", ", unsafe_hash=True")]
-_BASES: Final = (
-    "Generic",
-    "Mapping",
-)  # They serve the type checker. A class that names them defines all that it needs.
+_BASES: Final = ("Generic", "Mapping")
+"""The allowed base classes. They only serve the type checker: a compiled class inherits nothing from them."""
 
 
 def has_decorator(node: ast.AST, name: str) -> bool:
@@ -105,7 +103,8 @@ def _class_faults(node: ast.ClassDef) -> Iterator[Fault]:
 
 
 def _signature_faults(node: ast.FunctionDef, *, is_method: bool) -> Iterator[Fault]:
-    yield from _decorator_faults(node, "compiled", *["property"] * is_method)
+    allowed = ("compiled", "property") if is_method else ("compiled",)
+    yield from _decorator_faults(node, *allowed)
     given = node.args
     if given.vararg or given.kwarg or given.posonlyargs:
         yield node.lineno, "`*args`, `**kwargs` or `/` among the parameters"

@@ -1,6 +1,7 @@
 """Keeps compiled units in the user's cache directory, so that no install builds what an earlier one has built.
 
-An entry is a checksum and an object file. A cache that is damaged, read-only or open to others only costs time.
+An entry is a checksum and an object file. If the cache is damaged, read-only or writable by other users, the build does
+without it.
 """
 
 from __future__ import annotations
@@ -19,9 +20,12 @@ def directory() -> Path | None:
     """Return the cache's directory, which is created if need be, or None if this user has no private one."""
     with suppress(OSError, RuntimeError):  # RuntimeError means a user without a home.
         base = Path(os.environ.get("XDG_CACHE_HOME", ""))
-        path = (base if base.is_absolute() else Path.home() / ".cache") / "zkstore" / "native"
+        if not base.is_absolute():
+            base = Path.home() / ".cache"
+        path = base / "zkstore" / "native"
         # Under sudo the home can be another user's, who could not use the directories that root makes there.
-        if next(filter(Path.exists, path.absolute().parents)).stat().st_uid in (0, os.geteuid()):
+        nearest_existing = next(filter(Path.exists, path.absolute().parents))
+        if nearest_existing.stat().st_uid in (0, os.geteuid()):
             path.mkdir(0o700, parents=True, exist_ok=True)
             return path if _is_private(path.lstat()) else None
     return None
@@ -30,7 +34,8 @@ def directory() -> Path | None:
 def read(entry: Path) -> bytes | None:
     """Return what was stored in this entry, or None if it is missing or cannot be trusted."""
     with suppress(OSError), entry.open("rb") as file:
-        checksum, content = file.read(sha256().digest_size), file.read(BYTES_MAX)
+        checksum = file.read(sha256().digest_size)
+        content = file.read(BYTES_MAX)
         if _is_private(os.fstat(file.fileno())) and checksum == _checksum(entry, content):
             with suppress(OSError):
                 os.utime(entry)

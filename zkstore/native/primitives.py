@@ -1,6 +1,6 @@
-"""The routines on bytes, sockets and files that compiled code calls in C. They decide nothing.
+"""The routines on bytes, sockets and files that compiled code calls in C. They contain none of the server's logic.
 
-Each has a second body in `primitives.h`, and `tests/native/test_primitives.py` compares the two. Both raise
+Each routine has a C twin in `primitives.h`, and `tests/native/test_primitives.py` compares the two. Both raise
 `struct.error` for a field outside of its bytes, and for a number that does not fit its field.
 """
 
@@ -92,10 +92,13 @@ def names(paths: dict[bytes, None], name_at: i64, size: i64) -> bytes:
     """Encode paths as a vector, each without its first `name_at` bytes. `size` is the result of `names_bytes`."""
     vector = io.BytesIO(bytes(size))  # Joining a list of parts would take many times the memory.
     vector.write(_pack_int32(len(paths)))
-    write, length, prefix = vector.write, -1, b""
+    write = vector.write
+    length = -1
+    prefix = b""
     for path in paths:
         if len(path) != length:  # Siblings' names often have the same length.
-            length, prefix = len(path), _pack_int32(len(path) - name_at)
+            length = len(path)
+            prefix = _pack_int32(length - name_at)
         write(prefix + path[name_at:])
     return vector.getvalue()
 
@@ -117,12 +120,12 @@ def with_children(record: bytes, end: i64, changes: i64, difference: i64, zxid: 
     """Return a record, whose Stat ends at `end`, with cversion and numChildren increased, and another pzxid."""
     at = end - _COUNTS.size
     cversion, kept, num_children, _ = _COUNTS.unpack_from(record, at)
-    counts = _COUNTS.pack(cversion + changes & 0xFFFFFFFF, kept, num_children + difference, zxid)
+    counts = _COUNTS.pack((cversion + changes) & 0xFFFFFFFF, kept, num_children + difference, zxid)
     return b"".join((record[:at], counts, record[end:]))
 
 
 def packed(value: object, packb: Callable[[object], bytes]) -> bytes:
-    """Return `packb(value)`, given msgpack's function. C calls it only for types that txns do not usually have."""
+    """Return `packb(value)`. The C version packs the usual types of txns itself, and calls `packb` for the others."""
     return packb(value)
 
 
@@ -142,7 +145,10 @@ def value_of(table: Mapping[_Key, _Value], key: _Key) -> _Value | None:
 
 
 def receive_each(sockets: list[socket], size: i64) -> list[bytes | int]:
-    """Receive up to `size` bytes from each non-blocking socket. An int is an errno. C releases the GIL only once."""
+    """Receive up to `size` bytes from each non-blocking socket. Return the bytes for each socket, or else its errno.
+
+    The C version releases the GIL only once for all sockets.
+    """
     received: list[bytes | int] = []
     for each in sockets:
         try:
@@ -164,10 +170,11 @@ def send_each(sockets: list[socket], outputs: list[bytes]) -> list[int]:
 
 
 def write_and_sync(descriptor: i64, content: memoryview, at: i64, linked: i64, sync: Callable[[int], None]) -> i64:
-    """Write all of `content` at an offset, and sync the file. Return 0 or an errno. C releases the GIL only once.
+    """Write all of `content` at an offset, and sync the file. Return 0 or an errno.
 
-    If the file that is open at `linked` has been deleted, nothing is written, and the errno is ENOENT. -1 skips that.
-    `sync` is this system's fdatasync. C calls that of Linux directly.
+    `linked` is the descriptor of another file, or -1. If that file has been deleted, nothing is written, and the errno
+    is ENOENT. `sync` is this system's fdatasync. The C version calls Linux's fdatasync directly, and releases the GIL
+    only once.
     """
     try:
         if linked >= 0 and not os.fstat(linked).st_nlink:
@@ -182,9 +189,10 @@ def write_and_sync(descriptor: i64, content: memoryview, at: i64, linked: i64, s
 
 
 def wake_and_wait(sink: i64, source: i64, timeout_ms: i64) -> bool:
-    """Set one `system.Wakeup`, then wait for another and clear it. Return False on a timeout. -1 stands for none.
+    """Set the `system.Wakeup` at `sink`, then wait for the one at `source` and clear it. Return False on a timeout.
 
-    C releases the GIL only once. The woken thread would otherwise have to give it back before this one could sleep.
+    A `sink` of -1 wakes nobody, and a `timeout_ms` of -1 waits without a limit. The C version releases the GIL only
+    once. Otherwise the woken thread would have to give the GIL back before this thread could sleep.
     """
     poller = select.poll()
     poller.register(source, select.POLLIN)

@@ -23,8 +23,8 @@ The declarations come from the ordinary annotations, and these rules follow from
   if it has to. An attribute of an imported module, such as `limits.X`, is read each time.
 - A table that is built before `use_compiled` holds the module's Python functions, so build it afterwards.
 
-`checks` lists what is refused, with its file and line. Add no further rule that matches a spelling, as that for
-`records` does: call a primitive instead.
+`checks` lists what is refused, with its file and line. The rule for `records` depends on an attribute's name. Add no
+more rules of that kind: call a primitive instead.
 """
 
 from __future__ import annotations
@@ -54,7 +54,8 @@ class Source:
     """A parsed module of the package, and the names at its top level."""
 
     def __init__(self, name: str, path: Path) -> None:
-        self.name, self.path = name, path
+        self.name = name
+        self.path = path
         self.text = path.read_text("utf-8")
         self.body = ast.parse(self.text).body
         self.definitions: dict[str, ast.stmt] = {}
@@ -77,6 +78,31 @@ class Definition(NamedTuple):
     source: Source
     name: str
     node: ast.stmt
+
+
+class _Edit(NamedTuple):
+    """A replacement of the columns from `start` up to `stop` in one line."""
+
+    line: int
+    start: int
+    stop: int
+    text: str
+
+    @classmethod
+    def of(cls, node: ast.expr, text: str) -> _Edit:
+        """Return the edit that replaces a whole expression, which must be on one line."""
+        return cls(node.lineno, node.col_offset, node.end_col_offset or 0, text)
+
+    @classmethod
+    def before(cls, node: ast.expr, text: str) -> _Edit:
+        """Return the edit that inserts text before an expression."""
+        return cls(node.lineno, node.col_offset, node.col_offset, text)
+
+    @classmethod
+    def after(cls, node: ast.expr, text: str) -> _Edit:
+        """Return the edit that inserts text after an expression."""
+        end = node.end_col_offset or 0
+        return cls(node.end_lineno or 0, end, end, text)
 
 
 class Translated(NamedTuple):
@@ -193,7 +219,7 @@ class _Translator:
         self._primitives = {f"from {PRIMITIVES} cimport expose_slots, i64, new_tuple"}
         self._fields: list[tuple[str, str, str]] = []
         self._globals: dict[str, str] = {}
-        self._annotations: dict[str, ast.expr | None] = {}  # Those of the function that is being copied.
+        self._annotations: dict[str, ast.expr | None] = {}  # of the variables in the function being copied
 
     def run(self) -> Translated:
         self._refuse(*faults_in(self._source.body))
@@ -284,8 +310,10 @@ class _Translator:
             return {"int": "i64", "frozenset": "frozenset"}.get(ast.unparse(value.func), "object")
         if all(isinstance(each, _ARITHMETIC) for each in ast.walk(value)):
             constant = eval(ast.unparse(value))
-            is_word = type(constant) is int and abs(constant) < 1 << 62
-            return "i64" if is_word else "bytes" if type(constant) is bytes else "object"
+            if type(constant) is int and abs(constant) < 1 << 62:
+                return "i64"
+            if type(constant) is bytes:
+                return "bytes"
         return "object"
 
     def _word_value(self, node: ast.expr) -> int | None:
@@ -319,14 +347,20 @@ class _Translator:
     # --- declarations -----------------------------------------------------------------------------
 
     def parameters(self, node: ast.FunctionDef) -> str:
-        return ", ".join(
-            "self" if each.arg == "self" else f"{self._type(each.annotation)} {each.arg}{'=*' if default else ''}"
-            for each, default in _arguments(node)
-        )
+        """Return a function's parameters as Cython declares them. `=*` marks a parameter with a default."""
+        declared = []
+        for each, default in _arguments(node):
+            if each.arg == "self":
+                declared.append("self")
+            else:
+                suffix = "=*" if default else ""
+                declared.append(f"{self._type(each.annotation)} {each.arg}{suffix}")
+        return ", ".join(declared)
 
     def signature(self, node: ast.FunctionDef, name: str, owner: str = "") -> str:
         result = owner if name == _C_INIT else self._type(node.returns)
-        return f"{result} {name}({self.parameters(node)}){' except? -1' if result in _WORDS.values() else ''}"
+        on_error = " except? -1" if result in _WORDS.values() else ""  # A word has no NULL to signal an exception.
+        return f"{result} {name}({self.parameters(node)}){on_error}"
 
     def _class(self, node: ast.ClassDef) -> Iterator[str]:
         name = self._own(node.name)
@@ -361,7 +395,12 @@ class _Translator:
         return {slot: self._type(kinds.get(f"self.{slot}")) for slot in ast.literal_eval(assignments["__slots__"])}
 
     def _function(self, node: ast.FunctionDef, owner: str) -> Iterator[str]:
-        name = _C_INIT if node.name == "__init__" else node.name if owner else self._own(node.name)
+        if node.name == "__init__":
+            name = _C_INIT
+        elif owner:
+            name = node.name
+        else:
+            name = self._own(node.name)
         self._copy(node, name)
         kinds = self._local_types(node)
         is_property = has_decorator(node, "property")
@@ -369,7 +408,7 @@ class _Translator:
             # Cython turns these into slots of the type, and wants no declaration. So it would infer every type.
             if numbers := [name for name, kind in kinds.items() if kind == "object"]:
                 self._refuse((node.lineno, f"the Python variable `{numbers[0]}` in a property or a special method"))
-            self._lines[node.lineno - 2] = "    @property" * is_property
+            self._lines[node.lineno - 2] = "    @property" if is_property else ""
             return
         if kinds:
             yield f"@cython.locals({', '.join(f'{each}={kind}' for each, kind in kinds.items())})"
@@ -380,13 +419,16 @@ class _Translator:
 
     def _copy(self, node: ast.FunctionDef, name: str) -> None:
         """Copy a function to its lines, with a plain signature, and with its calls rewritten."""
-        indent, first, end = " " * node.col_offset, node.body[0].lineno - 1, node.end_lineno or 0
+        indent = " " * node.col_offset
+        first = node.body[0].lineno - 1
+        end = node.end_lineno or 0
         arguments = _arguments(node)
         plain = [f"{each.arg}={ast.literal_eval(default)!r}" if default else each.arg for each, default in arguments]
         self._lines[node.lineno - 1] = f"{indent}def {name}({', '.join(plain)}):"
         self._lines[first:end] = self._original[first:end]
         if node.name == "__init__":
             self._lines[end] = f"{indent}    return self"
+
         stored = (each for each in ast.walk(node) if isinstance(each, ast.Name) and isinstance(each.ctx, ast.Store))
         local = {each.id for each in stored} | {each.arg for each, _ in arguments}
         annotated = (each for each in ast.walk(node) if isinstance(each, ast.AnnAssign))
@@ -396,56 +438,80 @@ class _Translator:
         for line, start, stop, text in sorted(edits, reverse=True):
             self._lines[line - 1] = _replaced(self._lines[line - 1], start, stop, text)
 
-    def _edits(self, node: ast.AST, local: set[str]) -> Iterator[tuple[int, int, int, str]]:
-        """Yield the replacements within a node as (line, start, stop, text), and collect the globals that it reads."""
-        children = [each for each in ast.iter_child_nodes(node) if each is not getattr(node, "annotation", None)]
+    def _edits(self, node: ast.AST, local: set[str]) -> Iterator[_Edit]:
+        """Yield the replacements within a node, and collect the globals that it reads."""
         if isinstance(node, ast.BinOp) and not -(1 << 63) <= (self._word_value(node) or 0) < 1 << 63:
             self._refuse((node.lineno, f"`{ast.unparse(node)}`, which overflows a word; give it a constant of its own"))
-        if isinstance(node, ast.Call) and ast.unparse(node.func) == "cast":
-            if node.args[1].lineno != node.lineno:
-                self._refuse((node.lineno, "a `cast` whose value begins on another line"))
-            yield node.lineno, node.col_offset, node.args[1].col_offset, "("
-            children = [node.args[1]]
-        elif isinstance(node, ast.Call) and ast.unparse(node.func).endswith(".records.get") and len(node.args) == 1:
-            yield node.lineno, node.col_offset, node.col_offset, f"{self._primitive('value_of')}("
-            yield node.lineno, (node.func.end_col_offset or 0) - len(".get"), node.args[0].col_offset, ", "
-        elif isinstance(node, ast.Call) and (fields := self._unpacked_fields(node, local)):
-            yield node.lineno, node.col_offset, node.end_col_offset or 0, f"({', '.join(fields)},)"
-            children = []
-        elif isinstance(node, ast.Subscript) and ast.unparse(node.slice) == "0" and isinstance(node.value, ast.Call):
+        if isinstance(node, ast.Call):
+            yield from self._call_edits(node, local)
+            return
+        if isinstance(node, ast.Subscript) and ast.unparse(node.slice) == "0" and isinstance(node.value, ast.Call):
             if fields := self._unpacked_fields(node.value, local):
-                yield node.lineno, node.col_offset, node.end_col_offset or 0, fields[0]
-                children = []
-        elif isinstance(node, ast.Call) and (found := self._resolve(node.func)) and not self._is_local(node, local):
-            where = node.func.lineno, node.func.col_offset, node.func.end_col_offset or 0
-            name, methods = self._c_name(found), getattr(found.node, "body", ())
-            if name and any(is_marked(each) and each.name == "__init__" for each in methods):
-                yield *where, f"cython.cast({name}, {name}.__new__({name})).{_C_INIT}"
-                children.remove(node.func)
-            elif name:
-                yield *where, name
-                children.remove(node.func)
-            elif len(node.args) == len(_tuple_fields(found.node)) > 1 and ast.Starred not in map(type, node.args):
-                self._paths.add(found.source.path)
-                yield node.lineno, node.col_offset, node.col_offset, "new_tuple("
-                yield node.func.lineno, where[2], where[2], ", "
-                yield node.end_lineno or 0, node.end_col_offset or 0, node.end_col_offset or 0, ")"
+                yield _Edit.of(node, fields[0])
+                return
         elif isinstance(node, ast.Attribute) and (field := self._field_by_index(node)):
-            yield node.lineno, node.col_offset, node.end_col_offset or 0, field
+            yield _Edit.of(node, field)
         elif isinstance(node, ast.Name) and node.id not in local:
-            found = self._resolve(node)
-            # Cython wraps the module's own function where it is used as a value.
-            is_direct = found and (isinstance(found.node, ast.ClassDef) or found.source is self._source)
-            name = self._c_name(found) if is_direct else None
-            if name is None and (node.id in self._source.definitions or node.id in self._source.imports):
-                name, self._globals[node.id] = self._own(node.id), self._global_type(found)
-            if name is not None:
-                start, stop = node.col_offset, node.end_col_offset or 0
-                if self._original[node.lineno - 1].encode()[start:stop] != node.id.encode():
-                    self._refuse((node.lineno, "this f-string, in which Python 3.11 misplaces a name"))
-                yield node.lineno, start, stop, name
-        for child in children:
-            yield from self._edits(child, local)
+            yield from self._global_edits(node)
+        yield from self._child_edits(node, local, skipped=getattr(node, "annotation", None))
+
+    def _child_edits(self, node: ast.AST, local: set[str], skipped: ast.AST | None = None) -> Iterator[_Edit]:
+        for child in ast.iter_child_nodes(node):
+            if child is not skipped:
+                yield from self._edits(child, local)
+
+    def _call_edits(self, call: ast.Call, local: set[str]) -> Iterator[_Edit]:
+        """Yield the replacements within a call, including its arguments."""
+        function = ast.unparse(call.func)
+        if function == "cast":  # cast(T, value) becomes (value).
+            value = call.args[1]
+            if value.lineno != call.lineno:
+                self._refuse((call.lineno, "a `cast` whose value begins on another line"))
+            yield _Edit(call.lineno, call.col_offset, value.col_offset, "(")
+            yield from self._edits(value, local)
+        elif function.endswith(".records.get") and len(call.args) == 1:  # It becomes value_of(x.records, key).
+            yield _Edit.before(call, f"{self._primitive('value_of')}(")
+            yield _Edit(call.lineno, (call.func.end_col_offset or 0) - len(".get"), call.args[0].col_offset, ", ")
+            yield from self._child_edits(call, local)
+        elif fields := self._unpacked_fields(call, local):
+            yield _Edit.of(call, f"({', '.join(fields)},)")
+        elif (found := self._resolve(call.func)) and not self._is_local(call, local):
+            yield from self._package_call_edits(call, found, local)
+        else:
+            yield from self._child_edits(call, local)
+
+    def _package_call_edits(self, call: ast.Call, callee: Definition, local: set[str]) -> Iterator[_Edit]:
+        """Call a marked function or class in C, and create a NamedTuple without its Python constructor."""
+        name = self._c_name(callee)
+        if name:
+            methods = getattr(callee.node, "body", ())
+            if any(is_marked(each) and each.name == "__init__" for each in methods):
+                name = f"cython.cast({name}, {name}.__new__({name})).{_C_INIT}"
+            yield _Edit.of(call.func, name)
+            yield from self._child_edits(call, local, skipped=call.func)
+            return
+        if len(call.args) == len(_tuple_fields(callee.node)) > 1 and ast.Starred not in map(type, call.args):
+            # Record(a, b) becomes new_tuple(Record, (a, b)).
+            self._paths.add(callee.source.path)
+            yield _Edit.before(call, "new_tuple(")
+            yield _Edit.after(call.func, ", ")
+            yield _Edit.after(call, ")")
+        yield from self._child_edits(call, local)
+
+    def _global_edits(self, node: ast.Name) -> Iterator[_Edit]:
+        """Give a global name its module's prefix. Built-in names stay as they are."""
+        found = self._resolve(node)
+        # Cython wraps the module's own function where it is used as a value.
+        is_direct = found and (isinstance(found.node, ast.ClassDef) or found.source is self._source)
+        name = self._c_name(found) if is_direct else None
+        if name is None and (node.id in self._source.definitions or node.id in self._source.imports):
+            name = self._own(node.id)
+            self._globals[node.id] = self._global_type(found)
+        if name is not None:
+            edit = _Edit.of(node, name)
+            if self._original[edit.line - 1].encode()[edit.start : edit.stop] != node.id.encode():
+                self._refuse((node.lineno, "this f-string, in which Python 3.11 misplaces a name"))
+            yield edit
 
     def _field_by_index(self, node: ast.Attribute) -> str | None:
         """Return an expression that reads a NamedTuple's field without looking up its name, if this is one."""
@@ -482,10 +548,13 @@ class _Translator:
             return []
         self._paths.add(found.source.path)
         data, offset = (self._rewritten(each, local) for each in call.args)
-        return [
-            f"{self._primitive(_FIELDS[field[0]])}({data}, {offset} + {calcsize('>' + layout[1][: field.start()])})"
-            for field in re.finditer(r"[iq]", layout[1])
-        ]
+        codes = layout[1]
+        fields = []
+        for code in re.finditer(r"[iq]", codes):
+            reader = self._primitive(_FIELDS[code.group()])
+            field_offset = calcsize(">" + codes[: code.start()])
+            fields.append(f"{reader}({data}, {offset} + {field_offset})")
+        return fields
 
     def _rewritten(self, node: ast.expr, local: set[str]) -> str:
         """Return the translation of an expression that is on one line."""

@@ -39,7 +39,9 @@ def join(translated: dict[str, Translated]) -> list[Unit]:
     groups: dict[int, list[str]] = {}
     done = 0
     for module in TopologicalSorter(uses).static_order():
-        groups.setdefault(UNITS_MAX * (done + sizes[module] // 2) // sum(sizes.values()), []).append(module)
+        # Cut the modules, in order of dependency, into equal parts. A module goes to the part that has its middle.
+        middle = done + sizes[module] // 2
+        groups.setdefault(UNITS_MAX * middle // sum(sizes.values()), []).append(module)
         done += sizes[module]
     homes = {module: unit_name(index) for index, group in enumerate(groups.values()) for module in group}
     return [_unit(group, translated, homes) for group in groups.values()]
@@ -66,19 +68,19 @@ def finish(c_code: str, unit: Unit) -> str:
 
 
 def _shortened(c_code: str) -> str:
-    """Leave out needless code. If another Cython spells it differently, it stays, and only the build is slower."""
-    # A traceback takes its file from the line's number.
+    """Remove needless C code. If another version of Cython words it differently, the build is merely slower."""
+    # An error need not record its file, because `_with_real_lines` derives the file from the line number.
     c_code = c_code.replace("{ __PYX_MARK_ERR_POS(f_index, lineno) goto", "{ __pyx_lineno = lineno; goto")
-    # One hint at a function's exit for errors replaces those at all its conditions.
+    # Mark each function's error exit as cold, instead of giving a branch hint at every condition.
     c_code = re.sub(r"(#define (?:un)?likely\(x\)) .*", r"\1 (!!(x))", c_code)
     c_code = c_code.replace("_error:;\n", "_error: COLD;\n")
-    # A call is fast enough for the arguments from Python code, and after an error.
+    # Release references by a call instead of an inline macro, for arguments from Python code and after an error.
     c_code = c_code.replace("Py_XDECREF(values[", "release(values[")
     return re.sub(r"COLD;\n( *__Pyx_XDECREF.*\n)+", lambda run: run[0].replace("__Pyx_XDECREF", "release"), c_code)
 
 
 def _slot_table(c_code: str, unit: Unit) -> str:
-    """Return the table for `expose_slots`. Cython's own getter and setter for each slot would add a fifth."""
+    """Return the C table for `expose_slots`. Cython's own getters and setters would make the code a fifth longer."""
     mangled = {name: whole for whole, name in re.findall(r"\*__pyx_ptype_(\w+?_unit\d+_(\w+));", c_code)}
     types = {name: f"&__pyx_mstate_global_static.__pyx_ptype_{whole}" for name, whole in mangled.items()}
     rows = ""
@@ -92,6 +94,7 @@ def _slot_table(c_code: str, unit: Unit) -> str:
 def _with_real_lines(c_code: str, unit: Unit) -> str:
     """Make the tracebacks of a unit's C code show the real files and lines."""
     paths = ", ".join(f'"{module.replace(".", "/")}.py"' for module in unit.modules)
-    path, line = f"((const char *[]){{{paths}}})[py_line / {LINES_PER_MODULE}]", f"py_line % {LINES_PER_MODULE}"
+    path = f"((const char *[]){{{paths}}})[py_line / {LINES_PER_MODULE}]"
+    line = f"py_line % {LINES_PER_MODULE}"
     c_code = c_code.replace("NewEmpty(filename, funcname, py_line)", f"NewEmpty({path}, funcname, {line})")
     return c_code.replace("SetLineNumber(py_frame, py_line)", f"SetLineNumber(py_frame, {line})")
