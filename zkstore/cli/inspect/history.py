@@ -79,7 +79,7 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
         if count == limit:
             print_next_page_hint(options, f"{zxids.text(last.zxid)}.{last.number}", screen)
             return 0
-        count = count + 1
+        count += 1
         last = position
         origin = origins.at(version.session_id, version.zxid)
         if screen.is_json:

@@ -48,7 +48,7 @@ def _ls(source: Source, options: argparse.Namespace, screen: Screen) -> int:
             _print(rows, screen, is_long=options.long)
             print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
             return 0
-        count = count + 1
+        count += 1
         last = child
         stat = records_.stat_of(record)
         if screen.is_json:
@@ -93,7 +93,7 @@ def _tree(source: Source, options: argparse.Namespace, screen: Screen) -> int:
         if count == limit:
             print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
             return 0
-        count = count + 1
+        count += 1
         last = each_path
         stat = records_.stat_of(record)
         if screen.is_json:

@@ -57,7 +57,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         if count == limit:
             print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
             return 0
-        count = count + 1
+        count += 1
         last = path
         data = records_.data_of(record)
         if screen.is_json:

@@ -84,7 +84,7 @@ def _ended(source: Source, options: argparse.Namespace, screen: Screen) -> int:
         if count == limit:
             print_next_page_hint(options, hex_text(last_zxid), screen)
             break
-        count = count + 1
+        count += 1
         last_zxid = zxid
         origin = origins.at(life.session_id, zxid)
         paths = list(map(path_text, paths_of(txn)))

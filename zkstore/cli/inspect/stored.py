@@ -55,10 +55,10 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
                 newest.append(text)
             else:
                 screen.line(text)
-        count = count + 1
+        count += 1
         cursor = row["zxid"]
-        txns = txns + row.get("txns", 0)
-        size_bytes = size_bytes + row["bytes"]
+        txns += row.get("txns", 0)
+        size_bytes += row["bytes"]
     if newest:
         if count > len(newest):
             screen.line(f"({count - len(newest):,} older ones; --limit 0 shows all)")

@@ -69,7 +69,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         if count == limit:
             print_next_page_hint(options, zxids.text(last), screen)
             return 0
-        count = count + 1
+        count += 1
         last = zxid
         origin = origins.at(txn.session_id, zxid)
         logged = source.as_logged(zxid, txn)

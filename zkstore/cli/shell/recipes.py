@@ -96,7 +96,7 @@ async def _walk(source: _ZnodeCache, top: str, limit: int) -> bool:
         if len(below) > left:
             return True
         level = below
-        left = left - len(below)
+        left -= len(below)
     return False
 
 

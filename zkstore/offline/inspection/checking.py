@@ -204,7 +204,7 @@ class _Check:
             except DamageError as error:
                 self._add(error, self._log_path)
             before = size
-            size = size + len(segment.data)
+            size += len(segment.data)
             if before >> _PROGRESS_INTERVAL_BITS != size >> _PROGRESS_INTERVAL_BITS:
                 self._progress(
                     f"step 1/3: {progress_text(size >> 10, info.log_used_bytes >> 10)} KiB of the log checked"
