@@ -209,6 +209,13 @@ def test_a_handshake_that_has_begun_goes_before_those_that_have_not(secure_world
     assert secure_world.port.traffic.queued_handshakes > 10
 
 
+def test_a_reset_of_the_stats_keeps_the_count_of_queued_handshakes(secure_world: World, alice: ssl.SSLContext) -> None:
+    begin_storm(secure_world, alice)
+    queued = secure_world.port.traffic.queued_handshakes
+    secure_world.port.traffic.reset()
+    assert secure_world.port.traffic.queued_handshakes == queued > 0
+
+
 def test_the_queued_handshake_of_a_client_that_has_given_up_costs_no_signature(
     secure_world: World, alice: ssl.SSLContext
 ) -> None:

@@ -33,12 +33,13 @@ class Traffic:
         self._replica = replica
         self._next_sample_s = self._began_s = 0.0
         self._in_bytes = self._out_bytes = 0
+        self.queued_handshakes = 0
         self.reset()
 
     def reset(self) -> None:
         """Reset the counters, for the `srst` command. The replica's stats are reset at the same time."""
         self.received_bytes = self.replied_bytes = 0
-        self.failed_handshakes = self.queued_handshakes = self.silent = 0
+        self.failed_handshakes = self.silent = 0
         self.reads_ms = Summary()
         self.reply_bytes = Summary()
         self.last_reply_bytes = -1
