@@ -86,3 +86,12 @@ def test_a_create_warns_if_it_inherits_the_closed_roots_acl(tmp_path: Path, capf
         for words, warns in (["/kafka"], True), (["/meant", "", "world:anyone:r"], False):
             assert program.main(["--server", server.address, "--auth", "digest:super:secret", "create", *words]) == 0
             assert ("has inherited world:anyone:r" in capfd.readouterr().err) is warns
+
+
+def test_a_create_also_warns_of_an_inherited_acl_if_the_login_comes_from_a_variable(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with Server(tmp_path, close_root=True, inherit_acl=True, super_digest=digest_id(b"super:secret")) as server:
+        monkeypatch.setenv("ZKSTORE_AUTH", "digest:super:secret")
+        assert program.main(["--server", server.address, "create", "/kafka"]) == 0
+    assert "has inherited world:anyone:r" in capfd.readouterr().err
