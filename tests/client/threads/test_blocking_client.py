@@ -261,7 +261,7 @@ def test_callbacks_take_turns_and_one_that_holds_up_the_others_is_logged(
     client.delete(held.znode)
     assert seen.get(timeout=DEADLINE_S) == "lost"
     may_go_on.set()
-    assert [seen.get(timeout=DEADLINE_S) for _ in range(2)] == [b"data", "data"]
+    assert [seen.get(timeout=DEADLINE_S) for _ in range(2)] == ["data", b"data"]
     assert "the user's mistake" in caplog.text
 
 

@@ -7,63 +7,125 @@ import inspect
 import logging
 from collections import deque
 from collections.abc import Callable
+from threading import Thread
+from typing import NamedTuple
 
 from zkstore.client.threads import green
-from zkstore.client.threads.waiting import Mutex, in_thread
+from zkstore.client.threads.waiting import Mutex, ThreadNotifier, in_thread, seconds_until
+from zkstore.common.system import clock_s
 
 STUCK_S = 2.0
-"""A callback that keeps others waiting for this long is logged. It may be waiting for one of them."""
+"""A callback that waits this long for its turn is logged. The running one may be waiting for it."""
 
 log = logging.getLogger("zkstore.client")
 
 
+class _Call(NamedTuple):
+    callback: object
+    run: Callable[[], object]
+    added_s: float
+
+
 class CallbackQueue:
-    """Calls functions in the order in which they were added. Its thread lives only while calls are pending."""
+    """Calls functions one at a time, in one thread that lives until `close`, so that thread-local state lasts.
+
+    Each feed's calls keep their order, and the feeds take turns, so that one feed's backlog does not delay the others.
+    The watches are one feed together, because ZooKeeper promises the order of their events.
+    """
 
     def __init__(self) -> None:
-        self._pending: deque[tuple[object, Callable[[], object]]] = deque()
-        self._calling = Mutex()
-        self._running: tuple[object, Callable[[], object]] | None = None
+        self._arrived: deque[tuple[object, _Call]] = deque()  # Any thread appends to it.
+        self._feeds: dict[object, deque[_Call]] = {}  # in the order of their turns
+        self._served: set[int] = set()  # the ids of the callbacks that have begun since the last check
+        self._thread: Thread | None = None
+        self._change = ThreadNotifier()
+        self._has_thread = Mutex()
+        self._running: _Call | None = None
         self._is_watched = False
+        self._is_closed = False
 
-    def add(self, callback: object, call: Callable[[], object]) -> None:
+    def add(self, callback: object, call: Callable[[], object], feed: object = None) -> None:
         """Schedule `call`, which passes the user's `callback` to `call_back`."""
-        self._pending.append((callback, call))
+        self._arrived.append((feed, _Call(callback, call, clock_s())))
+        self._change.notify()
         self._start()
         if not self._is_watched and asyncio._get_running_loop() is not None:
-            self._check_progress(None, None)
+            self._is_watched = True
+            asyncio.get_running_loop().call_later(STUCK_S, self._check_progress, False)
+
+    def close(self) -> None:
+        """Let the thread end once no call is left."""
+        self._is_closed = True
+        self._change.notify()
+
+    def join_if_idle(self, deadline: float) -> None:
+        """After `close`, wait for the thread to end, unless that means waiting for a callback."""
+        if self._thread is not None and not (self._arrived or self._feeds):
+            self._thread.join(seconds_until(deadline))
 
     def _start(self) -> None:
-        if self._pending and self._calling.try_acquire():
+        if (self._arrived or self._feeds) and self._has_thread.try_acquire():
             try:
-                in_thread(self._call_all)
+                self._thread = in_thread(self._call_all)
             except RuntimeError:
-                self._calling.release()
+                self._has_thread.release()
                 log.exception("no thread could be started for the callbacks; the next event tries again")
 
     def _call_all(self) -> None:
         try:
-            while self._pending:
-                self._running = self._pending.popleft()
-                self._running[1]()
+            while True:
+                change = self._change.next
+                is_closed = self._is_closed
+                self._sort_arrivals()
+                if self._feeds:
+                    self._take_turn()
+                elif is_closed:
+                    return
+                else:
+                    change.wait(None)
         finally:  # A program may catch its Ctrl-C and go on.
-            self._running = None
-            self._calling.release()
+            self._has_thread.release()
             self._start()
 
-    def _check_progress(self, earlier: object, logged: object) -> None:
-        running, self._is_watched = self._running, bool(self._pending)
-        if not self._is_watched:
-            return
-        if running is not None and running is earlier and running is not logged:
-            logged = running
+    def _sort_arrivals(self) -> None:
+        while self._arrived:
+            feed, call = self._arrived.popleft()
+            self._feeds.setdefault(feed, deque()).append(call)
+
+    def _take_turn(self) -> None:
+        feed, calls = next(iter(self._feeds.items()))
+        self._running = calls.popleft()
+        self._served.add(id(self._running.callback))
+        try:
+            self._running.run()
+        finally:
+            self._running = None  # An idle thread must not keep a dropped client alive.
+            self._sort_arrivals()
+            del self._feeds[feed]
+            if calls:
+                self._feeds[feed] = calls
+
+    def _check_progress(self, has_warned: bool) -> None:
+        """In the client's loop: warn once if a waiting callback has had no turn since the last check."""
+        served, self._served = self._served, set()
+        # Copy each collection in one step, because the queue's thread changes them meanwhile.
+        waiting = [call for _, call in self._arrived.copy()]
+        waiting += [call for calls in self._feeds.copy().values() for call in calls.copy()]
+        running = self._running
+        self._is_watched = bool(waiting or running)
+        due_s = clock_s() - STUCK_S
+        late = [call for call in waiting if call.added_s <= due_s and id(call.callback) not in served]
+        if late and running is not None and not has_warned:
+            has_warned = True
             log.warning(
-                "the callback %r has kept others waiting for over %g s; callbacks run one at a time, so start a"
-                " thread for work that waits",
-                running[0],
+                "the callback %r has kept others waiting, such as %r for over %g s; callbacks run one at a time, so"
+                " start a thread for slow work",
+                running.callback,
+                late[0].callback,
                 STUCK_S,
             )
-        asyncio.get_running_loop().call_later(STUCK_S, self._check_progress, running, logged)
+        if self._is_watched:
+            asyncio.get_running_loop().call_later(STUCK_S, self._check_progress, has_warned and bool(late))
 
 
 def check_callback(given: object) -> None:

@@ -81,6 +81,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         self._arrival = ThreadNotifier()
         self._end: ClientError | None = None
         self._calls = CallbackQueue()  # until it has a client
+        self._calls.close()  # Nobody else would end its thread.
         self._loop: LoopThread | None = None
         self._reference: KeepAlive | None = None
 
@@ -229,7 +230,7 @@ class BlockingIterator(BlockingFeed[T]):
                 while not self._is_closed:
                     while self._taken:
                         await room.acquire()
-                        calls.add(callback, partial(deliver, self._taken.popleft()))
+                        calls.add(callback, partial(deliver, self._taken.popleft()), feed=self)
                     self._taken.extend(await self._next_items())
             except StopAsyncIteration:
                 pass

@@ -181,6 +181,8 @@ class LoopThread:
     def _join(self, deadline: float) -> None:
         if self._gone.wait(deadline) and self._thread is not None and not green.is_patched("_thread"):
             self._thread.join(seconds_until(deadline))
+            self.callbacks.join_if_idle(deadline)
+            self.state_callbacks.join_if_idle(deadline)
 
     def _close_dropped(self) -> None:
         if self._root is not None and not self._root.is_leaving:
@@ -211,6 +213,8 @@ class LoopThread:
         for job in list(self._jobs):
             job.reject(self.end)
         self.begin_jobs()
+        self.callbacks.close()
+        self.state_callbacks.close()
         _running.discard(self)
         self._gone.set()
 

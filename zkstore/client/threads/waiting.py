@@ -131,11 +131,12 @@ class Mutex:
         self._released.notify()
 
 
-def in_thread(function: Callable[[], object]) -> None:
-    """Run user code in a thread or a greenlet that does not keep the program from exiting."""
+def in_thread(function: Callable[[], object]) -> threading.Thread | None:
+    """Run user code in a thread or a greenlet that does not keep the program from exiting. Return the thread."""
     if (hub := hub_of_running_loop()) is not None:
         hub.soon(partial(hub.spawn, function))
     elif green.is_patched("_thread") and (hub := green.current_hub()) is not None:
         hub.spawn(function)
     else:
-        green.start_native_thread(function, "zkstore callback")
+        return green.start_native_thread(function, "zkstore callback")
+    return None
