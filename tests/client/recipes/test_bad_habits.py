@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
 from contextlib import suppress
+from types import SimpleNamespace
 
 import anyio
 import pytest
@@ -13,7 +15,7 @@ from tests.client.recipes.harness import expire, open_harness
 from tests.client.recipes.running import port  # noqa: F401
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import Client, Held, LockLostError
-from zkstore.client.recipes import body, partitioner
+from zkstore.client.recipes import asyncio_tasks, body, partitioner
 
 Work = Callable[[], Awaitable[None]]
 
@@ -200,3 +202,112 @@ def test_a_shielded_clean_up_gets_no_warning(caplog: pytest.LogCaptureFixture) -
     with asyncio.Runner(loop_factory=Loop) as runner:
         runner.run(main())
     assert not caplog.records
+
+
+async def grouped(*works: Awaitable[object]) -> None:
+    async with asyncio.TaskGroup() as tasks:
+        for work in works:
+            tasks.create_task(work)
+
+
+async def limited(work: Awaitable[object]) -> None:
+    await asyncio.wait_for(work, 500)
+
+
+async def gathered(*works: Awaitable[object]) -> None:
+    await asyncio.gather(*works)
+
+
+async def as_a_task(work: Awaitable[object]) -> None:
+    await asyncio.create_task(work)
+
+
+WRAPS = [grouped, limited, gathered, as_a_task]
+
+
+def time_to_stop(work: Work, *, is_handover: bool = False) -> float:
+    """Cancel a body after 1 s, and return when its lock could be released."""
+
+    async def main() -> float:
+        with (block := body.new_body(grace_s=2, is_handover=is_handover)):
+            asyncio.get_running_loop().call_later(1, block.cancel)
+            await work()
+            await asyncio.sleep(100)
+        await block.wait_for_tasks(is_lost=not is_handover)
+        assert not asyncio.current_task().cancelling()
+        return asyncio.get_running_loop().time()
+
+    with asyncio.Runner(loop_factory=Loop) as runner:
+        return runner.run(main())
+
+
+async def shielded(seconds: float, done: list[float]) -> None:
+    with anyio.CancelScope(shield=True):
+        await asyncio.sleep(seconds)
+        done.append(asyncio.get_running_loop().time())
+
+
+async def cleans_up(clean_up: Work) -> None:
+    try:
+        await asyncio.sleep(100)
+    finally:
+        await clean_up()
+
+
+@pytest.mark.parametrize("outer", WRAPS)
+@pytest.mark.parametrize("inner", WRAPS)
+def test_a_shield_holds_in_any_task_that_the_body_awaits(outer: Callable, inner: Callable) -> None:
+    done: list[float] = []
+    assert time_to_stop(lambda: outer(inner(shielded(10, done)))) == 10
+    assert time_to_stop(lambda: outer(inner(cleans_up(lambda: shielded(9, done))))) == 10
+    assert time_to_stop(lambda: cleans_up(lambda: outer(inner(shielded(9, done))))) == 10
+    assert done == [10, 10, 10]
+
+
+@pytest.mark.parametrize("together", [grouped, gathered])
+@pytest.mark.parametrize("is_handover", [False, True])
+def test_a_shield_is_awaited_but_keeps_no_other_task_at_work(together: Callable, is_handover: bool) -> None:
+    done: list[float] = []
+
+    async def work() -> None:
+        await together(cleans_up(lambda: shielded(0, done)), shielded(6, done), cleans_up(lambda: shielded(9, done)))
+
+    assert time_to_stop(work, is_handover=is_handover) == 10
+    assert done == [1, 6, 10]
+
+
+@pytest.mark.parametrize(
+    "clean_up",
+    [lambda: asyncio.shield(asyncio.sleep(9)), lambda: asyncio.wait([asyncio.create_task(shielded(9, []))])],
+    ids=["asyncio.shield", "asyncio.wait"],
+)
+def test_a_handover_waits_for_a_clean_up_that_would_run_on(clean_up: Work) -> None:
+    assert time_to_stop(lambda: cleans_up(clean_up), is_handover=True) == 10
+
+
+def test_a_handover_waits_for_a_clean_up_in_a_thread() -> None:
+    async def clean_up() -> None:
+        job = Future[None]()
+        job.set_running_or_notify_cancel()
+        asyncio.get_running_loop().call_later(9, job.set_result, None)
+        await asyncio.wrap_future(job)  # as `to_thread` does
+
+    assert time_to_stop(lambda: cleans_up(clean_up), is_handover=True) == 10
+    assert time_to_stop(lambda: cleans_up(clean_up)) == 3
+
+
+def test_the_error_of_a_shielded_task_is_not_lost() -> None:
+    async def fail() -> None:
+        await shielded(10, [])
+        raise OSError("the flush has failed")
+
+    with pytest.raises(OSError, match="the flush"):
+        time_to_stop(lambda: as_a_task(fail()))
+
+
+def test_an_anyio_that_hides_its_shields_is_named_and_costs_no_clean_up(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(asyncio_tasks, "sys", SimpleNamespace(modules={}))
+    assert time_to_stop(lambda: cleans_up(lambda: shielded(9, []))) == 10
+    assert "cannot see the shields of this release of anyio" in caplog.text

@@ -4,26 +4,31 @@ Code may swallow a cancellation, as Python 3.11's `wait_for` does if its work en
 told from a slow clean-up, so a body that is still open after a grace period is cancelled again, until it ends.
 
 A lost session ends all of a task's locks. Nested bodies therefore share one cancellation, which propagates to the
-outermost cancelled body. Unlike asyncio's own cancellation, it waits for the end of an anyio shield, because a
-partition must not be handed over while `anyio.to_thread.run_sync` still works on it.
+outermost cancelled body.
+
+Unlike asyncio's own cancellation, a body's respects anyio's shields. asyncio would pass a cancellation from a task to
+the tasks that it waits for, straight through their shields. So a task in a shield is cancelled after that shield, a
+task that waits for such a task is cancelled when its wait ends, and all others are cancelled at once.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import sys
-from collections.abc import Iterable
+from collections.abc import Callable
+from functools import partial
 from types import TracebackType
-from typing import Any, Final
+from typing import Final
 from weakref import WeakKeyDictionary
 
 import anyio
 
 from zkstore.client import loops
+from zkstore.client.recipes import asyncio_tasks
+from zkstore.client.recipes.asyncio_tasks import Task, children_of, scopes_of, with_descendants
 from zkstore.errors import LockLostError
 
-_open: Final[WeakKeyDictionary[asyncio.Task[Any], list[AsyncioBody]]] = WeakKeyDictionary()
+_open: Final[WeakKeyDictionary[Task, list[AsyncioBody]]] = WeakKeyDictionary()
 """The bodies that each task has entered, outermost first."""
 
 _log = logging.getLogger(__name__)
@@ -32,25 +37,30 @@ _log = logging.getLogger(__name__)
 class AsyncioBody:
     """A `Body` for asyncio. It may be exited by a different task than the one that entered it."""
 
-    def __init__(self, name: str, grace_s: float) -> None:
+    def __init__(self, name: str, grace_s: float, *, is_handover: bool) -> None:
         self.cancel_called = False
         self._name = name
         self._grace_s = grace_s
-        self._task: asyncio.Task[Any] | None = None  # set while the block is open
+        self._is_handover = is_handover
+        self._sees_shields = True
+        self._task: Task | None = None  # set while the block is open
         self._cancels_before = 0  # `task.cancelling()` when the block was entered
         self._scopes_before: list[anyio.CancelScope] = []
         self._cancels = 0
         self._timer: asyncio.TimerHandle | None = None
-        self._awaited: set[asyncio.Task[Any]] = set()  # the tasks to which a cancellation was passed on
+        self._awaited: set[Task] = set()  # the tasks to which a cancellation was passed on
+        self._postponed: set[Task] = set()  # the tasks whose cancellation waits for a shield
         self._is_unwinding = False  # An error or a cancellation is propagating, and clean-up may be running.
         self._ends_outer = False
+        self._is_overdue = False  # The first cancellation has not ended the body within the grace period.
         self._errors = 0
 
     def __enter__(self) -> None:
         self._task = task = asyncio.current_task()
         assert task is not None
         self._cancels_before = task.cancelling()
-        self._scopes_before = _scopes_of(task)
+        self._scopes_before = scopes_of(task)
+        self._sees_shields = asyncio_tasks.are_scopes_visible(task)
         _open.setdefault(task, []).append(self)
         if self.cancel_called:
             task.get_loop().call_soon(self._interrupt)
@@ -61,6 +71,7 @@ class AsyncioBody:
         task, self._task = self._task, None
         assert task is not None
         _open[task].remove(self)
+        self._postponed.discard(task)
         for _ in range(self._cancels):
             task.uncancel()
         if not _is_current(task):
@@ -94,28 +105,42 @@ class AsyncioBody:
             self.cancel_called = True
             task.get_loop().call_soon(self._interrupt)
 
-    def _self_and_nested(self, task: asyncio.Task[Any]) -> list[AsyncioBody]:
+    async def wait_for_tasks(self, *, is_lost: bool) -> None:
+        if not self._awaited:
+            return
+        tasks = with_descendants(self._awaited - {asyncio.current_task()})
+        if is_lost:
+            tasks = set(filter(self._is_shielded, tasks))
+        if tasks:
+            with anyio.CancelScope(shield=True):
+                await asyncio.wait(tasks)
+
+    def _self_and_nested(self, task: Task) -> list[AsyncioBody]:
         bodies = _open[task]
         return bodies[bodies.index(self) :]
 
-    def _interrupt(self, _: object = None) -> None:
+    def _interrupt(self) -> None:
         if (task := self._task) is None or task.done():
             return
         if self._timer is None:
             self._start_grace(task.get_loop())
+            if not self._sees_shields:
+                _log.warning(
+                    "%s has to stop, but the client cannot see the shields of this release of anyio; it is cancelled"
+                    " only once, even within a shield. Install anyio 4.17, or a newer zkstore",
+                    self._name,
+                )
         if self._is_unwinding:
             return
-        if self._must_wait(task):
-            # Check again after the task's next step.
-            if (waiter := getattr(task, "_fut_waiter", None)) is None:
-                task.get_loop().call_soon(self._interrupt)
-            else:
-                waiter.add_done_callback(self._interrupt)
+        if self._is_shielded(task):
+            asyncio_tasks.call_after_next_step(task, self._interrupt)
             return
         bodies = self._self_and_nested(task)
         if not any(body._is_unwinding for body in bodies):
-            self._awaited |= _awaited_by(task)
-            self._cancels += task.cancel()
+            awaited = with_descendants(children_of(task))
+            for body in bodies:
+                body._awaited |= awaited
+            self._cancel(task)
             for body in _open[task]:
                 if body._timer is not None:  # Otherwise another body could interrupt the clean-up that begins now.
                     body._start_grace(task.get_loop())
@@ -131,26 +156,77 @@ class AsyncioBody:
     def _cancel_again(self) -> None:
         """Cancel the body and the tasks that it has waited for. A task group cancels its tasks only once."""
         task = None if self._task is None or self._task.done() else self._task
-        self._awaited = _unfinished(self._awaited)
-        if task is not None and not self._must_wait(task):
-            self._awaited |= _awaited_by(task)
-        if task is None and not self._awaited:
+        own = set() if task is None else {task}
+        running = with_descendants(self._awaited | own)
+        if not running or not self._sees_shields:
             return
         self._start_grace(asyncio.get_running_loop())
-        if task is not None and not self._is_unwinding:
-            return  # A cancellation is waiting for the end of a shield.
-        if task is None or self._awaited or not self._must_wait(task):  # A shielded clean-up may take its time.
-            _log.warning("%s had to stop, but still runs after %g s; cancelling it again", self._name, self._grace_s)
-        for each in self._awaited:
-            _cancel_after_shield(each)
-        if task is not None:
+        if task is not None and not self._is_unwinding and not self._is_overdue:
+            return  # The first cancellation is waiting for the end of a shield.
+        self._is_overdue = True
+        # A shield also covers the tasks that are awaited within it.
+        covered = with_descendants(child for each in filter(self._is_shielded, running) for child in children_of(each))
+        exposed = running - covered
+        self._awaited = (self._awaited & running) | (exposed - own)
+        if not all(map(self._leads_to_shield, exposed)):
+            _log.warning(
+                "%s had to stop, but still runs after %g s; cancelling it again. Put a longer clean-up in"
+                " `with anyio.CancelScope(shield=True)`",
+                self._name,
+                self._grace_s,
+            )
+        for each in exposed - own:
+            self._cancel(each)
+        if task is not None and self._is_unwinding:
             for body in self._self_and_nested(task):
                 body._is_unwinding = False
             self._interrupt()
 
-    def _must_wait(self, task: asyncio.Task[Any]) -> bool:
+    def _cancel(self, task: Task) -> None:
+        """Cancel a task as soon as that cuts through no shield."""
+        if task.done():
+            return
+        if not self._leads_to_shield(task):
+            self._deliver(task)
+        elif task not in self._postponed:
+            self._postponed.add(task)
+            if self._is_shielded(task):
+                asyncio_tasks.call_after_next_step(task, partial(self._resume, task, self._cancel))
+            else:
+                for child in children_of(task):
+                    self._cancel(child)
+                asyncio_tasks.call_before_next_step(task, partial(self._end_wait, task))
+
+    def _end_wait(self, task: Task, has_failed: bool) -> None:
+        if has_failed:  # A cancellation would replace the error, so the task gets the error first.
+            task.get_loop().call_soon(self._resume, task, self._cancel)
+        else:
+            self._resume(task, self._deliver)
+
+    def _resume(self, task: Task, cancel: Callable[[Task], None]) -> None:
+        if task in self._postponed:
+            self._postponed.remove(task)
+            cancel(task)
+            if task not in self._postponed:  # Its clean-up begins only now.
+                self._start_grace(task.get_loop())
+
+    def _deliver(self, task: Task) -> None:
+        self._postponed.discard(task)
+        if task.cancel() and task is self._task:
+            self._cancels += 1
+
+    def _leads_to_shield(self, task: Task) -> bool:
+        """Return whether to cancel this task would cut a shielded step short, or hand a partition over during one."""
+        tasks = with_descendants([task])
+        if self._is_handover and self._is_overdue:
+            if any(map(asyncio_tasks.awaits_unstoppable_work, tasks)):
+                return True
+            tasks |= with_descendants(watched for each in tasks for watched in asyncio_tasks.watched_by(each))
+        return any(map(self._is_shielded, tasks))
+
+    def _is_shielded(self, task: Task) -> bool:
         """Return whether anyio is shielding or cancelling the task. Its scope would swallow both cancellations."""
-        for scope in _scopes_of(task):
+        for scope in scopes_of(task):
             if scope.cancel_called:
                 return True
             if scope.shield:
@@ -158,47 +234,5 @@ class AsyncioBody:
         return False
 
 
-def _awaited_by(task: asyncio.Task[Any]) -> set[asyncio.Task[Any]]:
-    """Return the tasks that end with `task`: those of `await`, `gather`, `wait_for` and a `TaskGroup`, at any depth."""
-    awaited = [getattr(task, "_fut_waiter", None)]
-    coroutine: object = task.get_coro()
-    while frame := getattr(coroutine, "cr_frame", None):
-        if frame.f_globals.get("__name__") in ("asyncio.tasks", "asyncio.taskgroups"):
-            awaited += [frame.f_locals.get("fut"), *getattr(frame.f_locals.get("self"), "_tasks", ())]
-        coroutine = getattr(coroutine, "cr_await", None)
-    return _unfinished(awaited)
-
-
-def _unfinished(futures: Iterable[object]) -> set[asyncio.Task[Any]]:
-    found: set[asyncio.Task[Any]] = set()
-    for each in futures:
-        if not isinstance(each, asyncio.Task):
-            found |= _unfinished(getattr(each, "_children", ()))
-        elif not each.done() and each not in found:
-            found |= {each} if _is_shielded(each) else {each, *_awaited_by(each)}
-    return found
-
-
-def _is_shielded(task: asyncio.Task[Any]) -> bool:
-    return any(scope.shield for scope in _scopes_of(task))
-
-
-def _cancel_after_shield(task: asyncio.Task[Any]) -> None:
-    if not _is_shielded(task):
-        task.cancel()
-    elif (waiter := getattr(task, "_fut_waiter", None)) is not None:
-        waiter.add_done_callback(lambda _: _cancel_after_shield(task))
-
-
-def _scopes_of(task: asyncio.Task[Any]) -> list[anyio.CancelScope]:
-    """Return a task's anyio cancel scopes, innermost first. This needs anyio's internals, and is empty without them."""
-    states = getattr(sys.modules.get("anyio._backends._asyncio"), "_task_states", {})
-    scopes, scope = [], getattr(states.get(task), "cancel_scope", None)
-    while scope is not None:
-        scopes.append(scope)
-        scope = getattr(scope, "_parent_scope", None)
-    return scopes
-
-
-def _is_current(task: asyncio.Task[Any]) -> bool:
+def _is_current(task: Task) -> bool:
     return loops.running() == "asyncio" and asyncio.current_task() is task

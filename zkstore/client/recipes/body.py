@@ -30,6 +30,12 @@ class Body(Protocol):
     def note_error(self) -> None:
         """Record that the caller is about to raise the error that the cancellation stands for. It is thread-safe."""
 
+    async def wait_for_tasks(self, *, is_lost: bool) -> None:
+        """After the block, wait for the tasks that were cancelled with it. `gather` waits only for the first of them.
+
+        If the lock `is_lost`, waiting keeps no other holder out, so only the tasks in a shield are awaited.
+        """
+
 
 class _ScopeBody:
     """The `Body` for trio: every later `await` in the block is cancelled too, unless it is shielded."""
@@ -53,12 +59,18 @@ class _ScopeBody:
     def note_error(self) -> None:
         pass
 
+    async def wait_for_tasks(self, *, is_lost: bool) -> None:
+        """Return at once, because a nursery has waited for its tasks."""
 
-def new_body(name: str = "a body", grace_s: float | None = None) -> Body:
-    """Return a `Body` for the running loop. `name` is for the log."""
+
+def new_body(name: str = "a body", grace_s: float | None = None, *, is_handover: bool = False) -> Body:
+    """Return a `Body` for the running loop. `name` is for the log.
+
+    With `is_handover`, the body keeps its lock while it stops, so it can also wait for a clean-up in a thread.
+    """
     if loops.running() != "asyncio":
         return _ScopeBody()
     # Imported here, so that trio programs do not load asyncio.
     from zkstore.client.recipes.asyncio_body import AsyncioBody
 
-    return AsyncioBody(name, grace_s or GRACE_S)
+    return AsyncioBody(name, grace_s or GRACE_S, is_handover=is_handover)

@@ -217,12 +217,15 @@ class Lock(AsyncOnly, RecipeBase):
         try:
             if _losses.get(self._client, {}).pop(self.path, False):
                 _log.info("got the lock %s again (fence %d)", self.path, held.fence)
-            with held._body if cancels else nullcontext():
-                yield held
-                if commits:
-                    await held._commit_the_rest()
-                elif held._uncommitted:
-                    _log.warning("writes under %s were dropped: call commit() before release()", self.path)
+            try:
+                with held._body if cancels else nullcontext():
+                    yield held
+                    if commits:
+                        await held._commit_the_rest()
+                    elif held._uncommitted:
+                        _log.warning("writes under %s were dropped: call commit() before release()", self.path)
+            finally:
+                await held._body.wait_for_tasks(is_lost=held.is_lost)
         except Exception as error:
             if not held.is_lost or not is_loss_error(error) or isinstance(error, LockLostError):
                 raise

@@ -165,7 +165,7 @@ class Partitioner(RecipeBase):
             with anyio.CancelScope(shield=True), body:
                 await self._election(partition).run(work)
 
-        body = new_body(f"the call for the partition {partition!r} of {self.path}", HANDOVER_S)
+        body = new_body(f"the call for the partition {partition!r} of {self.path}", HANDOVER_S, is_handover=True)
         tasks.start_soon(hold)
         return body
 

@@ -65,7 +65,7 @@ class DeadItem(_IdAndData):
 
     Attributes:
         error: why its last try failed, such as `ValueError: not a number`. It is not part of the tuple, which unpacks
-            as id and data. It is empty if a consumer of release 0.3.0 moved the item.
+            as id and data. It is empty if the consumer recorded no reason.
     """
 
     error: str = ""
@@ -235,10 +235,14 @@ class Queue(QueueBase):
         undo = attempt.lease.on_end(item._lose_with_session)
         try:
             self._client.in_background(partial(attempt.guard, item))
-            with attempt.lease.relied_on(), item._body:
-                yield item
-                if not item._is_requeued:
-                    await attempt.finish(item)
+            with attempt.lease.relied_on():
+                try:
+                    with item._body:
+                        yield item
+                        if not item._is_requeued:
+                            await attempt.finish(item)
+                finally:
+                    await item._body.wait_for_tasks(is_lost=item.is_lost)
         except Exception as error:
             item._fail(error)
             if not item.is_lost or not is_loss_error(error) or isinstance(error, LockLostError):

@@ -1,0 +1,114 @@
+"""Finds out what an asyncio task waits for, and which of anyio's cancel scopes it is in.
+
+Neither library has a public way to ask. This module holds every private name that `asyncio_body` needs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, TypeAlias
+
+import anyio
+
+Task: TypeAlias = asyncio.Task[Any]
+
+
+def scopes_of(task: Task) -> list[anyio.CancelScope]:
+    """Return a task's cancel scopes, innermost first. Trust the answer only if `are_scopes_visible`."""
+    states = getattr(sys.modules.get("anyio._backends._asyncio"), "_task_states", {})
+    scopes = []
+    scope = getattr(states.get(task), "cancel_scope", None)
+    while scope is not None:
+        scopes.append(scope)
+        scope = getattr(scope, "_parent_scope", None)
+    return scopes
+
+
+def are_scopes_visible(current_task: Task) -> bool:
+    """Return whether the installed anyio has the private names that `scopes_of` reads."""
+    with anyio.CancelScope() as outer, anyio.CancelScope() as inner:
+        found = scopes_of(current_task)
+    return found[:2] == [inner, outer]
+
+
+def children_of(task: Task) -> set[Task]:
+    """Return the tasks that `task` waits for with `await`, `gather` or `wait_for`, or at the end of a `TaskGroup`."""
+    futures: list[object] = [_waiter_of(task)]
+    for variables in _variables_in_asyncio(task):
+        futures.append(variables.get("fut"))
+        futures.extend(getattr(variables.get("self"), "_tasks", ()))
+    return {each for each in _ungathered(futures) if isinstance(each, asyncio.Task)}
+
+
+def watched_by(task: Task) -> set[Task]:
+    """Return the tasks that `task` waits for with `asyncio.wait`, which passes no cancellation on."""
+    futures = [each for variables in _variables_in_asyncio(task) for each in variables.get("fs", ())]
+    return {each for each in _ungathered(futures) if isinstance(each, asyncio.Task)}
+
+
+def with_descendants(tasks: Iterable[Task]) -> set[Task]:
+    """Return those of `tasks` that are unfinished, and their children at any depth."""
+    found: set[Task] = set()
+    left = list(tasks)
+    while left:
+        task = left.pop()
+        if task not in found and not task.done():
+            found.add(task)
+            left.extend(children_of(task))
+    return found
+
+
+def awaits_unstoppable_work(task: Task) -> bool:
+    """Return whether the task waits for a thread or for `asyncio.shield`. Both run on if the task is cancelled."""
+    return any(
+        getattr(callback, "__qualname__", "").startswith(("shield.<locals>", "_chain_future.<locals>"))
+        for future in _ungathered([_waiter_of(task)])
+        for callback, _ in future._callbacks or ()
+    )
+
+
+def call_after_next_step(task: Task, function: Callable[[], object]) -> None:
+    """Call `function` once the task has woken, and has reached its next `await` or its end."""
+    if (waiter := _waiter_of(task)) is None:
+        task.get_loop().call_soon(function)
+    else:
+        waiter.add_done_callback(lambda _: function())
+
+
+def call_before_next_step(task: Task, function: Callable[[bool], object]) -> None:
+    """Call `function` when the task's wait is over, before the task runs. Its argument says if the wait has failed."""
+    waiter = _waiter_of(task)
+    if waiter is None or waiter.done():
+        function(False)
+        return
+    # A future calls back in order, and one of the earlier callbacks runs the task.
+    earlier = list(waiter._callbacks or ())
+    for callback, _ in earlier:
+        waiter.remove_done_callback(callback)
+    waiter.add_done_callback(lambda done: function(not done.cancelled() and isinstance(done.exception(), Exception)))
+    for callback, context in earlier:
+        waiter.add_done_callback(callback, context=context)
+
+
+def _waiter_of(task: Task) -> asyncio.Future[Any] | None:
+    return getattr(task, "_fut_waiter", None)
+
+
+def _variables_in_asyncio(task: Task) -> Iterator[dict[str, Any]]:
+    """Yield the local variables of each function of asyncio in which the task is suspended."""
+    coroutine: object = task.get_coro()
+    while frame := getattr(coroutine, "cr_frame", None):
+        if frame.f_globals.get("__name__") in ("asyncio.tasks", "asyncio.taskgroups"):
+            yield frame.f_locals
+        coroutine = getattr(coroutine, "cr_await", None)
+
+
+def _ungathered(futures: Iterable[object]) -> Iterator[asyncio.Future[Any]]:
+    """Yield the unfinished futures, with the arguments of each `gather` in its place."""
+    for each in futures:
+        if hasattr(each, "_children"):
+            yield from _ungathered(each._children)
+        elif isinstance(each, asyncio.Future) and not each.done():
+            yield each
