@@ -7,6 +7,7 @@ import threading
 from collections.abc import Iterator
 
 import anyio
+import pydantic
 import pytest
 
 from tests.client.recipes.harness import Harness, expire
@@ -177,3 +178,42 @@ def test_a_threads_update_runs_in_that_thread_and_may_use_the_client(port: int) 
 def test_the_manuals_two_applications_have_ten_lines_each() -> None:
     programs = re.findall(r"^# \w+\.py\n(.*?)^```", manual.source("sharing"), re.MULTILINE | re.DOTALL)[:2]
     assert [len(program.splitlines()) <= 10 for program in programs] == [True, True]
+
+
+class Account(pydantic.BaseModel):
+    name: str
+    password: pydantic.SecretStr | None = None
+
+
+def test_a_secret_gets_one_warning_if_everybody_may_read_it(port: int, caplog: pytest.LogCaptureFixture) -> None:
+    private = [Acl(31, "ip", "127.0.0.1")]
+    with connect_blocking(f"127.0.0.1:{port}") as client:
+        client.create("/was-open")
+        client.create("/was-private", acl=private)
+        for path, acl in {"/was-open": private, "/was-private": None, "/open": None, "/private": private}.items():
+            with client.setting(path, Account, default=Account(name="a"), acl=acl) as account:
+                account.update(lambda _: Account(name="a", password="oolong"))
+                account.set(Account(name="b", password="oolong"))
+    assert re.findall(r"a secret as plain text in (\S+),", caplog.text) == ["/was-open", "/open"]
+    assert "oolong" not in caplog.text
+
+
+def test_an_unknown_key_that_is_dropped_is_named(port: int, caplog: pytest.LogCaptureFixture) -> None:
+    with connect_blocking(f"127.0.0.1:{port}") as client:
+        client.create("/accounts", b'[{"name": "a", "mail": 1}, {"name": "b", "phone": 2}]')
+        with client.setting("/accounts", list[Account], default=[]) as accounts:
+            accounts.update(lambda old: old[1:])
+            accounts.update(lambda _: [Account(name="c")])
+    assert re.findall(r"/accounts drops the unknown keys (.*?),", caplog.text) == ["['phone']"]
+
+
+@both_loops
+async def test_a_large_update_is_encoded_outside_the_loop(harness: Harness) -> None:
+    threads = set()
+    async with harness.admin.setting(
+        "/a", str, default="", validate=lambda _: threads.add(threading.get_ident())
+    ) as text:
+        await text.update(lambda _: "a" * 200_000)
+        assert threads == {threading.get_ident()}
+        await text.update(str.upper)
+        assert (text.value, len(threads)) == ("A" * 200_000, 2)

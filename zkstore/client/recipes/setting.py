@@ -8,11 +8,14 @@ import weakref
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final, Generic, NamedTuple, Self, TypeVar
 
 import anyio
 import anyio.lowlevel
+import anyio.to_thread
 
+from zkstore.client import loops
 from zkstore.client.chroot import Chroot, parent_of
 from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.operations import Operations
@@ -21,19 +24,21 @@ from zkstore.client.recipes import setting_codec
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
+from zkstore.client.recipes.setting_update import Update
 from zkstore.client.retrying import SESSION_ERRORS
 from zkstore.client.session.session import Session
 from zkstore.errors import (
     BadVersionError,
     ConnectionLossError,
     InvalidSettingError,
+    NoAuthError,
     NodeExistsError,
     NoNodeError,
     NotReadOnlyError,
     ThrottledOpError,
 )
 from zkstore.limits import FRAME_BYTES_MAX
-from zkstore.model.acl import Acl
+from zkstore.model.acl import READ, Acl, allows
 from zkstore.model.stat import wrap32
 
 T = TypeVar("T")
@@ -43,6 +48,7 @@ UNREAD_BYTES_MAX = 16 << 20
 
 _VALUE_BYTES: Final = 400  # Python's memory overhead for one value, without its text
 _OUTCOME_UNKNOWN: Final = (ConnectionLossError, ThrottledOpError, *SESSION_ERRORS)
+_IN_LOOP_BYTES_MAX: Final = 128 << 10
 _PAUSE_S: Final = 0.05
 # Retries are limited, because a server closes the connection on every request above its jute.maxbuffer.
 _TRIES_MAX: Final = 8
@@ -56,6 +62,11 @@ class _Basis(NamedTuple):
     znode: Znode | None
     zxid: int
     successor: list[Znode | None]
+
+
+class _Text(NamedTuple):
+    data: bytes
+    shows_secret: bool
 
 
 class LiveSetting(AsyncOnly, Generic[T]):
@@ -95,12 +106,13 @@ class LiveSetting(AsyncOnly, Generic[T]):
         self._validate = validate
         self._acl = acl
         self._mirror = _TopMirror(client, session, chroot, path, self._take)
-        self._default = self._encode(default, "the default")
+        self._default = self._encode(default, "the default").data
         self._value, self._size = self._decode(self._default), len(self._default)
         self._error: InvalidSettingError | None = None
         self._successor: list[Znode | None] = []
         self._readers: weakref.WeakSet[SettingChanges[T]] = weakref.WeakSet()
         self._writing = anyio.Lock()
+        self._has_warned_of_secret = False
 
     def __repr__(self) -> str:
         return f"<setting {self.path}: {reprlib.repr(self._value)}>"
@@ -192,23 +204,24 @@ class LiveSetting(AsyncOnly, Generic[T]):
         return znode.data or b""
 
     def _decode(self, data: bytes) -> T:
-        value: T = setting_codec.decode(self._kind, data)
+        return self._checked(setting_codec.decode(self._kind, data))
+
+    def _checked(self, value: T) -> T:
         verdict = None if self._validate is None else self._validate(value)
         if verdict is not None and not verdict:
             raise ValueError(f"validate refuses {reprlib.repr(value)}")
         return value
 
-    def _encode(self, value: T, what: str = "the new value", instead_of: bytes | None = None) -> bytes:
+    def _encode(self, value: T, what: str = "the new value", update: Update | None = None) -> _Text:
         try:
-            data = setting_codec.encode(self._kind, value)
-            if instead_of is not None:
-                data = setting_codec.with_unknown_keys(self._kind, data, instead_of)
-            self._decode(data)
+            data, stored, _ = setting_codec.round_trip(self._kind, value) if update is None else update.encode(value)
+            self._checked(stored)
+            shows_secret = setting_codec.shows_secret(data, stored)
         except Exception as error:
             raise self._invalid(what, error) from error
         if len(data) > FRAME_BYTES_MAX:
             raise self._invalid(what, ValueError(f"it takes {len(data)} bytes, and a setting holds less than 1 MiB"))
-        return data
+        return _Text(data, shows_secret)
 
     def _invalid(self, what: str, cause: Exception) -> InvalidSettingError:
         error = InvalidSettingError(f"{what} of {self.path} is invalid: {str(cause) or type(cause).__name__}")
@@ -226,8 +239,10 @@ class LiveSetting(AsyncOnly, Generic[T]):
         Example:
             await limit.set(20)
         """
-        data = self._encode(value)
+        data, shows_secret = self._encode(value)
         async with self._writing:
+            if shows_secret:
+                await self._warn_if_public()
             is_stored: bool | None = False
             while is_stored is False:
                 basis = await self._basis()
@@ -240,30 +255,84 @@ class LiveSetting(AsyncOnly, Generic[T]):
         """Store `function(value)` and return it. If another writer comes first, `function` is called again.
 
         The result is stored at most once. If a reply is lost and the client cannot tell whether its write was applied,
-        ConnectionLossError is raised. Raises InvalidSettingError if the stored value or the result is invalid. Stored
-        keys that a model or dataclass lacks are kept, since they may belong to a newer program.
+        ConnectionLossError is raised. Raises InvalidSettingError if the stored value or the result is invalid. A stored
+        key that your type does not declare stays with its object, since it may belong to a newer program.
+
+        Above 128 KiB, the result is encoded and validated in a worker thread. A few types need care:
+
+        - If a validator reads an undeclared key, and that would undo your change, the key is dropped from all objects.
+          Among more than 20 different undeclared keys, InvalidSettingError is raised instead.
+        - Aliases, computed fields and excluded fields count as declared. Each field is stored under one key at most.
+        - With a one-way alias, a value that equals the default may be stored under a key that nobody reads.
+        - A model's own dump is read back first, so a secret's validator also sees pydantic's mask. If the model then
+          loads the secret itself, only the mask is stored.
+        - Values are checked with `==`, so a model in a dataclass's field with `compare=False` may be stored wrongly.
 
         Example:
             await hosts.update(lambda old: [*old, "db3"])
         """
         async with self._writing:
             while True:
-                basis, old = await self._begin_update()
+                basis, update, old = await self._begin_update()
                 new = function(old)
-                if await self._end_update(basis, new):
+                if await self._end_update(basis, update, new):
                     return new
 
-    async def _begin_update(self) -> tuple[_Basis, T]:
+    async def _begin_update(self) -> tuple[_Basis, Update, T]:
         basis = await self._basis()
         if self._error is not None:
             raise InvalidSettingError(f"{self._error}; set a good value before you update it")
-        return basis, self._decode(self._stored(basis.znode))  # A copy, which the function may change in place.
+        stored = self._stored(basis.znode)
+        old = self._decode(stored)  # A copy, which the function may change in place.
+        try:
+            update = await _compute(len(stored), partial(Update, self._kind, stored, old))
+        except Exception as error:
+            raise self._invalid("the stored value", error) from error
+        return basis, update, old
 
-    async def _end_update(self, basis: _Basis, new: T) -> bool:
-        is_stored = await self._compare_and_set(basis, self._encode(new, instead_of=self._stored(basis.znode)))
+    async def _end_update(self, basis: _Basis, update: Update, new: T) -> bool:
+        data, shows_secret = await _compute(len(self._stored(basis.znode)), partial(self._encode, new, update=update))
+        if shows_secret:
+            await self._warn_if_public()
+        is_stored = await self._compare_and_set(basis, data)
+        if is_stored is not False:
+            self._warn_of_unknown_keys(update)
         if is_stored is None:
             raise self._unknown_outcome("an update")
         return is_stored
+
+    def _warn_of_unknown_keys(self, update: Update) -> None:
+        if update.dropped:
+            _log.warning(
+                "an update of %s drops the unknown keys %s, because their objects were replaced or they would undo the"
+                " change; to keep such keys, edit objects in place or declare the keys in your type",
+                self.path,
+                sorted(update.dropped),
+            )
+        if update.passed_on:
+            _log.warning(
+                "an update of %s passes the unknown keys %s on to an object with another name; check that they fit it",
+                self.path,
+                sorted(update.passed_on),
+            )
+
+    async def _warn_if_public(self) -> None:
+        if self._has_warned_of_secret:
+            return
+        try:
+            lease = await self._client.session_lease(is_patient=False)
+            acl, _ = await lease.client.get_acl(self.path)
+        except NoNodeError:
+            acl = self._acl
+        except (NoAuthError, *_OUTCOME_UNKNOWN):
+            return  # The write deals with these, and the next write asks again.
+        if allows(acl, READ, ()):
+            self._has_warned_of_secret = True
+            _log.warning(
+                "storing a secret as plain text in %s, which everybody may read; give that znode a private ACL, or"
+                " give the field a default and `exclude=True`",
+                self.path,
+            )
 
     def _unknown_outcome(self, call: str) -> ConnectionLossError:
         return ConnectionLossError(
@@ -321,6 +390,17 @@ class LiveSetting(AsyncOnly, Generic[T]):
             # The mirror also omits a znode that you may not read. In that case, this raises NoAuthError.
             await in_any_session(self._client, lambda ops: retry(lambda: ops.get(self.path)))
             raise
+
+
+async def _compute(size_bytes: int, function: Callable[[], T]) -> T:
+    """Call a function of the codec. A large value can take seconds, in which the loop must keep the session alive."""
+    if size_bytes <= _IN_LOOP_BYTES_MAX:
+        return function()
+    if loops.running() != "asyncio":
+        return await anyio.to_thread.run_sync(function)
+    import asyncio  # anyio's threads would be greenlets under gevent, which a blocking client's loop cannot run.
+
+    return await asyncio.to_thread(function)
 
 
 def _is_overtaken(old: Znode | None, now: Znode | None, data: bytes) -> bool:

@@ -4,27 +4,30 @@ from __future__ import annotations
 
 import ast
 import codecs
-import dataclasses
 import json
 import math
 import reprlib
 import warnings
-from collections.abc import Container
+from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
 from types import NoneType, UnionType
-from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Any, Final, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
 
-from zkstore.client.recipes import unknown_keys
 from zkstore.client.recipes.setting_dumps import (
-    Mends,
-    check_not_masked,
-    hidden_in,
+    MASK,
+    Mend,
+    field_names,
     is_dataclass,
     is_model,
+    keys_read,
     model_fields,
+    objects_in,
     parts_of,
+    per_class,
     plain_of,
+    revealed,
+    secrets_in,
     without_root,
 )
 
@@ -65,34 +68,86 @@ def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
         check_type(part, within=(*within, kind))
 
 
+class Encoded(NamedTuple):
+    """A value's text, the value that is read from that text, and what had to be mended in the dump."""
+
+    data: bytes
+    value: Any
+    mend: Mend | None
+
+
 def encode(kind: Any, value: Any) -> bytes:
     """Encode `value`. Raises ValueError unless `decode` would give the same value back."""
+    return round_trip(kind, value).data
+
+
+def round_trip(kind: Any, value: Any, *, prefers_aliases: bool = False) -> Encoded:
+    """Like `encode`. It prefers the type's own dump, so that a secret which a model loads itself stays masked."""
+    if prefers_aliases and (encoded := _if_read_back(kind, value, Mend.ALIASES)):
+        return encoded
     try:
-        data = _as_dumped(kind, value)
-        return _as_mended(kind, value) if data is None else data
-    except (TypeError, RecursionError) as error:
-        raise ValueError(str(error)) from None
+        return _if_read_back(kind, value, None) or _fully_mended(kind, value)
+    except (ValueError, TypeError, RecursionError) as error:
+        raise ValueError(_bad_default(value) or str(error)) from error
 
 
-def _as_dumped(kind: Any, value: Any, aliases: Container[str] = ()) -> bytes | None:
-    """Return pydantic's own encoding, if that is read back. So a secret that a model loads itself stays masked."""
-    with suppress(ValueError, TypeError, LookupError, AttributeError):  # A validator may stumble over a mask or a null.
-        same = decode(kind, _encode(kind, value, mends=aliases))
-        if same == value and hidden_in(same) == hidden_in(value):
-            return _encode(kind, same, mends=aliases)
+def _if_read_back(kind: Any, value: Any, mend: Mend | None) -> Encoded | None:
+    with suppress(Exception):  # A user's validator may raise anything.
+        data = _encode(kind, value, mend)
+        same = decode(kind, data)
+        if same == value and not _loses_secret(data, value, same):
+            return Encoded(_encode(kind, same, mend), same, mend)
     return None
 
 
-def _as_mended(kind: Any, value: Any) -> bytes:
-    same = decode(kind, _encode(kind, value, mends=True))
-    check_not_masked(value, same)
-    _check_same(value, same, is_in_model=False)
-    data = _encode(kind, same, mends=True)
+def _fully_mended(kind: Any, value: Any) -> Encoded:
+    same = decode(kind, _encode(kind, value, Mend.ALL))
+    encoded = Encoded(_encode(kind, same, Mend.ALL), same, Mend.ALL)
+    if _loses_secret(encoded.data, value, same):
+        raise ValueError("a secret would be stored masked; make it a plain SecretStr field of a model")
     if same == value:
-        return data
+        return encoded
+    _check_same(value, same, is_in_model=False)
     # A dict that has become a model is dumped by that model's rules only now.
-    _check_same(same, decode(kind, data), is_in_model=False)
-    return _as_dumped(kind, same) or data
+    _check_same(same, decode(kind, encoded.data), is_in_model=False)
+    return _if_read_back(kind, same, None) or encoded
+
+
+def _loses_secret(data: bytes, value: Any, same: Any) -> bool:
+    """Return whether a secret is read back as its mask. `==` misses that in a field that it does not compare."""
+    if b"**" not in data:
+        return False
+    secrets = secrets_in(value)
+    masks = {MASK, *map(str, secrets)} - {str(revealed(each)) for each in secrets}
+    return any(str(revealed(each)) in masks for each in secrets_in(same))
+
+
+def shows_secret(data: bytes, value: Any) -> bool:
+    """Return whether `data`, which encodes `value`, has one of pydantic's secrets in plain text."""
+    texts = {str(revealed(each)) for each in secrets_in(value)} - {"", MASK}
+    return bool(texts) and any(str(part) in texts for part in _scalars_in(json.loads(data)))
+
+
+def _scalars_in(plain: Any) -> Iterator[Any]:
+    if isinstance(plain, dict | list):
+        for part in parts_of(plain).values():
+            yield from _scalars_in(part)
+    else:
+        yield plain
+
+
+def _bad_default(value: Any) -> str | None:
+    """Name the field that pydantic cannot dump, as with `password: SecretStr = "changeme"`. Its own error does not."""
+    for model in reversed(objects_in(value)):
+        for name in model_fields(model):
+            try:
+                model.model_dump_json(include={name}, warnings=False)
+            except ValueError as error:
+                return (
+                    f"{type(model).__name__}.{name} cannot be dumped; give the field a value of its exact type, or"
+                    f" `validate_default=True` if this is its default ({error})"
+                )
+    return None
 
 
 def _check_same(value: Any, same: Any, *, is_in_model: bool) -> None:
@@ -117,19 +172,15 @@ def _check_same(value: Any, same: Any, *, is_in_model: bool) -> None:
     for key in filter(others.__contains__, parts):
         try:
             _check_same(parts[key], others[key], is_in_model=is_in_model)
-            if key in model_fields(value) and parts[key] != others[key] and _is_dropped(value, key, others[key]):
+            if key in model_fields(value) and parts[key] != others[key] and _is_left_out(value, key):
                 raise _changed(parts[key], others[key], is_in_model=True)
         except ValueError as error:
             raise ValueError(f"at {reprlib.repr(key)}: {error}") from None
 
 
-def _is_dropped(model: Any, name: str, same: Any) -> bool:
-    """Return whether a field is read back as `same` whatever it holds, as one that the model does not dump."""
-    try:
-        probed = _typed(type(model), plain_of(model.model_copy(update={name: unknown_keys.PROBE})))
-    except Exception:  # noqa: BLE001 - A user's validator may raise anything.
-        return False
-    return bool(vars(probed)[name] == same)
+def _is_left_out(model: Any, name: str) -> bool:
+    """Return whether a field's value never reaches a reader, so that a different value is no conversion of it."""
+    return bool(model_fields(model)[name].exclude) or not keys_read(type(model), name)
 
 
 def _changed(value: Any, same: Any, *, is_in_model: bool) -> ValueError:
@@ -137,52 +188,7 @@ def _changed(value: Any, same: Any, *, is_in_model: bool) -> ValueError:
     return ValueError(f"{reprlib.repr(value)} would be read back as {reprlib.repr(same)}{cure}")
 
 
-def with_unknown_keys(kind: Any, data: bytes, stored: bytes) -> bytes:
-    """Add the keys of `stored` that its type ignores to `data`, which is to replace it. Raises ValueError."""
-    if kind in (str, bytes) or not data.startswith((b"{", b"[")):
-        return data
-    try:
-        new, old = json.loads(data), _parse(_text_of(stored).strip())
-    except ValueError:  # One of them is a bare word.
-        return data
-    value = decode(kind, data)
-    mends: Mends = True if _as_dumped(kind, value) is None else ()
-    aliases = unknown_keys.keys_in(old)
-    # A stored alias must stay even if its value is the default, because another program's default may differ.
-    if not mends and plain_of(value, mends=aliases) != plain_of(value, mends=()):
-        with suppress(Exception):  # A validator that has never seen the default may raise anything.
-            same = decode(kind, aliased := _as_dumped(kind, value, aliases) or data)
-            if aliased != data and unknown_keys.content_of(plain_of(same)) == unknown_keys.content_of(plain_of(value)):
-                data, mends, new, value = aliased, aliases, json.loads(aliased), same
-    dump = plain_of(value)
-
-    def typed(plain: Any) -> Any:
-        return _typed(kind, json.loads(json.dumps(plain)))  # A dataclass may change a bare list or dict in place.
-
-    def check() -> None:
-        # Values miss what they do not compare. Dumps miss excluded fields, and may differ each time, as with a nonce.
-        _check_same(value, kept := typed(new), is_in_model=False)
-        if _is_retyped(value, kept, set()) or (plain_of(kept) != dump and plain_of(decode(kind, data)) == dump):
-            raise ValueError("it is not read the same each time, so its unknown keys cannot be kept; `set` drops them")
-
-    known = plain_of(typed(old), mends=mends)
-    unknown_keys.carry_over(old, known, new, lambda plain: plain_of(typed(plain)), check)
-    return json.dumps(new, ensure_ascii=False).encode()
-
-
-def _is_retyped(value: Any, other: Any, seen: set[tuple[int, int]]) -> bool:
-    """Return whether a part has another type. Between two decoded values, that is no conversion by pydantic."""
-    if value is other or (pair := (id(value), id(other))) in seen:
-        return False
-    seen.add(pair)
-    parts, others = parts_of(value), parts_of(other)
-    # A validator may create its class at each reading.
-    return type(value).__qualname__ != type(other).__qualname__ or any(
-        _is_retyped(parts[key], others[key], seen) for key in parts.keys() & others
-    )
-
-
-def _encode(kind: Any, value: Any, *, mends: Mends) -> bytes:
+def _encode(kind: Any, value: Any, mend: Mend | None) -> bytes:
     if kind is bytes:
         if not isinstance(value, bytes | bytearray):
             raise ValueError(f"expected bytes, got {reprlib.repr(value)}")
@@ -191,7 +197,7 @@ def _encode(kind: Any, value: Any, *, mends: Mends) -> bytes:
         return (_BOM * value.startswith(_BOM) + value + "\n" * value.endswith("\n")).encode()
     if kind is str:
         raise _unexpected(str, value)
-    plain = plain_of(value, mends=mends)
+    plain = plain_of(value, mend)
     if isinstance(plain, str) and (_is_enum(kind) or get_origin(kind) is Literal):
         return plain.encode()
     return json.dumps(plain, ensure_ascii=False, allow_nan=False).encode()
@@ -226,6 +232,14 @@ def decode(kind: Any, data: bytes) -> Any:
     return _typed(kind, plain)
 
 
+def json_in(kind: Any, data: bytes) -> Any:
+    """Return the JSON value that `decode` reads in `data`, or None if it reads bare text."""
+    if kind not in (str, bytes):
+        with suppress(ValueError):
+            return _parse(_text_of(data).strip())
+    return None
+
+
 def _parse(text: str) -> Any:
     """Parse JSON, or else a Python literal, since people write 'single quotes', True and trailing commas."""
     try:
@@ -239,9 +253,9 @@ def _parse(text: str) -> Any:
 
 def _typed(kind: Any, plain: Any, is_exact: bool = False) -> Any:
     """Convert parsed JSON to `kind`. With `is_exact`, no dataclass may ignore a key."""
-    origin, parts = get_origin(kind) or kind, get_args(kind)
-    if kind is Any:
+    if kind is Any or (type(plain) is kind and kind is not float):
         return plain
+    origin, parts = get_origin(kind) or kind, get_args(kind)
     if origin in (Union, UnionType):
         for is_exact_now in dict.fromkeys((True, is_exact)):
             reasons = []
@@ -267,8 +281,6 @@ def _typed(kind: Any, plain: Any, is_exact: bool = False) -> Any:
         with suppress(OverflowError):
             if math.isfinite(plain):
                 return float(plain)
-    elif type(plain) is kind:
-        return plain
     raise _unexpected(origin, plain)
 
 
@@ -307,12 +319,13 @@ def _instance(kind: Any, plain: dict[str, Any], is_exact: bool) -> Any:
         raise ValueError(str(error)) from None
 
 
+@per_class
 def _fields(kind: Any) -> dict[str, Any]:
     try:
         hints = get_type_hints(kind)
     except NameError as error:
         raise TypeError(f"the fields of {kind.__name__} need types that its module defines: {error}") from None
-    return {field.name: hints[field.name] for field in dataclasses.fields(kind) if field.init}
+    return {name: hints[name] for name in field_names(kind)}
 
 
 def _unexpected(kind: Any, plain: Any) -> ValueError:

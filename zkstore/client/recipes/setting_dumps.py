@@ -6,130 +6,204 @@ import dataclasses
 import json
 import math
 from collections import deque
-from collections.abc import Container, Iterator
-from enum import Enum
-from typing import Any, Final, Literal, TypeAlias
+from collections.abc import Callable
+from enum import Enum, auto
+from functools import lru_cache
+from typing import Any, Final, NamedTuple, TypeVar
 
-from zkstore.client.recipes import unknown_keys
+MASK: Final = "**********"
+_SCALARS: Final = frozenset({str, int, float, bool, type(None)})
+_COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 
-Mends: TypeAlias = Literal[True] | Container[str]
-"""What to mend in a model's dump: everything, or only the keys that it reads under one of these one-way aliases."""
-
-_MASK: Final = "**********"
-
-
-def plain_of(value: Any, *, mends: Mends = True) -> Any:
-    """Return the JSON value that stands for `value`."""
-    if isinstance(value, Enum):
-        return value.value if isinstance(value.value, str) else value.name
-    if is_model(type(value)):
-        # pydantic reads fields by their aliases, and must not be given its computed fields back.
-        options = {"by_alias": True, "round_trip": True, "warnings": False} if model_fields(value) else {}
-        dumped = json.loads(value.model_dump_json(**options), parse_constant=lambda _: None)
-        return _readable(value, dumped, mends=mends)
-    if is_dataclass(type(value)):
-        return {
-            field.name: plain_of(getattr(value, field.name), mends=mends)
-            for field in dataclasses.fields(value)
-            if field.init
-        }
-    if isinstance(value, dict):
-        return {key: plain_of(item, mends=mends) for key, item in value.items()}
-    return [plain_of(item, mends=mends) for item in value] if isinstance(value, list | tuple) else value
+T = TypeVar("T")
 
 
-def _readable(value: Any, dumped: Any, *, mends: Mends) -> Any:
-    """Mark the computed keys in a dump. Make its secrets, infinities and one-way aliases readable."""
-    if mends is True and dumped == _MASK and hasattr(type(value), "get_secret_value"):
-        secret = value.get_secret_value()
-        return secret.decode(errors="surrogateescape") if isinstance(secret, bytes) else plain_of(secret)
-    if mends is True and dumped is None and isinstance(value, float) and not math.isfinite(value):
-        return str(value)
-    if (root := without_root(value)) is not value:
-        return _readable(root, dumped, mends=mends)
-    if ((fields := model_fields(value)) or is_dataclass(type(value))) and isinstance(dumped, dict):
-        names = {field.serialization_alias or name: name for name, field in fields.items()}
-        mended = unknown_keys.Dump(_computed_keys(value))
-        for key, item in dumped.items():
-            if name := names.get(key):
-                read = _keys_read(value, name)
-                better = [each for each in read if key not in read and (mends is True or each in mends)]
-                if better:
-                    mended.computed.add(key)  # The model writes it without reading it, as it does a computed one.
-                    key = better[0]
-                item = _readable(vars(value).get(name), item, mends=mends)
-            elif not fields:
-                item = _readable(_dumped_as(key, value, dumped), item, mends=mends)
-            mended[key] = item
-        return mended
-    if isinstance(value, dict) and isinstance(dumped, dict) and len(value) == len(dumped):
-        return {
-            key: _readable(part, dumped[key], mends=mends) for key, part in zip(dumped, value.values(), strict=True)
-        }
-    if (
-        isinstance(value, list | tuple | set | frozenset | deque)
-        and isinstance(dumped, list)
-        and len(value) == len(dumped)
-    ):
-        return [_readable(part, item, mends=mends) for part, item in zip(value, dumped, strict=True)]
-    return dumped
+def per_class(function: Callable[[Any], T]) -> Callable[[Any], T]:
+    """Cache what a function finds out about a class, because a value may hold thousands of its instances."""
+    return lru_cache(maxsize=1024)(function)
 
 
-def _dumped_as(key: str, instance: Any, dumped: dict[str, Any]) -> Any:
-    """Return the field of a dataclass that has this key in its dump. Only its position shows which has an alias."""
-    names = [field.name for field in dataclasses.fields(instance)]
-    return getattr(instance, key if key in names or len(names) != len(dumped) else names[list(dumped).index(key)], None)
+class Mend(Enum):
+    """What to mend in a model's dump."""
+
+    NOTHING = auto()
+    ALIASES = auto()  # A field with a one-way alias gets a key that the model reads.
+    ALL = auto()  # Secrets and infinities are spelt out too.
 
 
-def hidden_in(value: Any) -> set[str]:
-    """Return the secrets and infinities that pydantic does not dump. `==` misses them in a field that it ignores."""
-    parts = list(_all_parts(value))
-    infinite = {str(each) for each in parts if isinstance(each, float) and not math.isfinite(each)}
-    return infinite | {_text_in(each) for each in parts if _is_secret(each)}
+class Dump(dict[str, Any]):
+    """A JSON object that remembers its Python object, the `source`, and the class of that object, its `kind`."""
+
+    __slots__ = ("kind", "source")
+    kind: type
+    source: Any
 
 
-def check_not_masked(value: Any, same: Any) -> None:
-    """Raise ValueError if `same` has the mask of one of the secrets of `value` in its place."""
-    masks = {_MASK, *map(str, filter(_is_secret, _all_parts(value)))}
-    if masks & (hidden_in(same) - hidden_in(value)):
-        raise ValueError("a secret would be stored masked; make it a plain SecretStr field of a model")
+class Layout(NamedTuple):
+    """The keys that a class declares.
+
+    Attributes:
+        names: the name of the field for each key that pydantic writes.
+        renamed: a key that the model reads, for each key that it only writes.
+        spellings: for each declared key, all keys of the same field. A computed field has none.
+    """
+
+    names: dict[str, str]
+    renamed: dict[str, str]
+    spellings: dict[str, list[str]]
 
 
-def _is_secret(value: Any) -> bool:
-    """Return whether this is one of pydantic's secrets. Another class's method of that name may ask a vault."""
-    return getattr(getattr(type(value), "get_secret_value", None), "__module__", None) == "pydantic.types"
+@per_class
+def layout_of(kind: Any) -> Layout:
+    """Return the aliases and computed keys of a class. They are empty unless pydantic has built it."""
+    layout = Layout({}, {}, {})
+    for name, field in getattr(getattr(kind, "__pydantic_decorators__", None), "computed_fields", {}).items():
+        layout.spellings[name] = layout.spellings[field.info.alias or name] = []
+    for name, field in getattr(kind, "model_fields", {}).items():
+        written = field.serialization_alias or name
+        read = keys_read(kind, name)
+        layout.names[written] = name
+        if read and written not in read:
+            layout.renamed[written] = read[0]
+        for key in (*read, written):
+            layout.spellings[key] = [*read, written]
+    return layout
 
 
-def _text_in(secret: Any) -> str:
-    content = secret.get_secret_value()
-    return content.decode(errors="surrogateescape") if isinstance(content, bytes) else str(content)
-
-
-def _all_parts(top: Any) -> Iterator[Any]:
-    left, seen = [top], set[int]()
-    while left:
-        if type(value := left.pop()) in (str, int, bool) or id(value) in seen:
-            continue
-        seen.add(id(value))
-        yield value
-        if is_dataclass(type(value)):
-            left += [getattr(value, field.name, None) for field in dataclasses.fields(value) if field.init]
-        else:
-            left += [*parts_of(value).values(), *(value if isinstance(value, dict | set | frozenset | deque) else ())]
-
-
-def _computed_keys(model: Any) -> set[str]:
-    fields = getattr(getattr(model, "__pydantic_decorators__", None), "computed_fields", {})  # dataclasses have it too
-    return {key for name, field in fields.items() for key in (name, field.info.alias)}
-
-
-def _keys_read(model: Any, name: str) -> list[str]:
-    """Return the keys from which a model reads a field."""
-    config, alias = model.model_config, model_fields(model)[name].validation_alias
+def keys_read(model: Any, name: str) -> list[str]:
+    """Return the keys from which a model's class reads a field, in the order in which it tries them."""
+    config = model.model_config
+    alias = model.model_fields[name].validation_alias
     if not alias or not config.get("validate_by_alias", True):
         return [name]
     keys = [each for each in getattr(alias, "choices", [alias]) if isinstance(each, str)]
     return [*keys, name] if config.get("populate_by_name") or config.get("validate_by_name") else keys
+
+
+def plain_of(value: Any, mend: Mend | None = None) -> Any:
+    """Return the JSON value that stands for `value`, with a `Dump` for each object.
+
+    Without `mend`, a model's dump stays as pydantic gives it, with plain dicts. That is several times faster.
+    """
+    kind = type(value)
+    if kind in _SCALARS:
+        return value
+    if isinstance(value, Enum):
+        return value.value if isinstance(value.value, str) else value.name
+    if is_model(kind):
+        # pydantic reads fields by their aliases, and must not be given its computed fields back.
+        options = {"by_alias": True, "round_trip": True, "warnings": False} if layout_of(kind).names else {}
+        dumped = _DECODER.decode(value.model_dump_json(**options))
+        return dumped if mend is None else _mended(value, dumped, mend)
+    if isinstance(value, dict):
+        return _dump(value, {key: plain_of(item, mend) for key, item in value.items()})
+    if isinstance(value, list | tuple):
+        return [plain_of(item, mend) for item in value]
+    if is_dataclass(kind):
+        return _dump(value, {name: plain_of(getattr(value, name), mend) for name in field_names(kind)})
+    return value
+
+
+_DECODER: Final = json.JSONDecoder(parse_constant=lambda _: None)
+
+
+def _dump(source: Any, items: dict[str, Any]) -> Dump:
+    dump = Dump(items)
+    dump.source = source
+    dump.kind = type(source)
+    return dump
+
+
+def _mended(value: Any, dumped: Any, mend: Mend) -> Any:
+    """Walk a value and pydantic's dump of it together. `value` is None where a serializer has changed the shape."""
+    if value is dumped or (type(value) in (str, int) and type(value) is type(dumped)):
+        return dumped
+    value = without_root(value)
+    if isinstance(dumped, dict):
+        renamed = {} if mend is Mend.NOTHING else layout_of(type(value)).renamed
+        parts = zip(dumped, _values_behind(dumped, value), strict=True)
+        return _dump(value, {renamed.get(key, key): _mended(part, dumped[key], mend) for key, part in parts})
+    if isinstance(dumped, list):
+        return [_mended(part, item, mend) for part, item in zip(_items_behind(dumped, value), dumped, strict=True)]
+    if mend is Mend.ALL and dumped == MASK and hasattr(type(value), "get_secret_value"):
+        return revealed(value)
+    if mend is Mend.ALL and dumped is None and isinstance(value, float) and not math.isfinite(value):
+        return str(value)
+    return dumped
+
+
+def _values_behind(dumped: dict[str, Any], value: Any) -> list[Any]:
+    """Return the part of `value` for each key of its dump."""
+    if names := layout_of(type(value)).names:
+        fields = vars(value)  # `getattr` would warn of a deprecated field.
+        return [fields.get(names.get(key)) for key in dumped]
+    if is_dataclass(type(value)):
+        value = {field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}
+    if not isinstance(value, dict):
+        return [None] * len(dumped)
+    if len(value) == len(dumped) and value.keys() != dumped.keys():  # The keys are aliases, or converted to text.
+        return list(value.values())
+    return [value.get(key) for key in dumped]
+
+
+def _items_behind(dumped: list[Any], value: Any) -> list[Any]:
+    """Return the part of `value` for each item of its dump."""
+    if not isinstance(value, _COLLECTIONS) or len(value) != len(dumped):
+        return [None] * len(dumped)
+    if all(isinstance(item, dict) for item in dumped):  # A serializer may have sorted the objects.
+        parts = {_first_value(getattr(part, "__dict__", {})): part for part in value}
+        order = [_first_value(item) for item in dumped]
+        if len(parts) == len(order) and parts.keys() == set(order):
+            return [parts[first] for first in order]
+    return list(value)
+
+
+def _first_value(fields: dict[str, Any]) -> object:
+    first = next(iter(fields.values()), None)
+    return first if type(first) in _SCALARS else None
+
+
+def objects_in(top: Any) -> list[Any]:
+    """Return `top` and all that it holds, except scalars. A holder comes before its parts."""
+    found = [top]
+    seen = {id(top)}
+    for value in found:
+        if layout_of(type(value)).names:
+            parts = vars(value).values()
+        elif isinstance(value, dict):
+            parts = [*value, *value.values()]
+        elif isinstance(value, _COLLECTIONS):
+            parts = value
+        else:
+            parts = [getattr(value, name, None) for name in field_names(type(value))]
+        for part in parts:
+            if type(part) not in _SCALARS and id(part) not in seen:
+                seen.add(id(part))
+                found.append(part)
+    return found
+
+
+def secrets_in(value: Any) -> list[Any]:
+    """Return pydantic's secrets, at any depth."""
+    return [part for part in objects_in(value) if _is_secret(type(part))]
+
+
+@per_class
+def _is_secret(kind: Any) -> bool:
+    # Another library's method of that name may ask a vault.
+    return getattr(getattr(kind, "get_secret_value", None), "__module__", None) == "pydantic.types"
+
+
+def revealed(secret: Any) -> Any:
+    """Return a secret's content as a JSON value."""
+    content = secret.get_secret_value()
+    return content.decode(errors="surrogateescape") if isinstance(content, bytes) else plain_of(content, Mend.ALL)
+
+
+@per_class
+def field_names(kind: Any) -> list[str]:
+    """Return the fields of a dataclass that are stored, and none for another class."""
+    return [field.name for field in dataclasses.fields(kind) if field.init] if is_dataclass(kind) else []
 
 
 def parts_of(value: Any) -> dict[Any, Any]:

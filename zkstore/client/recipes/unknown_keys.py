@@ -1,243 +1,149 @@
-"""Carries the keys that a setting's type ignores from the stored JSON to the JSON that replaces it.
+"""Carries the stored keys that a setting's type does not declare through an update.
 
-Each such key stays with its object, and goes only if that object goes. If that cannot be ensured, ValueError is raised.
-An object is followed in two steps: from the `stored` value to the `known` one that the type reads, and on to the `new`.
+1. An unknown key stays with its Python object, wherever you move that object and however you edit it.
+2. A new or copied object inherits the keys of a removed object of its class: the one with the same unique name, or
+   else the one that it replaces under the same field or dict key, or in a list with the same first field.
+3. A warning names each key that passes to another name, and each that is dropped, unless its object was only removed.
+
+All values here are JSON. `stored` is the parsed znode, `old` is the dump of what the type has read from it, and `new`
+is the dump of the update's result. Only `old` and `new` consist of `Dump`s, which know their Python objects.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import suppress
-from typing import Any, Final
+from collections.abc import Callable, Hashable, Iterator
+from typing import Any, Final, NamedTuple
 
-_Object = dict[str, Any]
-_Key = tuple[_Object, str, int, _Object | None]  # a stored object, its key, its depth, and the known object if certain
-_UNCLEAR: Final = object()
-PROBE: Final = "avaluethatnobodystores"  # One word survives more validators.
-_CONFLICTS_MAX: Final = 20  # To find each takes a few readings of the whole value.
-_RENAMED_MAX: Final = 100  # An object with more is a dict whose keys the type converts. To probe each takes too long.
+from zkstore.client.recipes.setting_dumps import Dump
+from zkstore.client.recipes.setting_pairs import key_in, objects_of
+
+NAME_KEYS: Final = ("id", "name", "host", "url", "address")
+"""The first field of an object that has one of these keys is its name."""
 
 
-class Dump(dict[str, Any]):
-    """An object that a model has dumped. Its `computed` keys are left out, but known: a kept one would go stale."""
+class Inheritance(NamedTuple):
+    """What becomes of the unknown keys.
 
-    def __init__(self, computed: set[str]) -> None:
-        self.computed = computed
-
-
-def carry_over(stored: Any, known: Any, new: Any, read: Callable[[Any], Any], check: Callable[[], None]) -> None:
-    """Add the unknown keys of `stored` to `new`.
-
-    `read` returns what the type makes of a JSON value, as JSON. `check` raises ValueError if `new` has changed its
-    meaning.
+    Attributes:
+        kept: for each key, the new objects that get it, with its value there.
+        dropped: the keys that no object gets, although a new object may have been meant as their heir.
+        passed_on: the keys that an object with another name gets.
     """
-    if known == stored:
-        return
-    successors, unknown = _successors(known, new), []
-    doubts, alike = list[_Key](), defaultdict[tuple[str, int], list[tuple[_Object, _Object, _Object]]](list)
-    for raw, key, depth, item in _unknown_keys(stored, known, 0):
-        if item is None or (home := successors.get(id(item))) is _UNCLEAR:
-            if key not in _computed(item):
-                doubts.append((raw, key, depth, None))
-        elif home is not None:
-            alike[key, hash(tuple(item))].append((raw, item, home))  # Another class may treat the key differently.
-    are_read = _which_are_read(stored, [[(raw, key) for raw, _, _ in found] for (key, _), found in alike.items()], read)
-    for ((key, _), found), is_read in zip(alike.items(), are_read, strict=True):
-        if not is_read:
-            unknown += [(home, key, raw[key]) for raw, item, home in found if key not in _computed(item)]
-        else:  # It is a former name, and goes. Nothing shows which field an object below it has become.
-            doubts += [each for raw, item, _ in found for each in _strange_keys([raw[key]], list(item.values()), 0)]
-    for dropped in _add_harmless(unknown, check):  # The model reads a part of it. No other part may go with it.
-        for raw, depth in _objects(dropped, 0):
-            doubts += [(raw, name, depth, None) for name, part in raw.items() if not isinstance(part, dict)]
-    groups = defaultdict[tuple[str, int], list[tuple[_Object, str]]](list)
-    for raw, key, depth, _ in doubts:
-        groups[key, depth].append((raw, key))
-    for (key, _), places in groups.items():
-        if not _is_read(stored, places, read):
-            raise ValueError(
-                f"an object has the unknown key {key!r}, and may have been changed, moved or replaced; add that key"
-                " to your type, or change or remove one object in each update. `set` drops all unknown keys"
-            )
+
+    kept: dict[str, list[tuple[Dump, Any]]]
+    dropped: set[str]
+    passed_on: set[str]
 
 
-def keys_in(value: Any) -> set[str]:
-    """Return the keys of a JSON value's objects, at any depth."""
-    return {key for item, _ in _objects(value, 0) for key in item}
+def inherit(old: Any, new: Any, unknown: dict[int, dict[str, Any]]) -> Inheritance:
+    """Apply the rule. `unknown` has the unknown keys of each object of `old` that was stored, by its id."""
+    olds = [each for each in objects_of(old) if id(each) in unknown]
+    news = objects_of(new)
+    origins = _Origins()
+    origins.find_by_identity(olds, news)
+    origins.find_by_name(olds, news)
+    origins.find_by_place(old, new)
+
+    result = Inheritance(defaultdict(list), set(), set())
+    for heir in news:
+        origin = origins.of.get(id(heir))
+        if origin is not None and (keys := unknown.get(id(origin))):
+            for key, value in keys.items():
+                if key in heir:
+                    continue  # The update has given this key a value itself.
+                result.kept[key].append((heir, value))
+            if heir.source is not origin.source and _name_of(heir) != _name_of(origin):
+                result.passed_on.update(keys)
+    if len(origins.of) < len(news):
+        result.dropped.update(key for each in olds if id(each) not in origins.taken for key in unknown[id(each)])
+    return result
 
 
-def _computed(item: _Object | None) -> set[str]:
-    return item.computed if isinstance(item, Dump) else set()
+class _Origins:
+    """Finds the old object from which each new one comes. An earlier finding is never replaced.
 
-
-def _add_harmless(unknown: list[tuple[_Object, str, Any]], check: Callable[[], None]) -> list[Any]:
-    """Add each key to its object unless `check` then fails. Return the values left out.
-
-    A model may read a key only if another one is empty. That must not override the new value.
+    Attributes:
+        of: the old object, by the id of the new one.
+        taken: the ids of the old objects that have been found.
     """
-    if unknown:
-        check()  # If it fails already, no key is to blame.
-    batches, dropped = [unknown], list[Any]()
-    while batches:
-        keys = [(home, key, value) for home, key, value in batches.pop() if key not in home]
-        for home, key, value in keys:
-            home[key] = value
-        with suppress(ValueError):
-            if keys:
-                check()
-            continue
-        for home, key, _ in keys:
-            del home[key]
-        if half := len(keys) // 2:
-            batches += [keys[half:], keys[:half]]
-        elif len(dropped) < _CONFLICTS_MAX:
-            dropped.append(keys[0][2])
-        else:
-            raise ValueError(
-                f"more than {_CONFLICTS_MAX} stored keys, such as {keys[0][1]!r}, would override the change;"
-                " change fewer objects in each update. `set` drops all unknown keys"
-            )
-    return dropped
+
+    def __init__(self) -> None:
+        self.of: dict[int, Dump] = {}
+        self.taken: set[int] = set()
+
+    def find_by_identity(self, olds: list[Dump], news: list[Dump]) -> None:
+        by_source = _unique(olds, lambda each: None if each.source is None else id(each.source))
+        for new in news:
+            if (old := by_source.get(id(new.source))) is not None:
+                self.of[id(new)] = old
+                self.taken.add(id(old))
+
+    def find_by_name(self, olds: list[Dump], news: list[Dump]) -> None:
+        by_name = _unique(olds, _name_of)
+        for name, new in _unique(news, _name_of).items():
+            self._offer(by_name.get(name), new)
+
+    def find_by_place(self, old: Any, new: Any) -> None:
+        if isinstance(new, Dump):
+            self._offer(old, new)
+            origin: dict[str, Any] = self.of.get(id(new), {})
+            for key, part in new.items():
+                if isinstance(part, dict | list):
+                    self.find_by_place(origin.get(key_in(origin, key, new)), part)
+        elif isinstance(new, list):
+            replaced = {}
+            if isinstance(old, list) and any(id(item) not in self.of for item in new):
+                replaced = {id(item): before for before, item in _by_first_fields(old, new)}
+            for item in new:
+                self.find_by_place(replaced.get(id(item)), item)
+
+    def _offer(self, old: Any, new: Dump) -> None:
+        if isinstance(old, Dump) and old.kind is new.kind and id(old) not in self.taken and id(new) not in self.of:
+            self.of[id(new)] = old
+            self.taken.add(id(old))
 
 
-def _which_are_read(stored: Any, groups: list[list[tuple[_Object, str]]], read: Callable[[Any], Any]) -> list[bool]:
-    """Return `_is_read` for each group. Bisection saves readings, because most are not."""
-    is_any_read = bool(groups) and _is_read(stored, [place for places in groups for place in places], read)
-    if is_any_read and (half := len(groups) // 2):
-        return _which_are_read(stored, groups[:half], read) + _which_are_read(stored, groups[half:], read)
-    return [is_any_read] * len(groups)
+def _name_of(dump: Dump) -> Hashable:
+    for key, value in dump.items():
+        if key in NAME_KEYS and isinstance(value, str | int):
+            return dump.kind, value
+    return None
 
 
-def _is_read(stored: Any, places: list[tuple[_Object, str]], read: Callable[[Any], Any]) -> bool:
-    """Return whether the type looks at one of these objects' keys, by giving them another value for a moment."""
-    values = [raw[key] for raw, key in places]
-    for raw, key in places:
-        raw[key] = PROBE
-    try:
-        return PROBE in repr(read(stored)).lower()
-    except Exception:  # noqa: BLE001 - A user's validator may raise anything.
-        return True
-    finally:
-        for (raw, key), value in zip(places, values, strict=True):
-            raw[key] = value
+def _unique(dumps: list[Dump], label_of: Callable[[Dump], Hashable]) -> dict[Hashable, Dump]:
+    """Return the objects by their labels, without those that share a label or have none."""
+    labels = list(map(label_of, dumps))
+    counts = Counter(labels)
+    return {label: dump for label, dump in zip(labels, dumps, strict=True) if label is not None and counts[label] == 1}
 
 
-def _objects(value: Any, depth: int) -> Iterator[tuple[_Object, int]]:
-    if isinstance(value, dict):
-        yield value, depth
-    for part in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-        yield from _objects(part, depth + 1)
+class _Item(NamedTuple):
+    value: Any
+    fields_left: Iterator[Any]
 
 
-def _unknown_keys(stored: Any, known: Any, depth: int) -> Iterator[_Key]:
-    if isinstance(stored, dict) and isinstance(known, dict):
-        if len(stored) == len(known) and len(stored.keys() - known.keys()) > _RENAMED_MAX:
-            yield from _strange_keys(list(stored.values()), list(known.values()), depth)
-            return
-        for key, value in stored.items():
-            yield from _unknown_keys(value, known[key], depth + 1) if key in known else [(stored, key, depth, known)]
-    elif isinstance(stored, list) and isinstance(known, list) and (raws := _in_order_of(known, stored)) is not None:
-        for raw, item in zip(raws, known, strict=True):
-            yield from _unknown_keys(raw, item, depth + 1)
-    else:
-        yield from _strange_keys(stored, known, depth)
+def _by_first_fields(olds: list[Any], news: list[Any]) -> Iterator[tuple[Any, Any]]:
+    """Pair the items of two lists by their first field. Where items share that, the next field decides, and so on."""
+    ties = [(_items(olds), _items(news))]
+    while ties:
+        before, after = map(_by_next_field, ties.pop())
+        for field in before.keys() & after.keys():
+            is_decided = field is None or len(before[field]) == len(after[field]) == 1
+            if not is_decided:
+                ties.append((before[field], after[field]))
+            elif len(before[field]) == len(after[field]):  # Equal items keep their order.
+                yield from ((old.value, new.value) for old, new in zip(before[field], after[field], strict=True))
 
 
-def _strange_keys(stored: Any, known: Any, top: int) -> list[_Key]:
-    """Return the keys that no known object has at their depth, for values whose objects cannot be paired."""
-    names = {(key, depth) for item, depth in _objects(known, top) for key in (*item, *_computed(item))}
-    return [(raw, key, at, None) for raw, at in _objects(stored, top) for key in raw if (key, at) not in names]
+def _items(values: list[Any]) -> list[_Item]:
+    objects = [_Item(each, iter(each.items())) for each in values if isinstance(each, dict)]
+    # An inner list has no first field, so it is compared only with its rivals.
+    return objects + [_Item(each, iter([list, *each])) for each in values if isinstance(each, list)]
 
 
-def _leaves(value: Any, path: tuple[Any, ...] = ()) -> set[tuple[Any, ...]]:
-    if not isinstance(value, dict | list):
-        return {(*path, value)}
-    parts = value.items() if isinstance(value, dict) else enumerate(value)
-    return {leaf for key, part in parts for leaf in _leaves(part, (*path, key))}
-
-
-def _in_order_of(known: list[Any], stored: list[Any]) -> list[Any] | None:
-    """Return the stored items in the order of reading, which a set or validator may change; or None if unclear."""
-    before, after = list(map(_leaves, stored)), list(map(_leaves, known))
-    counts = Counter(leaf for each in before for leaf in each)
-    intact = {leaf for leaf, count in Counter(leaf for each in after for leaf in each).items() if counts[leaf] == count}
-    raws, ordered, seen = defaultdict[frozenset[Any], list[Any]](list), [], dict[frozenset[Any], Any]()
-    for raw, leaves in zip(reversed(stored), reversed(before), strict=True):
-        raws[frozenset(leaves & intact)].append(raw)
-    for item, leaves in zip(known, after, strict=True):
-        if not raws[sign := frozenset(leaves & intact)] or seen.setdefault(sign, item) != item:
-            return None
-        ordered.append(raws[sign].pop())
-    return None if any(raws[sign] for sign in seen) else ordered  # Other items were filtered out.
-
-
-def _successors(known: Any, new: Any) -> dict[int, Any]:
-    """Return what each known object has become, by its id: an object of `new`, None, or _UNCLEAR."""
-    pairs = list(_pairs(known, new))
-    arrived = Counter(content_of(each) for each, _ in _objects(new, 0))
-    arrived -= Counter(content_of(item) for item, home in pairs if content_of(item) == content_of(home))
-    # An object that has left its place and is found in another may have moved, as when a spare becomes the primary.
-    return {
-        id(item): _UNCLEAR if content_of(item) != content_of(home) and arrived[content_of(item)] else home
-        for item, home in pairs
-    }
-
-
-def content_of(value: Any) -> str:
-    """Return a text for comparisons that ignores order, since each reading may reorder a set."""
-    if isinstance(value, dict):
-        return "{" + ",".join(sorted(f"{key!r}:{content_of(part)}" for key, part in value.items())) + "}"
-    return "[" + ",".join(sorted(map(content_of, value))) + "]" if isinstance(value, list) else repr(value)
-
-
-def _pairs(known: Any, new: Any) -> Iterator[tuple[_Object, Any]]:
-    if isinstance(known, dict) and isinstance(new, dict):
-        yield known, new
-        for key, value in known.items():
-            yield from _pairs(value, new.get(key))
-    elif isinstance(known, list) and isinstance(new, list):
-        for item, successor in _item_pairs(known, new):
-            yield from _pairs(item, successor)
-    else:
-        yield from ((item, new if new is _UNCLEAR else None) for item, _ in _objects(known, 0))
-
-
-def _item_pairs(known: list[Any], new: list[Any]) -> Iterator[tuple[Any, Any]]:
-    """Pair items, which may have moved. A changed one keeps its first field, and no other field points elsewhere."""
-    twins, equals = Counter(map(repr, known)), defaultdict[str, list[Any]](list)
-    for item in reversed(new):
-        equals[repr(item)].append(item)
-    same, changed = {text for text, count in twins.items() if len(equals[text]) == count}, []
-    for item in known:
-        if repr(item) in same:
-            yield item, equals[repr(item)].pop()
-        else:
-            changed.append(item)
-    left = [item for items in equals.values() for item in items]
-    before, after = _owners(changed), _owners(left)
-    links = {(at, after[field]) for field, at in before.items() if field in after}
-    sources, targets = Counter(at for at, _ in links), Counter(to for _, to in links)
-    counts = Counter(map(_first_field, known)) | Counter(map(_first_field, new))
-    found = {
-        at: left[to]
-        for at, to in links
-        if sources[at] == targets[to] == counts[name := _first_field(changed[at])] == 1
-        and name == _first_field(left[to])
-    }
-    for at, item in enumerate(changed):
-        yield item, found.get(at, _UNCLEAR if len(found) < len(left) else None)
-
-
-def _fields(item: Any) -> list[str]:
-    return list(map(repr, item.items())) if isinstance(item, dict) else [""]
-
-
-def _first_field(item: Any) -> str:
-    return next(iter(_fields(item)), "")
-
-
-def _owners(items: list[Any]) -> dict[str, int]:
-    """Return the index of the item that has a field's value, for the values that only one item has."""
-    counts = Counter(field for item in items for field in _fields(item))
-    return {field: at for at, item in enumerate(items) for field in _fields(item) if counts[field] == 1}
+def _by_next_field(items: list[_Item]) -> dict[str | None, list[_Item]]:
+    groups = defaultdict(list)
+    for item in items:
+        groups[next(map(repr, item.fields_left), None)].append(item)
+    return groups

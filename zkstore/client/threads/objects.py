@@ -445,9 +445,9 @@ class BlockingLiveSetting(LiveWrapper[LiveSetting[T]]):
     def update(self, function: Callable[[T], T]) -> T:
         """Store `function(value)` and return it; see `LiveSetting.update`. `function` runs in your thread."""
         while True:
-            basis, old = self._call(self._inner._begin_update)
+            basis, update, old = self._call(self._inner._begin_update)
             new = function(old)
-            if self._call(partial(self._inner._end_update, basis, new)):
+            if self._call(partial(self._inner._end_update, basis, update, new)):
                 return new
 
 

@@ -1,0 +1,124 @@
+"""The manual's rule for unknown keys, on everyday updates of dataclasses and models."""
+
+import json
+from collections.abc import Callable
+from copy import deepcopy
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Annotated, Any
+
+import pydantic
+import pytest
+from typing_extensions import TypedDict
+
+from zkstore.client.recipes.setting_codec import decode
+from zkstore.client.recipes.setting_update import Update
+
+
+@dataclass
+class Shard:
+    region: str
+    name: str
+    load: int = 0
+
+
+@dataclass
+class Cluster:
+    leader: Shard
+    others: list[Shard]
+
+
+def updated(kind: Any, stored: Any, function: Callable[[Any], Any]) -> tuple[Any, set[str]]:
+    """Return what an update stores, and the keys of which it warns."""
+    data = json.dumps(stored).encode()
+    old = decode(kind, data)
+    update = Update(kind, data, old)
+    return json.loads(update.encode(function(old)).data), update.dropped | update.passed_on
+
+
+def rotate(old: Cluster) -> Cluster:
+    return Cluster(old.others[0], [*old.others[1:], old.leader])
+
+
+def rename_in_place(old: Cluster) -> Cluster:
+    old.leader.name, old.others[0].name = "b", "a"
+    return old
+
+
+@pytest.mark.parametrize("is_in_a_model", [False, True])
+@pytest.mark.parametrize(
+    ("function", "racks", "warns"),
+    [
+        pytest.param(rotate, "bB cC aA", False, id="moved"),
+        pytest.param(lambda old: rotate(deepcopy(old)), "bB cC aA", False, id="copies moved"),
+        pytest.param(rename_in_place, "bA aB cC", False, id="renamed"),
+        pytest.param(lambda old: Cluster(replace(old.others[1], load=9), []), "cC", False, id="a copy promoted"),
+        pytest.param(lambda old: Cluster(old.leader, [old.leader]), "aA aA", False, id="in two places"),
+        pytest.param(lambda old: Cluster(Shard("eu", "d"), [old.leader, *old.others]), "d aA bB cC", False, id="added"),
+        pytest.param(lambda old: Cluster(Shard("eu", "d"), old.others), "dA bB cC", True, id="a field replaced"),
+        pytest.param(lambda old: Cluster(old.leader, [Shard("eu", "d"), old.others[1]]), "aA d cC", True, id="an item"),
+    ],
+)
+def test_a_key_follows_its_object_then_its_name_then_its_place(
+    function: Callable[[Cluster], Cluster], racks: str, warns: bool, is_in_a_model: bool
+) -> None:
+    leader, *others = ({"region": "eu", "name": name, "load": 1, "rack": name.upper()} for name in "abc")
+    stored = {"leader": leader, "others": others}
+    if is_in_a_model:
+        model = pydantic.RootModel[Cluster]
+        result, warned = updated(model, stored, lambda old: model(function(old.root)))
+    else:
+        result, warned = updated(Cluster, stored, function)
+    assert " ".join(each["name"] + each.get("rack", "") for each in [result["leader"], *result["others"]]) == racks
+    assert warned == ({"rack"} if warns else set())
+
+
+class Release(TypedDict):
+    version: str
+
+
+def test_objects_without_a_name_keep_their_places_when_they_swap_values() -> None:
+    model = pydantic.RootModel[dict[str, Release]]
+    stored = {"test": {"version": "2", "by": "ann"}, "live": {"version": "1", "by": "bob"}}
+    result = updated(model, stored, lambda _: model({"test": {"version": "1"}, "live": {"version": "2"}}))
+    assert result == ({"test": {"version": "1", "by": "ann"}, "live": {"version": "2", "by": "bob"}}, set())
+
+
+class Link(pydantic.BaseModel, frozen=True):
+    target: pydantic.HttpUrl
+
+
+@pytest.mark.parametrize("links", [list[Link], set[Link]])
+def test_items_that_reading_changes_keep_their_own_keys(links: Any) -> None:
+    stored = [{"target": f"http://{name}", "note": name} for name in "abcdefgh"]
+    result, _ = updated(pydantic.RootModel[links], stored, deepcopy)
+    assert {each["note"]: each["target"] for each in result} == {name: f"http://{name}/" for name in "abcdefgh"}
+
+
+def test_items_that_a_serializer_sorts_keep_their_own_keys() -> None:
+    tag = pydantic.create_model("Tag", text=(str, ...))
+    model = pydantic.RootModel[Annotated[list[tag], pydantic.PlainSerializer(lambda tags: sorted(tags, key=str))]]
+    stored = [{"text": text, "note": text} for text in "cab"]
+    result, _ = updated(model, stored, lambda old: model(old.root[1:]))
+    assert result == stored[1:]
+
+
+def test_a_validator_sees_only_values_that_were_stored_or_given() -> None:
+    seen = set()
+    folder = Annotated[Path, pydantic.BeforeValidator(lambda it: seen.add(it) or it)]
+    model = pydantic.create_model("Model", it=(folder, pydantic.Field(validation_alias="was")))
+    result, _ = updated(model, {"was": "stored", "new": 1}, lambda old: old.model_copy(update={"it": "given"}))
+    assert (result, seen) == ({"was": "given", "new": 1}, {"stored", "given"})
+
+
+def test_the_number_of_readings_does_not_grow_with_the_unknown_keys() -> None:
+    def readings(count: int) -> int:
+        seen = []
+        model = pydantic.create_model(
+            "Model", it=(Annotated[int, pydantic.AfterValidator(lambda it: seen.append(it) or it)], ...)
+        )
+        stored = [{"it": number, f"new{number}": 1} for number in range(count)]
+        assert updated(list[model], stored, deepcopy) == (stored, set())
+        return seen.count(0)
+
+    assert readings(1) == readings(300) == 3

@@ -1,0 +1,100 @@
+"""One update of a setting: notes the stored value's unknown keys, and stores them again with the new value."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from zkstore.client.recipes import setting_codec, unknown_keys
+from zkstore.client.recipes.setting_dumps import Dump, Mend, layout_of, plain_of
+from zkstore.client.recipes.setting_pairs import has_other_keys, pairs
+
+_SUSPECTS_MAX: Final = 20
+"""If an unknown key would undo an update, the whole value is read once for each key's name."""
+
+
+class Update:
+    """Create it before the user's function gets `value`, because that function may change the value in place.
+
+    Attributes:
+        dropped: after `encode`, the unknown keys that are lost, other than with their objects.
+        passed_on: after `encode`, the unknown keys that an object with another name has inherited.
+    """
+
+    def __init__(self, kind: Any, stored: bytes, value: Any) -> None:
+        self.dropped: set[str] = set()
+        self.passed_on: set[str] = set()
+        self._kind = kind
+        self._unknown: dict[int, dict[str, Any]] = {}
+        self._has_aliases = False
+        raw = setting_codec.json_in(kind, stored)
+        if not has_other_keys(raw, plain_of(value)):
+            return
+        self._old = plain_of(value, Mend.ALL)
+        for pair in pairs(raw, self._old):
+            if pair.dump is None:
+                self.dropped.update(pair.unknown)
+            else:
+                self._unknown[id(pair.dump)] = pair.unknown
+                self._has_aliases |= not pair.raw.keys().isdisjoint(layout_of(pair.dump.kind).renamed.values())
+
+    def encode(self, value: Any) -> setting_codec.Encoded:
+        """Encode the new value with the unknown keys that it inherits. Raises ValueError."""
+        # A stored alias must stay even if its value is the default, because another program's default may differ.
+        encoded = setting_codec.round_trip(self._kind, value, prefers_aliases=self._has_aliases)
+        if not any(self._unknown.values()):
+            return encoded
+        # What is stored is the value as it reads back, but the objects that count are the user's own.
+        mend = encoded.mend or Mend.NOTHING
+        new = plain_of(encoded.value, mend)
+        for given, dump, _ in pairs(plain_of(value, mend), new):
+            if dump is not None and isinstance(given, Dump):
+                dump.source = given.source
+        inheritance = unknown_keys.inherit(self._old, new, self._unknown)
+        self.dropped |= inheritance.dropped
+        self.passed_on = inheritance.passed_on
+        return encoded._replace(data=self._with_harmless(inheritance.kept, new, encoded))
+
+    def _with_harmless(
+        self, kept: dict[str, list[tuple[Dump, Any]]], new: Any, encoded: setting_codec.Encoded
+    ) -> bytes:
+        """Encode `new` with each kept key that does not undo the update."""
+        if not kept:
+            return encoded.data
+        if data := self._add(kept, new, encoded.value):
+            return data
+
+        # A validator reads one of the keys, such as a field's former name.
+        if len(kept) > _SUSPECTS_MAX:
+            raise ValueError(
+                f"one of {len(kept)} stored keys that your type does not declare would undo the change; remove the key"
+                " that your validator reads from the znode, or use `set`, which drops them all"
+            )
+        data = encoded.data
+        for key, heirs in kept.items():
+            if with_key := self._add({key: heirs}, new, encoded.value):
+                data = with_key
+            else:
+                self.dropped.add(key)
+        return data
+
+    def _add(self, keys: dict[str, list[tuple[Dump, Any]]], new: Any, meant: Any) -> bytes | None:
+        """Add keys to their objects in `new`, and encode it. Take them out again unless that reads back as `meant`."""
+        for key, heirs in keys.items():
+            for heir, value in heirs:
+                heir[key] = value
+        data = json.dumps(new, ensure_ascii=False).encode()
+        if self._reads_as(data, meant):
+            return data
+        for key, heirs in keys.items():
+            for heir, _ in heirs:
+                del heir[key]
+        return None
+
+    def _reads_as(self, data: bytes, meant: Any) -> bool:
+        try:
+            read = setting_codec.decode(self._kind, data)
+        except Exception:  # noqa: BLE001 - A user's validator may raise anything.
+            return False
+        # A model with a private attribute, such as a lock, may equal no other.
+        return bool(read == meant or plain_of(read, Mend.ALL) == plain_of(meant, Mend.ALL))
