@@ -264,6 +264,15 @@ def test_a_shield_holds_in_any_task_that_the_body_awaits(outer: Callable, inner:
     assert done == [10, 10, 10]
 
 
+@pytest.mark.parametrize("wrap", WRAPS)
+def test_a_loop_of_shielded_tasks_stops_after_the_current_one(wrap: Callable) -> None:
+    async def work() -> None:
+        for _ in range(5):
+            await wrap(shielded(10, []))
+
+    assert time_to_stop(work) == 10
+
+
 @pytest.mark.parametrize("together", [grouped, gathered])
 @pytest.mark.parametrize("is_handover", [False, True])
 def test_a_shield_is_awaited_but_keeps_no_other_task_at_work(together: Callable, is_handover: bool) -> None:

@@ -197,8 +197,8 @@ class AsyncioBody:
                     self._cancel(child)
                 asyncio_tasks.call_before_next_step(task, partial(self._end_wait, task))
 
-    def _end_wait(self, task: Task, has_failed: bool) -> None:
-        if has_failed:  # A cancellation would replace the error, so the task gets the error first.
+    def _end_wait(self, task: Task) -> None:
+        if asyncio_tasks.must_take_outcome(task):
             task.get_loop().call_soon(self._resume, task, self._cancel)
         else:
             self._resume(task, self._deliver)

@@ -77,19 +77,34 @@ def call_after_next_step(task: Task, function: Callable[[], object]) -> None:
         waiter.add_done_callback(lambda _: function())
 
 
-def call_before_next_step(task: Task, function: Callable[[bool], object]) -> None:
-    """Call `function` when the task's wait is over, before the task runs. Its argument says if the wait has failed."""
+def call_before_next_step(task: Task, function: Callable[[], object]) -> None:
+    """Call `function` when the task's wait is over, before the task runs."""
     waiter = _waiter_of(task)
     if waiter is None or waiter.done():
-        function(False)
+        function()
         return
     # A future calls back in order, and one of the earlier callbacks runs the task.
     earlier = list(waiter._callbacks or ())
     for callback, _ in earlier:
         waiter.remove_done_callback(callback)
-    waiter.add_done_callback(lambda done: function(not done.cancelled() and isinstance(done.exception(), Exception)))
+    waiter.add_done_callback(lambda _: function())
     for callback, context in earlier:
         waiter.add_done_callback(callback, context=context)
+
+
+def must_take_outcome(task: Task) -> bool:
+    """Return whether a task whose wait has just ended has to run before it is cancelled.
+
+    A cancellation would replace the wait's error. And Python 3.11's `wait_for` swallows one if it has a result.
+    """
+    waiter = _waiter_of(task)
+    if waiter is not None and _has_outcome(waiter) and isinstance(waiter.exception(), Exception):
+        return True
+    return any(_has_outcome(variables.get("fut")) for variables in _variables_in_asyncio(task))
+
+
+def _has_outcome(future: object) -> bool:
+    return isinstance(future, asyncio.Future) and future.done() and not future.cancelled()
 
 
 def _waiter_of(task: Task) -> asyncio.Future[Any] | None:
