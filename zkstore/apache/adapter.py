@@ -109,23 +109,38 @@ class LeaderAdapter:
         self.is_exact = False
         self.barrier_zxid: int | None = None
         self.probe_replies = 0
+
         self._packets = PacketStream(PACKET_BYTES_MAX)
         self._snapshot: SnapshotStream | None = None
-        self._held: deque[Packet] | None = None
+        self._held: deque[Packet] | None = None  # the packets that arrive while the learner installs a snapshot
+        self._proposed: deque[bytes] = deque()  # the proposals that wait for their commit
+
+        # The progress of the synchronisation.
         self._join: messages.Join | None = None
-        self._position: tuple[int, int] = (0, 0)  # the end of the learner's log, including all that it was sent
         self._joined_zxid = 0
-        self._has_joined = self._has_sent_new_leader = self._is_adopted = self._is_up_to_date = self._serves = False
-        self._proposed: deque[bytes] = deque()
+        self._has_joined = False
+        self._has_sent_new_leader = False
+        self._is_adopted = False
+        self._is_up_to_date = False
+        self._serves = False
+
+        # The tree of a received snapshot and its zxid. Txns are applied to this tree until UPTODATE.
         self._tree: ApacheTree | None = None
         self._zxid = 0
+
+        # The end of the learner's log, including all segments that the learner was sent.
+        self._end_zxid = 0
+        self._end_crc = 0
+
+        # The open segment: the txns that have not been sent to the learner yet.
         self._open: list[Txn] = []
         self._first_zxid = 0
         self._open_bytes = 0
+
         self._requests = ForwardedRequests(replica)
         self._owned = SessionEphemerals(replica)
         self._uncommitted = CommitTracker()
-        self._pings: deque[int | None] = deque()
+        self._pings: deque[int | None] = deque()  # None stands for a ping that did not come from the leader.
         self._send(packets.FOLLOWER_INFO if follows else packets.OBSERVER_INFO, 0, packets.learner_info(server_id))
 
     def _send(self, kind: int, zxid: int, data: bytes | None = None) -> None:
@@ -170,8 +185,10 @@ class LeaderAdapter:
             if self._snapshot is not None:
                 if not self._snapshot.feed(data):
                     return
-                self._tree, data = self._snapshot.tree, self._snapshot.rest
+                self._tree = self._snapshot.tree
+                data = self._snapshot.rest
                 self._snapshot = None
+
             self._packets.feed(data)
             while (packet := self._packets.take()) is not None:
                 self._receive(packet)
@@ -181,6 +198,7 @@ class LeaderAdapter:
                     break
             else:
                 break
+
         self._seal()
         self._send_commit()
 
@@ -197,7 +215,8 @@ class LeaderAdapter:
             self._dispatch(packet)
 
     def _dispatch(self, packet: Packet) -> None:
-        kind, data = packet.kind, packet.data or b""
+        kind = packet.kind
+        data = packet.data or b""
         if kind == packets.INFORM:
             self._inform(packet.zxid, data)
         elif kind == packets.PROPOSAL and self._follows and self._tree is None:
@@ -209,18 +228,28 @@ class LeaderAdapter:
         elif kind in (packets.COMMIT, packets.COMMIT_AND_ACTIVATE):
             self._commit(packet.zxid)
         elif kind == packets.INFORM_AND_ACTIVATE:
-            self._inform(packet.zxid, data[8:])
+            self._inform(packet.zxid, data[8:])  # The txn follows the id of the designated leader.
         elif kind == packets.SYNC:
             self._seal()  # Everything committed before the sync was sent before this reply.
-            self.to_learner.append(self._requests.synced(min(self._position[0], self.committed_zxid)))
+            self.to_learner.append(self._requests.synced(min(self._end_zxid, self.committed_zxid)))
         elif kind == packets.REVALIDATE:
-            reply = self._requests.revalidated(data)
-            if reply is not None:
-                self.to_learner.append(reply)
-            elif not self._requests.is_barrier_pending:
-                self._seal()
-                self.barrier_zxid = self._position[0]
-        elif kind == packets.LEADER_INFO and not self.epoch:
+            self._on_revalidated(data)
+        else:
+            self._synchronise(packet)
+
+    def _on_revalidated(self, data: bytes) -> None:
+        """Handle the leader's reply to a session's revalidation, or to a barrier."""
+        reply = self._requests.revalidated(data)
+        if reply is not None:
+            self.to_learner.append(reply)
+        elif not self._requests.is_barrier_pending:
+            self._seal()
+            self.barrier_zxid = self._end_zxid
+
+    def _synchronise(self, packet: Packet) -> None:
+        """Handle a step of the synchronisation, from LEADERINFO to UPTODATE. Other packets are ignored."""
+        kind = packet.kind
+        if kind == packets.LEADER_INFO and not self.epoch:
             self.epoch = epoch_of(packet.zxid)
             self._send_new_epoch()
         elif kind in (packets.SNAP, packets.TRUNC) and packet.zxid < self._keeps_zxid(self.epoch):
@@ -228,28 +257,32 @@ class LeaderAdapter:
         elif kind == packets.SNAP:
             self._zxid = packet.zxid
         elif kind == packets.TRUNC:
-            # The leader's log may have a gap after a snapshot. A snapshot will show if it is another ensemble's.
+            # The leader's log may have a gap after a snapshot. Its tree will show if it belongs to another ensemble.
             raise ProtocolError(
                 f"the leader asks this server to drop the txns after {packet.zxid:#x}, but all up to"
-                f" {self._position[0]:#x} was committed here"
+                f" {self._end_zxid:#x} was committed here"
             )
         elif kind == packets.NEW_LEADER:
-            self.members = data
-            if re.search(rb"(?m)^server\.%d=[^;\n]*:participant" % self._server_id, data):
-                raise ServerIdTakenError(f"server {self._server_id} is a voter of the ensemble, and has our id")
-            self._send(packets.ACK, self.epoch << 32)
-            self._uncommitted.may_confirm = True
-            if self._tree is None:
-                self._seal()
-                self._send_new_leader()
-                self._confirm(self._uncommitted.take_confirmed())
-            else:
-                self._confirm(self._uncommitted.take_all())
+            self._on_new_leader(packet.data or b"")
         elif kind == packets.UP_TO_DATE:
             self._send(packets.ACK, self.epoch << 32)
             self._is_up_to_date = True
             self._publish_snapshot()
             self._serve()
+
+    def _on_new_leader(self, members: bytes) -> None:
+        self.members = members
+        if re.search(rb"(?m)^server\.%d=[^;\n]*:participant" % self._server_id, members):
+            raise ServerIdTakenError(f"server {self._server_id} is a voter of the ensemble, and has our id")
+
+        self._send(packets.ACK, self.epoch << 32)
+        self._uncommitted.may_confirm = True
+        if self._tree is None:
+            self._seal()
+            self._send_new_leader()
+            self._confirm(self._uncommitted.take_confirmed())
+        else:
+            self._confirm(self._uncommitted.take_all())
 
     def _ping(self, zxid: int) -> None:
         """Pass a ping to the learner once it has the whole history, because it knows which sessions were active."""
@@ -300,21 +333,24 @@ class LeaderAdapter:
     def _newest_zxid(self) -> int:
         if self._tree is not None:
             return self._zxid
-        return self._first_zxid + len(self._open) - 1 if self._open else self._position[0]
+        return self._first_zxid + len(self._open) - 1 if self._open else self._end_zxid
 
     def _learn(self, data: bytes) -> None:
         """Add a committed or proposed txn to the incoming snapshot, or else to the open segment."""
         if self._tree is not None:
             self._zxid = translation.replay(self._tree, self._zxid, data)
             return
+
         translated = translation.translate(data)
-        zxid, newest = translated.zxid, self._newest_zxid
+        zxid = translated.zxid
+        newest = self._newest_zxid
         if zxid <= newest:
             return
         if zxid != newest + 1:
             if epoch_of(zxid) <= epoch_of(newest) or counter_of(zxid) != 1:
                 raise ProtocolError(f"the leader sends txn {zxid:#x} after {newest:#x}: some are missing")
             self._seal()
+
         if not self._open:
             self._first_zxid = zxid
         if self._requests.are_open:
@@ -324,6 +360,7 @@ class LeaderAdapter:
         txn = translated.txn
         self._open.append(txn if type(txn) is SetDataTxn else self._owned.learned(translated))
         self._open_bytes += len(data)
+
         is_full = len(self._open) >= limits.SEGMENT_TXNS_MAX or self._open_bytes >= limits.SEGMENT_BYTES_MAX
         if is_full or self.is_exact:
             self._seal()
@@ -332,26 +369,30 @@ class LeaderAdapter:
         """Send the collected txns to the learner as one segment."""
         if not self._open:
             return
-        tree, (zxid, crc) = self._replica.tree, self._position
+        tree = self._replica.tree
         if epoch_of(self._first_zxid) == self.epoch:
             self._send_new_leader()
+
         segment = segments.encode(
             self._open,
-            prev_zxid=zxid,
+            prev_zxid=self._end_zxid,
             first_zxid=self._first_zxid,
             digest_zxid=tree.zxid,
             digest=tree.digest,
-            prev_crc=crc,
+            prev_crc=self._end_crc,
             notes=self._requests.take_notes(),
         )
         self._requests.logged(len(segment.data))
-        self._position = segment.last_zxid, segment.crc
+        self._end_zxid = segment.last_zxid
+        self._end_crc = segment.crc
         self._uncommitted.sealed(segment.last_zxid)
+
         committed_zxid = self._uncommitted.take_committed() if self._serves else 0
         self.to_learner.append(
             messages.Propose(messages.PROPOSE, segment.data, committed_zxid, self._requests.take_claims())
         )
-        self._open, self._open_bytes = [], 0
+        self._open = []
+        self._open_bytes = 0
 
     def _send_commit(self) -> None:
         """Tell the learner which of its segments are committed."""
@@ -371,7 +412,7 @@ class LeaderAdapter:
         """Send NewLeader once. It must precede the txns of the leader's own epoch."""
         if not self._has_sent_new_leader:
             self._has_sent_new_leader = True
-            self.to_learner.append(messages.NewLeader(messages.NEW_LEADER, self.epoch, *self._position))
+            self.to_learner.append(messages.NewLeader(messages.NEW_LEADER, self.epoch, self._end_zxid, self._end_crc))
 
     def _serve(self) -> None:
         """Send UpToDate, once the leader has sent UPTODATE and the learner has adopted the epoch."""
@@ -418,12 +459,15 @@ class LeaderAdapter:
 
     def _on_position(self, zxid: int, crc: int) -> None:
         """Handle the learner's report of where its log ends: truncate it, ask the leader for more, or resume."""
-        self._position = zxid, crc
+        self._end_zxid = zxid
+        self._end_crc = crc
         self._joined_zxid = zxid
         self._uncommitted.begin(zxid)
         committed_zxid = max(self._replica.tree.zxid, self._keeps_zxid(self.epoch))
-        if self._has_joined:
-            held, self._held = self._held or deque(), None
+
+        if self._has_joined:  # The learner has installed a snapshot, and can now take what arrived meanwhile.
+            held = self._held or deque()
+            self._held = None
             self._send_new_leader()
             if self._follows:
                 proposed, self._proposed = self._proposed, deque()

@@ -25,8 +25,8 @@ from zkstore.model.tree import READ_ONLY_ACL, RecordTotals, SessionRecord
 EXPORT_SKIPPED_EPOCHS: Final = 100_000
 """How far an export's epoch is ahead of its source's.
 
-Elections after the export show clients higher zxids, and Apache refuses a client that has seen more than it has. The
-gap also tells Apache's servers that run on an export from those that run on their data of before a takeover.
+Elections after the export show clients higher zxids, and an Apache server refuses a client that has seen a higher zxid
+than its own. The gap also shows whether an Apache server runs on an export, or on its own data from before a takeover.
 """
 
 _NO_MEMBERS: Final = Struct(">q40xi16x")  # key of the ACL, aversion
@@ -59,22 +59,28 @@ def clean_up(tree: ApacheTree, zxid: int) -> CleanUpResult:
     orphans = tree.orphans()
     for path in orphans:
         tree.delete(zxid, path)
+
     for path in (b"/zookeeper", QUOTA_ROOT):
         if path not in tree.nodes:
             tree.load(path, bytes(4) + OPEN_ACL_KEY.to_bytes(8, "big", signed=True) + bytes(STAT_BYTES - 8))
+
     old_members = tree.nodes.get(CONFIG, b"")[4:-STAT_BYTES]
     if old_members or CONFIG not in tree.nodes:
         if CONFIG in tree.nodes:
             tree.remove(CONFIG)
         tree.load(CONFIG, bytes(4) + _NO_MEMBERS.pack(tree.acl_key(READ_ONLY_ACL), -1))
+
     count_quotas(tree)
     return CleanUpResult(orphans, old_members)
 
 
 def count_quotas(tree: ApacheTree) -> None:
     """Recompute quota usage. A snapshot's values are from an arbitrary point in time, and txns do not update them."""
-    above = tree.nodes.get(QUOTA_ROOT)
-    if above is None or not split(above)[1].created:
+    quota_root = tree.nodes.get(QUOTA_ROOT)
+    if quota_root is None:
+        return
+    _, stat = split(quota_root)
+    if not stat.created:  # No quota has ever been set.
         return
     for stats_path, text in quota_usage(tree.nodes).items():
         tree.rewrite(stats_path, text)
@@ -87,21 +93,19 @@ def quota_usage(nodes: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
         for path in nodes
         if path.startswith(QUOTA_ROOT) and path.endswith(LIMITS_NAME)
     }
-    used = {path: [0, 0] for path in governed if path and QUOTA_ROOT + path + STATS_NAME in nodes}
-    if not used:
+    counts = {path: 0 for path in governed if path and QUOTA_ROOT + path + STATS_NAME in nodes}
+    if not counts:
         return {}
+
+    data_bytes = dict.fromkeys(counts, 0)
     for path, raw in nodes.items():
         above = path
         while above:
-            usage = used.get(above)
-            if usage is not None:
-                usage[0] += 1
-                usage[1] += max(int.from_bytes(raw[:4], "big", signed=True), 0)
+            if above in counts:
+                counts[above] += 1
+                data_bytes[above] += max(int.from_bytes(raw[:4], "big", signed=True), 0)
             above = above.rpartition(b"/")[0]
-    return {
-        QUOTA_ROOT + path + STATS_NAME: quotas.usage_text(count, data_bytes)
-        for path, (count, data_bytes) in used.items()
-    }
+    return {QUOTA_ROOT + path + STATS_NAME: quotas.usage_text(counts[path], data_bytes[path]) for path in counts}
 
 
 class Converted(NamedTuple):
@@ -126,26 +130,34 @@ def convert(tree: ApacheTree) -> Converted:
     Raises DamageError for a znode without a parent, or with an ACL that is missing from the files.
     """
     paths = sorted(tree.nodes)
-    paths[0] = ROOT
+    paths[0] = ROOT  # Apache's path for the root is b"", which sorts first.
     families = ChildIndexBuilder()
     for at in range(0, len(paths), _SLICE):
         families.add(paths[at : at + _SLICE])
     families.finish()
     children = families.children
+
     missing = next((parent for parent in children if parent != ROOT and parent not in tree.nodes), None)
     if missing is not None:
         raise DamageError(f"there are children of {missing[:80]!r}, which does not exist")
+
     counts = {path: len(each) for path, each in children.items()}
     counts[ROOT] -= 1  # the root is not its own child
+
+    # A raw znode does not hold its number of children, so the record of every parent must be rebuilt.
     tree.set_apart(b"")
     for path in counts.keys() - tree.odd - {ROOT}:
         tree.set_apart(path)
+
     nodes, tree.nodes = tree.nodes, {}
-    odd, tree.odd = sorted(tree.odd), set()
+    odd = sorted(tree.odd)
+    tree.odd = set()
     nodes[ROOT] = nodes.pop(b"")
     odd[0] = ROOT
+
     extras: dict[int, bytes] = {OPEN_ACL_KEY: b""}
-    digest, data_bytes = tree.plain_digest, tree.plain_bytes
+    digest = tree.plain_digest
+    data_bytes = tree.plain_bytes
     for path in odd:
         nodes[path] = record = _record(tree, path, nodes[path], counts.get(path, 0), extras)
         digest += digest_of(path, record)
@@ -168,11 +180,14 @@ def records(tree: ApacheTree, progress: Callable[[str], None]) -> Iterator[tuple
 def _record(tree: ApacheTree, path: bytes, raw: bytes, count: int, extras_cache: dict[int, bytes]) -> bytes:
     """Build the record of a znode with `count` children. `extras_cache` is keyed by ACL key."""
     content, stat = split(raw)
-    key, owner, has_overflowed = stat.acl_key, stat.owner, stat.created < 0
+    key = stat.acl_key
+    owner = stat.owner
+    has_overflowed = stat.created < 0
     shown_owner = owner if owner and not is_stored_only(owner) else 0
-    shown = STAT.pack(
-        *stat[:5], wrap32(2 * stat.created - count), stat.aversion, shown_owner, len(content) - 4, count, stat.pzxid
-    )
+    cversion = wrap32(2 * stat.created - count)
+    unchanged = stat[:5]  # czxid, mzxid, ctime, mtime and version
+    shown = STAT.pack(*unchanged, cversion, stat.aversion, shown_owner, len(content) - 4, count, stat.pzxid)
+
     extras = extras_cache.get(key)
     if extras is None or owner or has_overflowed:
         extras = _extras(tree, path, key, owner, shown_owner, has_overflowed=has_overflowed)
@@ -206,6 +221,6 @@ def password_of(session_id: int) -> bytes:
     state = (session_id ^ _PASSWORD_SEED ^ _RANDOM_FACTOR) & _RANDOM_MASK
     password = b""
     while len(password) < PASSWORD_BYTES:
-        state = state * _RANDOM_FACTOR + 0xB & _RANDOM_MASK
+        state = (state * _RANDOM_FACTOR + 0xB) & _RANDOM_MASK
         password += (state >> 16).to_bytes(4, "little")
     return password

@@ -23,11 +23,12 @@ class ConvertedSnapshot:
     """
 
     def __init__(self, arriving: ReceivedSnapshot) -> None:
-        theirs, zxid = arriving
-        conversion.count_quotas(theirs)  # Txns do not carry quota usage, so each server computes it.
-        sessions = conversion.sessions(theirs)
-        records, self._paths, children, sums = conversion.convert(theirs)
+        apache_tree, zxid = arriving
+        conversion.count_quotas(apache_tree)  # Txns do not carry quota usage, so each server computes it.
+        sessions = conversion.sessions(apache_tree)
+        records, self._paths, children, sums = conversion.convert(apache_tree)
         self.tree = tree = Tree.of(records, children, sums, sessions, zxid)
+
         # Derive the CRC as an import does, so that equal trees at equal zxids continue as the same log.
         crc = crc32(tree.digest.to_bytes(8, "big")) if zxid else 0
         self.begin = SnapshotBegin(SNAPSHOT_BEGIN, zxid, crc, tree.digest)

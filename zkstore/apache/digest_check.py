@@ -22,7 +22,7 @@ from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, MultiTxn, 
 from zkstore.replica.state import ReplicaState
 
 _EXPECTED_MAX: Final = 1 << 20
-"""More txns than this are never in flight. Any excess digests belong to txns that a later leader discarded."""
+"""There are never this many txns in flight. Any excess digests belong to txns that a later leader discarded."""
 
 
 _KEPT_EVERY_TXNS: Final = 128
@@ -32,9 +32,9 @@ _KEPT_MAX: Final = 1024
 _UNCOUNTED: Final = b"/zookeeper/"
 
 # Offsets from the end of a Stat: ctime and mtime at 52, cversion at 32, numChildren at 12, pzxid at 8.
-_COUNTS: Final = Struct(">i16xi")
-_CREATED: Final = Struct(">20si4sq")
-_KEPT: Final = Struct(">20s4x4sq")
+_COUNTS: Final = Struct(">i16xi")  # cversion, numChildren
+_CREATED: Final = Struct(">20si4sq")  # ctime to version, children created, aversion, owner
+_KEPT: Final = Struct(">20s4x4sq")  # ctime to version, aversion, owner
 
 
 class Difference(NamedTuple):
@@ -81,7 +81,8 @@ class DigestCheck:
 
     def after(self, zxid: int, txn: Txn) -> None:
         """Compare the digests after a txn. A mismatch is reported once, and not again for every later txn."""
-        found, expected = self._digest.after(txn), self._expected.pop(zxid, None)
+        found = self._digest.after(txn)
+        expected = self._expected.pop(zxid, None)
         if not zxid % _KEPT_EVERY_TXNS:  # the same interval as Apache's, so that operators can compare them
             self.digests.append((zxid, found))
         if expected is None:
@@ -112,15 +113,18 @@ class ApacheDigest:
 
     def after(self, txn: Txn) -> int:
         """Add the znodes that the txn has changed, and return the new digest."""
-        self.value = self.value + self._sum(_touched(txn)) & DIGEST_MASK
+        self.value = (self.value + self._sum(_touched(txn))) & DIGEST_MASK
         return self.value
 
     def _sum(self, paths: Iterable[bytes]) -> int:
-        records, special, total = self._tree.records, self._tree.special, 0
+        records = self._tree.records
+        special = self._tree.special
+        total = 0
         for path in paths:
             record = records.get(path)
             if record is None or path.startswith(_UNCOUNTED):
                 continue
+
             (length,) = unpack_int32(record)
             end = IMAGE_OVERHEAD + length if length > 0 else IMAGE_OVERHEAD
             cversion, num_children = _COUNTS.unpack_from(record, end - 32)
@@ -128,13 +132,18 @@ class ApacheDigest:
                 fields = record[end - 52 : end - 16]
             else:
                 times, aversion, owner = _KEPT.unpack_from(record, end - 52)
-                extras, has_overflowed = special.get(path), False
+                extras = special.get(path)
+                has_overflowed = False
                 if extras is not None:
-                    owner, has_overflowed = extras.owner, extras.has_overflowed
+                    owner = extras.owner
+                    has_overflowed = extras.has_overflowed
                 created = children_created(cversion, num_children, has_overflowed=has_overflowed)
                 fields = _CREATED.pack(times, created, aversion, owner)
+
             crc = crc32(path if path != ROOT else b"")
-            total += crc32(fields, crc32(record[end - 8 : end], crc32(record[4 : end - 52], crc)))
+            crc = crc32(record[4 : end - 52], crc)  # the data, czxid and mzxid
+            crc = crc32(record[end - 8 : end], crc)  # pzxid
+            total += crc32(fields, crc)
         return total
 
 

@@ -35,7 +35,7 @@ from zkstore.replica.state import ReplicaState
 _SYNC_ROOT: Final = b"\0\0\0\1/"
 _NO_SESSION: Final = 0
 PROBE_SESSION: Final = 1
-"""The session that the probes of `lag` revalidate. No real one has this id, because ids contain the time."""
+"""The session id that the probes of `lag` revalidate. No real session has it, because real ids contain the time."""
 
 
 _DECODERS: Final[dict[int, Callable[[Reader], object]]] = {
@@ -95,6 +95,7 @@ class ForwardedRequests:
         if (forward.session_id, forward.xid) != (translated.session_id, translated.cxid):
             return
         self._forwarded.popleft()
+
         code, body = 0, b""
         if isinstance(translated.txn, ErrorTxn):
             code = translated.txn.code
@@ -103,17 +104,19 @@ class ForwardedRequests:
                 code = MarshallingError.code
             elif forward.opcode == Opcode.MULTI and (codes := failed_codes(data)):
                 code, body = 0, b"".join(map(encode_error, codes)) + TERMINATOR
+
         self._claims.append((index, forward.ticket, code, body))
         identities = tuple(starmap(Identity, forward.identities))
         self._origins.record(translated.zxid, forward.session_id, identities, forward.port)
 
     def take_claims(self) -> tuple[Claim, ...]:
         """Remove and return the claims for the segment that is about to be sealed."""
-        claims, self._claims = tuple(self._claims), []
+        claims = tuple(self._claims)
+        self._claims = []
         return claims
 
     def take_notes(self) -> list[OriginNote] | tuple[()]:
-        """Remove and return the origin notes for that segment."""
+        """Remove and return the origin notes for the segment that is about to be sealed."""
         return self._origins.take_records() if self._origins.notes else ()
 
     def logged(self, size: int) -> None:
@@ -159,9 +162,9 @@ class ForwardedRequests:
         request = self._revalidating.popleft() if self._revalidating else None
         if session_id != (_NO_SESSION if request is None else request.session_id):
             raise ProtocolError(f"the leader revalidated session {hex_text(session_id)}, which was not requested")
-        return (
-            None if request is None else Revalidated(REVALIDATED, request.ticket, request.timeout_ms if is_valid else 0)
-        )
+        if request is None:
+            return None
+        return Revalidated(REVALIDATED, request.ticket, request.timeout_ms if is_valid else 0)
 
 
 def _request(forward: Forward) -> Packet:

@@ -87,6 +87,7 @@ class PacketStream:
         Raises PeerMessageError as soon as an invalid length arrives.
         """
         window = self._window
+        # `end` is how far the packet is known to extend. Once that much has arrived, parsing starts again.
         end = window.at + _HEAD.size
         while end <= len(window.data) or window.has(end - window.at):
             data, at = window.data, window.at
@@ -95,16 +96,19 @@ class PacketStream:
                 raise PeerMessageError(
                     f"a packet of kind {kind} cannot have {length:,} bytes of data; {self._bytes_max:,} are allowed"
                 )
+
             start = at + _HEAD.size
             stop = start + length if length > 0 else start
             end = stop + 4
             if end > len(data):
                 continue
+
             identities = None
             if data[stop:end] != jute.NULL:
                 identities, end = self._identities(data, stop)
                 if identities is None:
                     continue
+
             window.at = end
             return Packet(kind, zxid, None if length < 0 else data[start:stop], identities)
         return None
@@ -119,6 +123,7 @@ class PacketStream:
         end_max = at + 4 + self._bytes_max
         if not 0 <= count <= self._bytes_max // 8:
             raise PeerMessageError(f"a packet cannot name {count:,} identities")
+
         at += 4
         texts: list[str] = []
         while len(texts) < 2 * count:
@@ -154,7 +159,10 @@ def revalidation(session_id: int, timeout_ms: int) -> bytes:
 
 
 def touched_sessions(sessions: Iterable[tuple[int, int]]) -> bytes:
-    """Encode a PING reply's payload, never null: each session active since the last one, with its timeout in ms."""
+    """Encode a PING reply's payload: the id and timeout in ms of each session that was active since the last reply.
+
+    The payload may be empty, but must not be null.
+    """
     return b"".join([_SESSION.pack(*session) for session in sessions])
 
 

@@ -48,7 +48,8 @@ class QuorumAuth:
             end = _HEAD.size + max(length, 0)
             if len(self._data) < end:
                 return
-            token, self._data = self._data[_HEAD.size : end], self._data[end:]
+            token = self._data[_HEAD.size : end]
+            self._data = self._data[end:]
             self._step(status, token)
         if self.is_done:
             self.rest, self._data = self._data, b""
@@ -56,18 +57,17 @@ class QuorumAuth:
     def _step(self, status: int, token: bytes) -> None:
         if status == _IN_PROGRESS:
             try:
-                said, self._expected = digest_md5.respond(*self._credentials, token, _DIGEST_URI, self._nonce)
+                response, self._expected = digest_md5.respond(*self._credentials, token, _DIGEST_URI, self._nonce)
             except AuthFailedError as error:
                 raise PeerMessageError(
                     "the leader's challenge is not DIGEST-MD5, the only mechanism that an observer speaks"
                 ) from error
-            self.outgoing += _packet(said)
+            self.outgoing += _packet(response)
         elif status == _SUCCESS and token == self._expected:
             self.is_done = True
         else:
-            raise PeerMessageError(
-                f"the leader does not let {self._credentials[0]!r} in: check zkstore.observeUser and its password"
-            )
+            user, _ = self._credentials
+            raise PeerMessageError(f"the leader does not let {user!r} in: check zkstore.observeUser and its password")
 
 
 def _packet(token: bytes) -> bytes:

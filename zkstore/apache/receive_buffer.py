@@ -23,16 +23,23 @@ class ReceiveBuffer:
         self._later_bytes += len(data)
 
     def has(self, count: int) -> bool:
-        """Return whether `count` more bytes have arrived, and if so put them in `data[at:]`. Both may change."""
+        """Return whether `count` more bytes have arrived, and if so put them in `data[at:]`.
+
+        This may change both `data` and `at`.
+        """
         missing = count - len(self.data) + self.at
         if missing > 0:
             if missing > self._later_bytes:
                 return False
-            self.data, self.at = self.rest(), 0
+            self.data = self.rest()
+            self.at = 0
         return True
 
     def rest(self) -> bytes:
         """Remove and return all unread bytes."""
         rest = b"".join([self.data[self.at :], *self._later])
-        self.data, self.at, self._later, self._later_bytes = b"", 0, [], 0
+        self.data = b""
+        self.at = 0
+        self._later = []
+        self._later_bytes = 0
         return rest

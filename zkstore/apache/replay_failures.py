@@ -16,7 +16,7 @@ from zkstore.model.paths import ancestors
 from zkstore.model.quota_paths import LIMITS_NAME, QUOTA_ROOT, STATS_NAME
 
 ROOT_LIMITS: Final = QUOTA_ROOT + LIMITS_NAME
-"""A quota on the root. Apache logs its creation, but can neither apply that nor load a snapshot that has it."""
+"""A quota on the root. Apache logs its creation, but can neither apply that txn nor load a snapshot with the quota."""
 
 _LONG: Final = re.compile(rb"[+-]?[0-9]{1,18}")
 
@@ -32,14 +32,14 @@ class AclCache:
     """Apache's ReferenceCountedACLCache, with the key of each znode.
 
     Attributes:
-        failure: the first lookup of a missing key. It stops the releases that check ACLs for watches.
+        failure: the first lookup of a missing key. It stops those Apache releases that check ACLs for watches.
     """
 
     def __init__(self, tree: ApacheTree, *, renews: bool) -> None:
-        """If it `renews`, a create gives its ACL to a znode that exists already."""
+        """With `renews`, replaying the create of a znode that exists already replaces that znode's ACL."""
         self.failure: Failure | None = None
         self._renews = renews
-        self._keys = {path: split(raw)[1].acl_key for path, raw in tree.nodes.items()}
+        self._keys = {path: _acl_key(raw) for path, raw in tree.nodes.items()}
         self._uses = Counter(key for key in self._keys.values() if key in tree.acls and key != OPEN_ACL_KEY)
         self._acls = {key: tree.acls[key] for key in self._uses}
         self._by_acl = {acl: key for key, acl in self._acls.items()}
@@ -51,25 +51,29 @@ class AclCache:
             self.failure = Failure(f"Failed to fetch acls for {key}", path)
 
     def assign(self, path: bytes, acl: tuple[Acl, ...]) -> None:
-        if (key := self._by_acl.get(acl)) is None:
-            key = self._last_key = self._last_key + 1
-            self._acls[key], self._by_acl[acl] = acl, key
+        key = self._by_acl.get(acl)
+        if key is None:
+            self._last_key += 1
+            key = self._last_key
+            self._acls[key] = acl
+            self._by_acl[acl] = key
         self._uses[key] += 1
         if self._renews or path not in self._keys:
             self._keys[path] = key
 
     def release(self, path: bytes) -> None:
-        if (key := self._keys.pop(path)) in self._acls:
+        key = self._keys.pop(path)
+        if key in self._acls:
             self._uses[key] -= 1
             if self._uses[key] <= 0:
                 self._by_acl.pop(self._acls.pop(key), None)
 
     def wrong_paths(self, tree: ApacheTree) -> list[bytes]:
-        """Return the znodes that are left without an ACL, or with another one than in `tree`, which is right."""
+        """Return the znodes whose ACL is missing from this cache, or differs from the correct ACL in `tree`."""
         return [
             path
             for path, key in self._keys.items()
-            if key != OPEN_ACL_KEY and self._acls.get(key, ()) != tree.acls.get(split(tree.nodes[path])[1].acl_key)
+            if key != OPEN_ACL_KEY and self._acls.get(key, ()) != tree.acls.get(_acl_key(tree.nodes[path]))
         ]
 
 
@@ -77,14 +81,15 @@ class WatchedTree(ApacheTree):
     """A tree that notes where Apache would fail. Load a snapshot into it, call `begin`, and apply the txns.
 
     Attributes:
-        caches: the ACL cache before Apache 3.8.5 and 3.9.4, and since.
-        quota_failure: the first one, which stops every release.
+        caches: two ACL caches. The first behaves like Apache before 3.8.5 and 3.9.4, the second like Apache since.
+        quota_failure: the first failure in the quota accounting. It stops every Apache release.
     """
 
     def begin(self) -> None:
         self.caches = AclCache(self, renews=False), AclCache(self, renews=True)
         self.quota_failure: Failure | None = None
-        self._bad_usage: dict[bytes, str] = {}  # by the path of a stats znode; loading recomputes them all
+        # The exception that each stats znode's data would cause. Apache recomputes that data when it loads a snapshot.
+        self._bad_usage: dict[bytes, str] = {}
         self._check_quota(b"")
 
     def create(
@@ -97,7 +102,8 @@ class WatchedTree(ApacheTree):
         owner: int,
         parent_cversion: int,
     ) -> None:
-        parent, is_new = path.rpartition(b"/")[0], path not in self.nodes
+        parent = path.rpartition(b"/")[0]
+        is_new = path not in self.nodes
         if parent not in self.nodes:
             return
         for cache in self.caches:
@@ -109,7 +115,8 @@ class WatchedTree(ApacheTree):
             self._check_quota(path)
 
     def delete(self, zxid: int, path: bytes) -> None:
-        if path and path in self.nodes and (parent := path.rpartition(b"/")[0]) in self.nodes:
+        parent = path.rpartition(b"/")[0]
+        if path and path in self.nodes and parent in self.nodes:
             for cache in self.caches:
                 cache.look_up(path)
                 cache.release(path)
@@ -127,19 +134,30 @@ class WatchedTree(ApacheTree):
         super().set_data(zxid, time_ms, path, data, version)
 
     def set_acl(self, path: bytes, acl: tuple[Acl, ...], aversion: int) -> None:
-        for cache in self.caches if path in self.nodes else ():
-            cache.release(path)
-            cache.assign(path, acl)
+        if path in self.nodes:
+            for cache in self.caches:
+                cache.release(path)
+                cache.assign(path, acl)
         super().set_acl(path, acl, aversion)
 
     def _check_quota(self, path: bytes) -> None:
-        """A write updates the usage of the nearest quota above it."""
+        """Record a failure if Apache cannot update the usage of the nearest quota above `path`, as each write does."""
         if ROOT_LIMITS in self.nodes:
             self.quota_failure = self.quota_failure or Failure("Invalid path:", ROOT_LIMITS)
-        places = [QUOTA_ROOT + each for each in (path, *ancestors(path))] if self._bad_usage and path else []
-        stats = max((each for each in places if each + LIMITS_NAME in self.nodes), key=len, default=b"") + STATS_NAME
-        if stats in self.nodes and (message := self._bad_usage.get(stats)):
-            self.quota_failure = self.quota_failure or Failure(message, stats)
+        if not self._bad_usage or not path:
+            return
+
+        candidates = [QUOTA_ROOT + each for each in (path, *ancestors(path))]
+        quotas = [each for each in candidates if each + LIMITS_NAME in self.nodes]
+        stats_path = max(quotas, key=len, default=b"") + STATS_NAME
+        message = self._bad_usage.get(stats_path)
+        if message and stats_path in self.nodes:
+            self.quota_failure = self.quota_failure or Failure(message, stats_path)
+
+
+def _acl_key(raw: bytes) -> int:
+    _, stat = split(raw)
+    return stat.acl_key
 
 
 def _usage_error(data: bytes | None) -> str:
@@ -147,7 +165,9 @@ def _usage_error(data: bytes | None) -> str:
     if data is None:
         return "java.lang.NullPointerException"
     text = data.rstrip(b",;")
-    for pair in re.split(rb"[,;]+", text) if text else ():
+    if not text:
+        return ""
+    for pair in re.split(rb"[,;]+", text):
         _, *values = pair.rstrip(b"=").split(b"=")
         if not values:
             return "java.lang.ArrayIndexOutOfBoundsException"

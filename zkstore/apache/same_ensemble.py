@@ -11,12 +11,12 @@ from zkstore.apache.tree import split
 from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
 
-_OF_EVERY_SERVER = b"/zookeeper"
+_BUILT_IN_PREFIX = b"/zookeeper"
 
 
 def has_user_znodes(tree: Tree) -> bool:
     """Return whether the tree has any znodes besides the built-in ones."""
-    return any(not path.startswith(_OF_EVERY_SERVER) for path in tree.records if path != ROOT)
+    return any(not path.startswith(_BUILT_IN_PREFIX) for path in tree.records if path != ROOT)
 
 
 def check_same_ensemble(local: Tree, arriving: ReceivedSnapshot, *, is_known: bool = False) -> None:
@@ -30,15 +30,18 @@ def check_same_ensemble(local: Tree, arriving: ReceivedSnapshot, *, is_known: bo
         raise ForeignEnsembleError(f"the leader's tree is at zxid {zxid:#x}, behind this server's {local.zxid:#x}")
     if is_known or not local.zxid:
         return
-    known = 0
+
+    matching_znodes = 0
     for path, raw in remote.nodes.items():
-        _, there = split(raw)
-        if not 0 < there.czxid <= local.zxid:
+        _, remote_stat = split(raw)
+        if not 0 < remote_stat.czxid <= local.zxid:
             continue
-        stat = local.stat(path or ROOT) if (path or ROOT) in local.records else None
-        if stat is None or (stat.czxid, stat.ctime_ms) != (there.czxid, there.ctime_ms):
+        local_path = path or ROOT
+        stat = local.stat(local_path) if local_path in local.records else None
+        if stat is None or (stat.czxid, stat.ctime_ms) != (remote_stat.czxid, remote_stat.ctime_ms):
             name = path.decode(errors="replace")
-            raise ForeignEnsembleError(f"the leader created {name} at {there.czxid:#x}, and this server did not")
-        known += 1
-    if not known and has_user_znodes(local):
+            raise ForeignEnsembleError(f"the leader created {name} at {remote_stat.czxid:#x}, and this server did not")
+        matching_znodes += 1
+
+    if not matching_znodes and has_user_znodes(local):
         raise ForeignEnsembleError(f"the leader has none of the znodes that this server had at {local.zxid:#x}")

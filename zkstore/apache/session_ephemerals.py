@@ -23,10 +23,16 @@ class SessionEphemerals:
 
     def learned(self, translated: Translated) -> Txn:
         """Return the txn to log and apply, with the paths of a closeSession filled in."""
-        zxid, txn = translated.zxid, translated.txn
-        unapplied, applied_zxid = self._unapplied, self._replica.tree.zxid
-        while unapplied and unapplied[0][0] <= applied_zxid:
+        zxid = translated.zxid
+        txn = translated.txn
+        unapplied = self._unapplied
+        applied_zxid = self._replica.tree.zxid
+        while unapplied:
+            oldest_zxid, _, _ = unapplied[0]
+            if oldest_zxid > applied_zxid:
+                break
             unapplied.popleft()
+
         if isinstance(txn, CloseSessionTxn):
             if not translated.lists_paths:
                 txn = txn._replace(paths=self._owned_by(txn.session_id))

@@ -78,17 +78,21 @@ def _read_acls(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> It
                 yield end
                 fields.append(None if length < 0 else window.data[window.at + INT32.size : window.at + end])
                 window.at += end
-            entries.append((perms, fields[0], fields[1]))
+            scheme, name = fields
+            entries.append((perms, scheme, name))
         tree.acls[key] = acl_of(None if count == -1 else tuple(entries))
 
 
 def _read_znodes(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> Iterator[int]:
     """Read the znodes. This is the hot loop, so it accesses the window directly and yields only for more bytes."""
-    load, nodes, unpack = tree.load, tree.nodes, unpack_int32
+    load = tree.load
+    nodes = tree.nodes
+    unpack = unpack_int32
     data, start = window.data, window.at
     last_bytes = 0  # the size of the previous znode
     misses = skips = 0  # Back off after misses: failed searches for uniform runs cost more than they save.
     while True:
+        # `end` is how far the znode at `start` is known to extend. Each length field moves it further.
         path_at = end = start + 4
         if end <= len(data):
             (path_bytes,) = unpack(data, start)
@@ -97,7 +101,7 @@ def _read_znodes(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> 
                 window.at = start
                 raise ProtocolError(f"a path cannot have {path_bytes} bytes")
             end = path_end + 4
-            if path_bytes == 1:
+            if path_bytes == 1:  # The path "/" ends the znodes. With its length, it has 5 bytes.
                 window.at = start
                 yield 5
                 window.at += 5
@@ -115,6 +119,7 @@ def _read_znodes(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> 
                         window.at = start
                         raise ProtocolError(f"the znode {path[:80]!r} comes before its parent")
                     load(path, data[path_end:end])
+
                     before, start = start, end
                     if end - before == last_bytes:  # a uniform run may follow
                         if skips:
@@ -125,6 +130,8 @@ def _read_znodes(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> 
                             skips = (1 << misses) - 1
                     last_bytes = end - before
                     continue
+
+        # The znode is incomplete. Ask for more bytes, and then parse it again.
         window.at = start
         yield end - start
         data, start = window.data, window.at

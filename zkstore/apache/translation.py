@@ -45,17 +45,21 @@ def translate(body: bytes) -> Translated:
 
 def _plain_set(body: bytes) -> Translated | None:
     """Translate the most common txn, a setData with a digest, on a fast path. Return None for any other."""
-    size, path_at = len(body), apache_txns.HEADER_BYTES + INT32.size
+    size = len(body)
+    path_at = apache_txns.HEADER_BYTES + INT32.size
     if size < path_at:
         return None
+
     session_id, cxid, zxid, time_ms, kind = apache_txns.HEADER.unpack_from(body)
     path_end = path_at + unpack_int32(body, apache_txns.HEADER_BYTES)[0]
     if kind != apache_txns.SET_DATA or not path_at + 1 < path_end <= size - INT32.size:
         return None
+
     data_at = path_end + INT32.size
     end = data_at + unpack_int32(body, path_end)[0]
     if end < data_at or end + _SET_END.size != size:
         return None
+
     version, digest_version, digest = _SET_END.unpack_from(body, end)
     if digest_version != apache_txns.DIGEST_VERSION:
         return None
@@ -72,6 +76,7 @@ def _translate(body: bytes) -> Translated:
         digest = apache_txns.apply(collected, header, body)
     except DamageError as error:
         raise _undecodable(error) from error
+
     session_id, cxid, zxid, time_ms, kind = header
     txn: txns.Txn
     if collected.whole is not None:

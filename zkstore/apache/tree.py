@@ -25,7 +25,7 @@ from zkstore.model.stat import STAT_BYTES
 OPEN_ACL_KEY: Final = -1
 
 _STAT: Final = Struct(">qqqqiiiqqq")
-# The ends of a Stat. A replay copies the unchanged fields as bytes, which is much faster than `RawStat._replace`.
+# The last fields of a Stat. A replay copies unchanged fields as bytes, which is much faster than `RawStat._replace`.
 _FROM_MZXID: Final = Struct(">q8sqi32s")  # mzxid, ctime, mtime, version, the rest
 _FROM_CREATED: Final = Struct(">i20sq")  # created, three other fields, pzxid
 _LENGTHS: Final = Struct(">ii")
@@ -44,6 +44,11 @@ class RawStat(NamedTuple):
     It has the layout of zkstore's Stat, so that nearly every raw znode is already a valid record. Two fields differ.
     `created`, the number of children ever created, replaces cversion. The ACL's key replaces dataLength and
     numChildren, except for the open ACL, where they have the values of a childless znode.
+
+    For speed, this module slices most fields out of a raw znode. These are their offsets from its end:
+
+        czxid  mzxid  ctime_ms  mtime_ms  version  created  aversion  owner  acl_or_lengths  pzxid
+        -68    -60    -52       -44       -36      -32      -28       -24    -16             -8
     """
 
     czxid: int
@@ -86,7 +91,8 @@ class ApacheTree:
         self.sessions: dict[int, int] = {}
         self.digest = 0
         self.odd: set[bytes] = set()
-        self.plain_digest = self.plain_bytes = 0
+        self.plain_digest = 0
+        self.plain_bytes = 0
         self._keys: dict[tuple[Acl, ...], int] = {OPEN_ACL: OPEN_ACL_KEY}
         self._owned: dict[bytes, set[bytes]] = {}
 
@@ -123,11 +129,13 @@ class ApacheTree:
             self.odd.remove(path)
         else:
             self._count_plain(path, raw, -1)
-        owned = self._owned.get(raw[-24:-16])
+
+        owner = raw[-24:-16]
+        owned = self._owned.get(owner)
         if owned is not None:
             owned.discard(path)
             if not owned:
-                del self._owned[raw[-24:-16]]
+                del self._owned[owner]
 
     def set_apart(self, path: bytes) -> None:
         """Add a znode to `odd`, and remove it from the plain totals."""
@@ -137,16 +145,19 @@ class ApacheTree:
 
     def _add(self, path: bytes, raw: bytes) -> None:
         count = len(self.nodes)
-        self.nodes.setdefault(path, raw)  # A damaged snapshot's first znode of that name is kept, with its sums.
+        self.nodes.setdefault(path, raw)  # If a path comes twice, keep the first znode, which the digests include.
         if len(self.nodes) == count:
             raise ProtocolError(f"the znode {path[:80]!r} comes twice")
         self.digest += node_digest(path, raw)
-        if raw[-32:-16] == _NO_COUNTERS and raw[-12:-8] == _NO_KEY:
+
+        is_plain = raw[-32:-16] == _NO_COUNTERS and raw[-12:-8] == _NO_KEY
+        if is_plain:
             self._count_plain(path, raw, 1)
             return
         self.odd.add(path)
-        if raw[-24:-16] != _NO_OWNER:
-            self._owned.setdefault(raw[-24:-16], set()).add(path)
+        owner = raw[-24:-16]
+        if owner != _NO_OWNER:
+            self._owned.setdefault(owner, set()).add(path)
 
     def _count_plain(self, path: bytes, raw: bytes, sign: int) -> None:
         self.plain_digest += sign * digest_of(path, raw)
@@ -173,18 +184,21 @@ class ApacheTree:
         above = self.nodes.get(parent)
         if above is None:
             return
+
         key = self.acl_key(acl)
         created = int.from_bytes(above[-32:-28], signed=True)
         if parent_cversion == -1:
             parent_cversion = created + 1
         if parent_cversion > created:
             self._replace(parent, above, above[:-32] + _FROM_CREATED.pack(parent_cversion, above[-28:-8], zxid))
+
         before = self.nodes.get(path)
         if before is not None:
             data_before, stat = split(before)
             stat = stat._replace(acl_or_lengths=_acl_or_lengths(key, data_before))
             self._replace(path, before, data_before + stat.encode())
             return
+
         content = _content(data)
         stat = RawStat(zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, _acl_or_lengths(key, content), zxid)
         self._add(path, content + stat.encode())
@@ -194,7 +208,8 @@ class ApacheTree:
         above = self.nodes.get(parent)
         if above is None or not path:
             return
-        if zxid > int.from_bytes(above[-8:], signed=True):
+        pzxid = int.from_bytes(above[-8:], signed=True)
+        if zxid > pzxid:
             self._replace(parent, above, above[:-8] + zxid.to_bytes(8, signed=True))
         if path in self.nodes:
             self.remove(path)
@@ -262,7 +277,8 @@ class ApacheTree:
     def newest_zxid(self) -> int:
         """Return the highest zxid in any Stat, except below /zookeeper, which servers write without txns."""
         counted = (raw for path, raw in self.nodes.items() if not path.startswith(UNCOUNTED))
-        return int.from_bytes(max([max(raw[-60:-52], raw[-8:]) for raw in counted], default=b""), "big")
+        zxids = [max(raw[-60:-52], raw[-8:]) for raw in counted]  # mzxid and pzxid
+        return int.from_bytes(max(zxids, default=b""), "big")
 
     @property
     def wrapped_digest(self) -> int:
@@ -289,7 +305,10 @@ def node_digest(path: bytes, raw: bytes) -> int:
     """
     if path.startswith(UNCOUNTED):
         return 0
-    return crc32(raw[-52:-16], crc32(raw[-8:], crc32(raw[4:-52], crc32(path))))
+    crc = crc32(path)
+    crc = crc32(raw[4:-52], crc)  # the data, czxid and mzxid
+    crc = crc32(raw[-8:], crc)  # pzxid
+    return crc32(raw[-52:-16], crc)  # the fields from ctime to owner
 
 
 def _plain_bytes(path: bytes, raw: bytes) -> int:
@@ -320,4 +339,4 @@ def acl_or_lengths(key: bytes, data_bytes: int) -> bytes:
 
 
 def _acl_or_lengths(key: int, content: bytes) -> int:
-    return len(content) - INT32.size << 32 if key == OPEN_ACL_KEY else key
+    return (len(content) - INT32.size) << 32 if key == OPEN_ACL_KEY else key

@@ -38,7 +38,7 @@ HEADER: Final = Struct(">qiqqi")
 HEADER_BYTES: Final = HEADER.size
 _DIGEST: Final = Struct(">iQ")
 DIGEST_VERSION: Final = 2
-"""The digest format. It also distinguishes a digest from a list of paths, which could not fit two in that size."""
+"""The digest format. A list of two paths also starts with a 2, but is always longer than a digest."""
 
 
 class Header(NamedTuple):
@@ -132,11 +132,14 @@ def failed_codes(body: bytes) -> tuple[int, ...]:
 
 
 def is_same_txn(one: bytes, other: bytes) -> bool:
-    """Return whether two bodies are copies of one txn. Those of a failed multi can differ (see `multi_parts`)."""
+    """Return whether two bodies are copies of one txn. Copies of a failed multi can differ (see `multi_parts`)."""
     if one == other:
         return True
     try:
-        return header_of(one) == header_of(other) and failed_codes(one) == failed_codes(other) != ()
+        if header_of(one) != header_of(other):
+            return False
+        codes = failed_codes(one)
+        return bool(codes) and codes == failed_codes(other)
     except ProtocolError:
         return False
 
@@ -145,20 +148,27 @@ def is_same_txn(one: bytes, other: bytes) -> bool:
 
 
 def _create(tree: TxnVisitor, header: Header, reader: Reader) -> None:
-    path, data, acl = _path(reader), reader.buffer(), _acl(reader)
+    path = _path(reader)
+    data = reader.buffer()
+    acl = _acl(reader)
     owner = header.session_id if reader.boolean() else 0
     parent_cversion = reader.int32() if reader.remaining else -1  # absent before 3.4
     tree.create(header.zxid, header.time_ms, path, data, acl, owner, parent_cversion)
 
 
 def _create_container(tree: TxnVisitor, header: Header, reader: Reader) -> None:
-    path, data, acl = _path(reader), reader.buffer(), _acl(reader)
+    path = _path(reader)
+    data = reader.buffer()
+    acl = _acl(reader)
     tree.create(header.zxid, header.time_ms, path, data, acl, CONTAINER_OWNER, reader.int32())
 
 
 def _create_ttl(tree: TxnVisitor, header: Header, reader: Reader) -> None:
-    path, data, acl = _path(reader), reader.buffer(), _acl(reader)
-    parent_cversion, ttl_ms = reader.int32(), reader.int64()
+    path = _path(reader)
+    data = reader.buffer()
+    acl = _acl(reader)
+    parent_cversion = reader.int32()
+    ttl_ms = reader.int64()
     tree.create(header.zxid, header.time_ms, path, data, acl, ttl_owner(ttl_ms), parent_cversion)
 
 
@@ -167,17 +177,21 @@ def _delete(tree: TxnVisitor, header: Header, reader: Reader) -> None:
 
 
 def _set_data(tree: TxnVisitor, header: Header, reader: Reader) -> None:
-    path, data = _path(reader), reader.buffer()
+    path = _path(reader)
+    data = reader.buffer()
     tree.set_data(header.zxid, header.time_ms, path, data, reader.int32())
 
 
 def _set_acl(tree: TxnVisitor, header: Header, reader: Reader) -> None:
-    path, acl = _path(reader), _acl(reader)
+    path = _path(reader)
+    acl = _acl(reader)
     tree.set_acl(path, acl, reader.int32())
 
 
 def _check(tree: TxnVisitor, header: Header, reader: Reader) -> None:
-    _path(reader), reader.int32()
+    """Skip the path and the version, because a check changes nothing."""
+    _path(reader)
+    reader.int32()
 
 
 def _error(tree: TxnVisitor, header: Header, reader: Reader) -> None:

@@ -1,8 +1,8 @@
 """A fast path that reads a run of uniform siblings from a snapshot with bulk bytes operations.
 
 A leader sends a znode's children consecutively, and in large trees most have the same path length and data length. If
-they also share an ACL, have no owner and never had a child, they differ only at known offsets. All other bytes equal
-those of the first one.
+they also share an ACL, have no owner and never had a child, they differ only at known offsets. All their other bytes
+are the same as in the first sibling.
 """
 
 from __future__ import annotations
@@ -55,6 +55,8 @@ def read(data: bytes, start: int, path_bytes: int, data_bytes: int, tree: Apache
     if count < _ZNODES_MIN:
         return start
     block = data[start : start + count * size]
+
+    # Check the first znode: it must have the expected lengths, a known parent, and no counters.
     (first_path_bytes,) = unpack_int32(block)
     (first_data_bytes,) = unpack_int32(block, data_length_at)
     if (first_path_bytes, max(first_data_bytes, 0)) != (path_bytes, data_bytes):
@@ -64,20 +66,30 @@ def read(data: bytes, start: int, path_bytes: int, data_bytes: int, tree: Apache
     has_counters = block[counters_at : counters_at + len(_NO_COUNTERS)] != _NO_COUNTERS
     if not 0 < len(above) < path_bytes or above[:-1] not in tree.nodes or has_counters:
         return start
+
+    # Count how many of the following znodes match it.
     name_at = INT32.size + len(above)
-    shared = chain(range(name_at), range(data_length_at, data_length_at + INT32.size))
-    shared = chain(shared, range(key_at, key_at + 8), range(counters_at, counters_at + len(_NO_COUNTERS)))
+    shared = chain(
+        range(name_at),
+        range(data_length_at, data_length_at + INT32.size),
+        range(key_at, key_at + 8),
+        range(counters_at, counters_at + len(_NO_COUNTERS)),
+    )
     alike = min(_alike(block, size, shared), _without_slash(block, size, range(name_at, data_length_at)))
     if alike < _ZNODES_MIN:
         return start
+
+    # Split these znodes into columns. Join the columns in one order for Apache's digest, and in another for the tree.
     paths, contents, zxids, times, pzxids = zip(*parts.iter_unpack(block[: alike * size]), strict=True)
     path_crcs = list(map(crc32, paths))
     apache_digest = 0
     if not first_path.startswith(UNCOUNTED):
-        apache_digest = sum(map(crc32, map(b"".join, zip(contents, zxids, pzxids, times, strict=True)), path_crcs))
-    length = repeat(block[data_length_at : data_length_at + INT32.size], alike)
-    lengths = repeat(acl_or_lengths(block[key_at : key_at + 8], data_bytes), alike)
-    raws = list(map(b"".join, zip(length, contents, zxids, times, lengths, pzxids, strict=True)))
+        digested = map(b"".join, zip(contents, zxids, pzxids, times, strict=True))
+        apache_digest = sum(map(crc32, digested, path_crcs))
+
+    data_lengths = repeat(block[data_length_at : data_length_at + INT32.size], alike)
+    acl_fields = repeat(acl_or_lengths(block[key_at : key_at + 8], data_bytes), alike)
+    raws = list(map(b"".join, zip(data_lengths, contents, zxids, times, acl_fields, pzxids, strict=True)))
     tree.load_uniform(paths, raws, apache_digest, sum(map(crc32, raws, path_crcs)))
     return start + alike * size
 
