@@ -26,7 +26,7 @@ _PEM: Final = serialization.Encoding.PEM
 def new_authority() -> bytes:
     """Return the key and the certificate of a new authority."""
     key = ec.generate_private_key(ec.SECP256R1())
-    # Trust stores find an authority by its name, so those of two ensembles must differ.
+    # Trust stores find an authority by its name, so each ensemble's authority needs a different name.
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, _AUTHORITY_NAME + secrets.token_hex(4))])
     builder = _builder(name, key, _AUTHORITY_LIFETIME, is_authority=True).issuer_name(name)
     return _pem(key, builder.sign(key, hashes.SHA256()))
@@ -36,12 +36,16 @@ class Authority:
     """Issues certificates that last for `lifetime`. A damaged PEM raises ValueError."""
 
     def __init__(self, pem: bytes, lifetime: timedelta) -> None:
-        self._key, self._certificate = _key_in(pem), x509.load_pem_x509_certificate(pem)
+        self._key = _key_in(pem)
+        self._certificate = x509.load_pem_x509_certificate(pem)
         self._lifetime = lifetime
         self.certificate = self._certificate.public_bytes(_PEM)
 
     def issue(self, name: str, hosts: Sequence[str], former: bytes | None) -> bytes:
-        """Return a key and its certificate: a server's if it has `hosts`, else a client's. `former` keeps its key."""
+        """Return a key and its certificate: for a server if `hosts` are given, and otherwise for a client.
+
+        If `former` has the PEM of an earlier key and certificate, that key is used again.
+        """
         key = ec.generate_private_key(ec.SECP256R1()) if former is None else _key_in(former)
         subject = [x509.NameAttribute(NameOID.COMMON_NAME, name[:_COMMON_NAME_MAX])]
         usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -56,31 +60,23 @@ class Authority:
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
         )
         if hosts:
-            names = [x509.IPAddress(ip) if (ip := address_of(host)) else x509.DNSName(host) for host in hosts]
+            names = [_alternative_name(host) for host in hosts]
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         return _pem(key, builder.sign(self._key, hashes.SHA256()))
 
     def for_browsers(self, hosts: Sequence[str], former: bytes | None) -> bytes:
-        """Return a certificate of this authority that vouches only for these hosts: `former`, if that is one.
+        """Return a certificate of this authority that can vouch only for these hosts.
 
-        The clients' certificate of it has no such limit, or each new host would need a new ca.pem everywhere.
+        If `former` already is such a certificate, it is returned. The authority's certificate for clients has no such
+        limit, because each new host would then need a new ca.pem everywhere.
         """
-        names = sorted(set(hosts))
-        permitted = [
-            x509.IPAddress(ipaddress.ip_network(ip)) if (ip := address_of(name)) else x509.DNSName(name)
-            for name in names
-        ]
-        # A name permits all below it, and a host such as `dev` has the name of a top-level domain.
-        bare = [name for name in names if name.isalpha() and not any(each.endswith(f".{name}") for each in names)]
-        limits = x509.NameConstraints(
-            permitted, [x509.DNSName(f".{name}") for name in bare if name != "localhost"] or None
-        )
+        limits = _name_constraints(sorted(set(hosts)))
         subject = self._certificate.subject
-        if former and any(
-            each.subject == subject and limits in (extension.value for extension in each.extensions)
-            for each in _certificates_in(former)
-        ):
-            return former
+        if former:
+            for certificate in _certificates_in(former):
+                if certificate.subject == subject and any(each.value == limits for each in certificate.extensions):
+                    return former
+
         return (
             _builder(subject, self._key, _AUTHORITY_LIFETIME, is_authority=True)
             .issuer_name(subject)
@@ -93,11 +89,15 @@ class Authority:
     def serial_of(self, pem: bytes) -> int | None:
         """Return a certificate's serial number, or None if another authority has issued it."""
         certificate = x509.load_pem_x509_certificate(pem)
-        is_issued = certificate.issuer == self._certificate.subject != certificate.subject
+        own_name = self._certificate.subject
+        is_issued = certificate.issuer == own_name and certificate.subject != own_name
         return certificate.serial_number if is_issued else None
 
     def revocation_list(self, serials: Collection[int]) -> bytes:
-        """Return a list of these certificates. It lasts as long as the authority, since an expired one refuses all."""
+        """Return a revocation list (CRL) with these serial numbers.
+
+        The list lasts as long as an authority, because all certificates would be refused once it expired.
+        """
         now = datetime.now(UTC)
         entries = [x509.RevokedCertificateBuilder(serial, now - _CLOCK_SKEW).build() for serial in sorted(serials)]
         return (
@@ -112,7 +112,7 @@ class Authority:
         )
 
     def revoked_in(self, pem: bytes) -> set[int]:
-        """Return the serial numbers in a list of this authority's."""
+        """Return the serial numbers in a revocation list. Raises ValueError if another authority has issued it."""
         found = x509.load_pem_x509_crl(pem)
         if found.issuer != self._certificate.subject:
             raise ValueError("the list is another authority's")
@@ -131,7 +131,7 @@ def names_in(pem: bytes) -> set[str]:
 
 
 def ensembles_authorities(trusted: bytes) -> bytes:
-    """Return those certificates of a ca.pem that `new_authority` has made. There must be one."""
+    """Return the certificates in a ca.pem that `new_authority` has made. Raises ValueError if there is none."""
     found = [each for each in _certificates_in(trusted) if _AUTHORITY_NAME in each.subject.rfc4514_string()]
     if not found:
         raise ValueError("no authority of an ensemble")
@@ -139,22 +139,46 @@ def ensembles_authorities(trusted: bytes) -> bytes:
 
 
 def with_authorities(trusted: bytes, added: bytes, dropped: bytes) -> bytes:
-    """Return a ca.pem with and without these authorities. The added ones come first."""
-    first, gone = _certificates_in(added), _certificates_in(dropped)
+    """Return the ca.pem `trusted` with the `added` authorities at its start, and without the `dropped` ones."""
+    first = _certificates_in(added)
+    gone = _certificates_in(dropped)
     others = [each for each in _certificates_in(trusted) if each not in first and each not in gone]
     return b"".join(each.public_bytes(_PEM) for each in (*first, *others))
 
 
 def with_list(lists: bytes, own: bytes) -> bytes:
-    """Return a crl.pem with this list, in the place of its authority's former one."""
+    """Return the crl.pem `lists` with the revocation list `own`, which replaces any list of the same authority."""
     issuer = x509.load_pem_x509_crl(own).issuer
     return own + b"".join(each.public_bytes(_PEM) for each in _lists_in(lists) if each.issuer != issuer)
 
 
 def without_list(trusted: bytes, lists: bytes) -> list[str]:
-    """Return the authorities of a ca.pem that have none of these lists. OpenSSL would refuse all their certificates."""
+    """Return the authorities in a ca.pem that have no revocation list in `lists`.
+
+    OpenSSL would refuse all certificates of such an authority.
+    """
     issuers = {each.issuer for each in _lists_in(lists)}
     return [each.subject.rfc4514_string() for each in _certificates_in(trusted) if each.subject not in issuers]
+
+
+def _alternative_name(host: str) -> x509.GeneralName:
+    address = address_of(host)
+    return x509.IPAddress(address) if address else x509.DNSName(host)
+
+
+def _name_constraints(hosts: Sequence[str]) -> x509.NameConstraints:
+    """Return the extension that limits an authority to these hosts."""
+    permitted: list[x509.GeneralName] = []
+    excluded = []
+    for host in hosts:
+        address = address_of(host)
+        permitted.append(x509.IPAddress(ipaddress.ip_network(address)) if address else x509.DNSName(host))
+
+        # A permitted name includes its subdomains, so a host such as `dev` would permit a whole top-level domain.
+        needs_subdomains = any(other.endswith(f".{host}") for other in hosts)
+        if host.isalpha() and host != "localhost" and not needs_subdomains:
+            excluded.append(x509.DNSName(f".{host}"))
+    return x509.NameConstraints(permitted, excluded or None)
 
 
 def _certificates_in(pem: bytes) -> list[x509.Certificate]:
@@ -204,6 +228,6 @@ def _key_in(pem: bytes) -> ec.EllipticCurvePrivateKey:
 
 
 def _pem(key: ec.EllipticCurvePrivateKey, certificate: x509.Certificate) -> bytes:
-    """Put both into one file, so that a server that reloads it never sees one without the other."""
+    """Return the key and the certificate as one file, so that a server never reloads one without the other."""
     private = key.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     return private + certificate.public_bytes(_PEM)

@@ -1,9 +1,11 @@
-"""Numbers the changes of the servers' folders, so that a host can refuse an older copy of them.
+"""Numbers the changes of the servers' folders, so that a host can refuse an outdated copy of its folder.
 
-Each folder has the log. A line is `NUMBER CHECKSUM CAUSE`, with the checksum of all servers' folders after that change.
-A host demands its own last line, because two copies may reach the same number by different changes.
+Each server's folder has a log of the changes. A line is `NUMBER CHECKSUM CAUSE`, where the checksum covers all servers'
+folders after that change. A host accepts a folder only if its log contains the last line that the host has installed.
+The number alone would not do, because two copies of the operator's folder may reach it by different changes.
 
-deploy.sh records the operator's edits in the same way. Such a line has no time, so a copy with those edits gets it too.
+deploy.sh records the operator's manual edits in the same way. Such a line has no timestamp, so two copies with the same
+edits get the same line.
 """
 
 from __future__ import annotations
@@ -21,15 +23,19 @@ NAME: Final = "key-changes"
 
 
 def record_edits(files: Changes, folders: Sequence[str]) -> None:
-    """Add a line if the operator has edited these folders since the last one."""
-    logs = {folder: lines for folder in folders if (lines := _lines(files, folder))}
+    """Add a line to the logs if the operator has edited these folders since the last line."""
+    all_logs = {folder: _lines(files, folder) for folder in folders}
+    logs = {folder: lines for folder, lines in all_logs.items() if lines}
     checksum = _checksum(files, folders)
     if any(f" {checksum} " not in lines[-1] for lines in logs.values()):
         _append(files, list(logs), f"{checksum} edits")
 
 
 def record_run(files: Changes, folders: Sequence[str]) -> None:
-    """Add a line for this run, if it changes anything. A new client counts, because no older copy could revoke it."""
+    """Add a line for this run, if it changes any file.
+
+    A new client also counts, because an older copy of the operator's folder could not revoke that client's certificate.
+    """
     if any(not name.endswith(f"/{NAME}") for name in files.pending):
         _append(files, folders, f"{_checksum(files, folders)} init at {datetime.now(UTC).isoformat()}")
 
@@ -37,8 +43,10 @@ def record_run(files: Changes, folders: Sequence[str]) -> None:
 def _append(files: Changes, folders: Sequence[str], text: str) -> None:
     logs = {folder: _lines(files, folder) for folder in folders}
     longest = max(logs.values(), key=len)
+    new_line = f"{len(longest) + 1} {text}\n"
     for folder, lines in logs.items():
-        files.put(f"{folder}/{NAME}", "\n".join([*(lines or longest), f"{len(longest) + 1} {text}\n"]))
+        earlier_lines = lines or longest  # A folder without a log starts with a copy of the longest log.
+        files.put(f"{folder}/{NAME}", "\n".join([*earlier_lines, new_line]))
 
 
 def _lines(files: Changes, folder: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""The changes to the operator's folder. A run works out all of them first, so that an error leaves it as it was."""
+"""Collects the changes to the operator's folder, and writes them at the end, so that an error changes nothing."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ _SCRIPTS: Final = ("deploy.sh", "install.sh", "zkstore-backup")
 
 
 class Changes:
-    """The files below `path` as they will be, by their relative names. Raises StorageError and OSError.
+    """The files below `path`, by their relative names, as they will be after `write`.
+
+    The methods raise StorageError and OSError.
 
     Attributes:
         pending: the new content of each file that changes, in the order of writing; None deletes it.
@@ -41,7 +43,7 @@ class Changes:
         return file.read_bytes() if file.exists() else None
 
     def text(self, name: str, default: str | None = None) -> str:
-        """Return a file's text. Without a `default`, the file must have some."""
+        """Return a file's text, or `default` if the file is missing or empty. Without a default, that is an error."""
         if content := self.read(name):
             return decoding.decode(content)
         if default is None:
@@ -63,12 +65,12 @@ class Changes:
             self.pending[name] = content
 
     def put_if_missing(self, name: str, content: str | bytes) -> None:
-        """Write a file that is the operator's to edit from then on."""
+        """Set a file's content only if the file does not exist, so that the operator's edits are kept."""
         if self.read(name) is None:
             self.put(name, content)
 
     def write(self) -> None:
-        """Write all changes. If that fails, the former files come back."""
+        """Write all changes. If that fails, restore the former files."""
         wheels: dict[bytes, Path] = {}
         with ExitStack() as on_failure:
             for name, content in self.pending.items():
@@ -77,14 +79,19 @@ class Changes:
                     folder.mkdir(mode=0o700)
                     on_failure.callback(shutil.rmtree, folder)
                 on_failure.callback(_put_back, file, file.read_bytes() if file.exists() else None)
+
                 if content is None:
                     file.unlink(missing_ok=True)
-                elif content not in wheels or not _link(wheels[content], file):
-                    replace_file(file, content, like=file if file.exists() else None)
-                    if file.name in _SCRIPTS:
-                        file.chmod(0o700)
-                    if file.suffix == ".whl":
-                        wheels[content] = file
+                    continue
+                # All servers' folders share one copy of each wheel, if the file system has hard links.
+                if content in wheels and _link(wheels[content], file):
+                    continue
+
+                replace_file(file, content, like=file if file.exists() else None)
+                if file.name in _SCRIPTS:
+                    file.chmod(0o700)
+                if file.suffix == ".whl":
+                    wheels[content] = file
             on_failure.pop_all()
 
     @contextmanager
@@ -105,7 +112,7 @@ class Changes:
 
 
 def _link(source: Path, file: Path) -> bool:
-    """Keep one copy of a wheel for all servers, if the file system has hard links."""
+    """Replace `file` with a hard link to `source`. Return whether that succeeded."""
     with suppress(OSError):
         file.unlink(missing_ok=True)
         file.hardlink_to(source)
@@ -121,7 +128,10 @@ def _put_back(file: Path, content: bytes | None) -> None:
 
 
 def check_owner(path: Path) -> None:
-    """Refuse another user's file, also as root: that user could read the new secrets, or not read the new files."""
+    """Raise DirectoryUnusableError if another user owns `path`, even if this process runs as root.
+
+    That user could otherwise read the new secrets, or would be unable to read the new files.
+    """
     if path.exists() and (owner := path.stat().st_uid) != os.geteuid():
         raise DirectoryUnusableError(
             f"it belongs to {_user(owner)}, and you are {_user(os.geteuid())}; nothing was changed",

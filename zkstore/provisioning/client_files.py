@@ -14,16 +14,17 @@ from zkstore.client.profile import FILE_NAME
 
 def templates(servers: str, place: Path, login: str | None) -> dict[str, str]:
     """Return the settings for a folder that will be used at `place`. Only the profile gets the `login`."""
-    ca, certificate = str(place / "ca.pem"), str(place / "client.pem")
+    ca = str(place / "ca.pem")
+    certificate = str(place / "client.pem")
     kazoo = {"hosts": servers, "use_ssl": True, "ca": ca, "certfile": certificate, "keyfile": certificate}
+    auth_line = "" if login is None else f"auth = {json.dumps(login, ensure_ascii=False)}\n"
     return {
         FILE_NAME: f"""\
 # For --profile, ZKSTORE_PROFILE and zkstore.client.read_profile. Paths are relative to this file.
 server = "{servers}"
 ca = "ca.pem"
 cert = "client.pem"
-"""
-        + ("" if login is None else f"auth = {json.dumps(login, ensure_ascii=False)}\n"),
+{auth_line}""",
         "kazoo.json": json.dumps(kazoo, indent=2) + "\n",
         "java.properties": f"""\
 # For ZKClientConfig, or for: zkCli.sh -server "{servers}" -client-configuration THIS_FILE
@@ -36,7 +37,10 @@ zookeeper.ssl.trustStore.location={_escaped(ca)}
 
 
 def with_servers(text: str, former: str, servers: str) -> str:
-    """Return one of those files with a new connect string. A chroot stays, and so do servers of the user's choice."""
+    """Replace the connect string `former` with `servers` in one of a client's files.
+
+    A chroot is kept. If the user has entered other servers, the text is unchanged.
+    """
     return re.sub(f'"{re.escape(former)}(?=["/])', f'"{servers}', text)
 
 
@@ -47,7 +51,10 @@ def with_login(text: str, login: str) -> str:
 
 
 def prometheus_templates(hosts: Iterable[str]) -> dict[str, str]:
-    """Return the files for Prometheus and Grafana. The HTTPS port shows a scraper without a login no znode's name."""
+    """Return the files for Prometheus and Grafana.
+
+    Prometheus scrapes the HTTPS port without a login, so it gets no metrics that contain the names of znodes.
+    """
     files = {name: (metrics.FILES / name).read_text() for name in ("alerts.yml", "dashboard.json")}
     files["prometheus.yml"] = f"""\
 # Start Prometheus with this file, or copy its parts into your own. Keep alerts.yml and ca.pem beside it.

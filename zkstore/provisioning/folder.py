@@ -1,12 +1,12 @@
-"""The operator's folder.
+"""The operator's folder, in which `zkstore init` keeps all files of an ensemble.
 
 inventory.json   the servers and clients
 private/         the authority's key, super's password and the ensemble's secret
-wheels/          the program; former-wheels/ has the one before it
-server-HOST/     what goes to one server; on Kubernetes, kubernetes/ has that for all
-deploy.sh        takes those folders to their hosts
-client-NAME/     what goes to one client
-prometheus/      what goes to Prometheus and Grafana
+wheels/          the program; former-wheels/ has its previous version
+server-HOST/     the files for one server; on Kubernetes, kubernetes/ has the files for all servers
+deploy.sh        installs the servers' folders on their hosts
+client-NAME/     the files for one client
+prometheus/      the files for Prometheus and Grafana
 browser.pem      the authority for browsers, which vouches only for the servers' names
 """
 
@@ -40,21 +40,27 @@ def client_folder(name: str) -> str:
 
 @contextmanager
 def opened(path: Path, new: Inventory | None, lifetime: timedelta, *, recovers: bool = False) -> Iterator[Folder]:
-    """Lock an ensemble's folder, or begin one for `new`. This and all of `Folder` raise ZkStoreError or OSError."""
+    """Open and lock an ensemble's folder. With `new`, create the folder for that inventory.
+
+    This function and all methods of `Folder` raise ZkStoreError or OSError.
+    """
     if os.path.lexists(path) and not path.is_dir():
         raise DirectoryUnusableError("this is not a folder", where=path, advice="Name another with --dir")
     if new is not None:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
     check_owner(path)
-    if new is None and not (path if recovers else path / _INVENTORY).exists():
+
+    required = path if recovers else path / _INVENTORY
+    if new is None and not required.exists():
         advice = (
             "Name the ensemble's folder with --dir, or create one with `zkstore init HOST...`. If it is lost, see"
             " `zkstore manual recovery`"
         )
         raise DirectoryUnusableError("there is no ensemble here", where=path.absolute(), advice=advice)
+
     descriptor = os.open(path, os.O_RDONLY)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)  # Tools such as Ansible run several at once.
+        fcntl.flock(descriptor, fcntl.LOCK_EX)  # Tools such as Ansible run `zkstore init` several times at once.
         yield Folder(path, new, lifetime, recovers=recovers)
     finally:
         os.close(descriptor)
@@ -74,12 +80,16 @@ class Folder:
         self._files = files = Changes(path)
         self.warnings = files.warnings
         self.revoked: list[str] = []
+
         if new is not None or recovers:
             self._begin(new)
         try:
-            self.inventory, self.former = (Inventory.from_json(files.text(_INVENTORY)) for _ in range(2))
+            inventory_text = files.text(_INVENTORY)
+            self.inventory = Inventory.from_json(inventory_text)
+            self.former = Inventory.from_json(inventory_text)
         except ConfigError as error:
             raise DirectoryUnusableError(f"damaged: {error}", where=path / _INVENTORY, advice=RESTORE) from None
+
         change_log.record_edits(files, list(map(server_folder, self.former.servers)))
         holders = [*map(server_folder, self.former.servers), *map(client_folder, self.former.clients)]
         self._keys = keys.Keys(files, lifetime, holders if new is None else ())
@@ -89,18 +99,21 @@ class Folder:
             self._servers.new_units = server_files.units(new)
 
     def _begin(self, inventory: Inventory | None) -> None:
+        """Create the inventory and the keys. If `inventory` is None, recover it from the servers' files."""
         files = self._files
         if (self.path / _INVENTORY).exists() and (inventory is not None or files.read(keys.AUTHORITY)):
             advice = "Use --add, --remove, --client or --renew for it, or --dir for another ensemble"
             raise DirectoryUnusableError(
                 "an ensemble is here already, and is unchanged", where=self.path, advice=advice
             )
+
         if inventory is None:
             files.require_empty("private", "It may have the authority's key. Restore the other files, or move it away")
             inventory = recovery.recover(files)
         else:
             files.require_empty("", "Name a new folder with --dir")
             files.put(keys.SECRET, keys.new_secret())
+
         files.put(".gitignore", "*\n")
         files.put(_INVENTORY, inventory.to_json())
         files.put(keys.AUTHORITY, certificates.new_authority())
@@ -109,7 +122,7 @@ class Folder:
     # --- what the operator asks for ---------------------------------------------------------------
 
     def add_client(self, name: str, place: str) -> None:
-        """Add a client, or one whose folder has been taken away or whose certificate is revoked."""
+        """Add a new client. This also adds a client again whose folder is gone, or whose certificate is revoked."""
         self.inventory.add_client(name, place)
         folder = client_folder(name)
         with suppress(ValueError):
@@ -123,10 +136,11 @@ class Folder:
         self._files.require_empty(folder, "Choose another name, or use --renew for a new certificate")
 
     def remove_servers(self, hosts: Sequence[str]) -> None:
-        """Drop these servers, and revoke their certificates. Pods have none of their own."""
+        """Drop these servers, and revoke their certificates. Pods share one certificate, which stays valid."""
         self.inventory.remove_servers(hosts)
-        for host in () if self.inventory.namespace else hosts:
-            self._revoke(server_folder(host))
+        if not self.inventory.namespace:
+            for host in hosts:
+                self._revoke(server_folder(host))
 
     def replace_server(self, old: str, new: str) -> None:
         """Give a server's id to another machine, and revoke the certificate of the old one."""
@@ -138,20 +152,26 @@ class Folder:
             self._files.put(f"{server_folder(new)}/server.pem", None)
 
     def revoke(self, word: str) -> None:
-        """Revoke by a name, a folder's name or a file. A member and super get a new key; another client is dropped."""
+        """Revoke the certificates that `word` names: a client, a host, a folder, or the file of a certificate.
+
+        A server or super then gets a new key. Any other client is dropped from the inventory.
+        """
         if word == FORMER_AUTHORITY:
             self._drop_former_authority()
             return
+
         names = [word.rstrip("/").removeprefix(f"{self.path}/"), client_folder(word)]
         with suppress(ConfigError):
             names.append(server_folder(parse_host(word)))
         folders = [each for each in names if self._keys.knows(each) and each != KUBERNETES]
         if not folders and Path(word).is_file():
             folders = self._keys.revoke_file(Path(word))
-            self.revoked += [word] * (not folders)
+            if not folders:
+                self.revoked.append(word)
         elif len(folders) != 1:
             choice = " or ".join(folders) or "a client, a server's host, or the file of a certificate"
             raise ConfigError(f"--revoke: {word!r} names {'several' if folders else 'no'} certificates; give {choice}")
+
         for folder in folders:
             if folder == KUBERNETES or (self.inventory.namespace and folder.startswith("server-")):
                 raise ConfigError(f"--revoke {word}: all pods share one certificate, so all would be shut out at once")
@@ -163,21 +183,24 @@ class Folder:
                 self.inventory.clients.pop(folder.removeprefix("client-"), None)
 
     def _revoke(self, folder: str) -> bool:
+        """Revoke all recorded certificates of a folder. Return whether there were any."""
         count, is_all = self._keys.revoke(folder)
         if not is_all:
+            subject = f"An earlier certificate of {folder} may" if count else f"The certificate of {folder} will"
             self.warnings.append(
-                f"{f'An earlier certificate of {folder} may' if count else f'The certificate of {folder} will'} stay"
-                " valid, as this folder has no record of it. If 0.5.0 issued it, give its file to --revoke; if a lost"
-                f" authority did, use --revoke {FORMER_AUTHORITY}"
+                f"{subject} stay valid, as this folder has no record of it. If 0.5.0 issued it, give its file to"
+                f" --revoke; if a lost authority did, use --revoke {FORMER_AUTHORITY}"
             )
-        self.revoked += [folder] * (count > 0)
+        if count > 0:
+            self.revoked.append(folder)
         return count > 0
 
     def _drop_former_authority(self) -> None:
         if self._files.read(keys.FORMER_AUTHORITY) is None:
             raise ConfigError(f"there is no {FORMER_AUTHORITY}; only --recover leaves one")
         for host in self.former.servers:
-            with self._files.parsing(name := f"{server_folder(host)}/server.pem"):
+            name = f"{server_folder(host)}/server.pem"
+            with self._files.parsing(name):
                 if self._keys.authority.serial_of(self._files.text(name).encode()) is None:
                     raise ConfigError(
                         f"{host} still has a certificate of the former authority; first --renew, and deploy"
@@ -196,15 +219,20 @@ class Folder:
         self._files.put(keys.LOGIN, keys.new_login())
 
     def set_program(self, new: wheels.Wheels | None) -> None:
-        """Take these wheels, with their units and scripts. With None, take only those of this zkstore."""
+        """Give the servers these wheels, and the units and scripts that the wheels contain.
+
+        If `new` is None, give them only the units and scripts of the running zkstore.
+        """
         if self.inventory.namespace:
             raise ConfigError("on Kubernetes, the image has the program; see `zkstore manual container`")
         self._servers.new_units = server_files.units(self.inventory, None if new is None else wheels.templates(new))
         if new is None:
             return
+
         if self.inventory.program != PROGRAM:
             raise ConfigError(f"this ensemble's hosts have their own {self.inventory.program}, so it takes no wheels")
-        if (present := self.program) and present != new:
+        present = self.program
+        if present and present != new:
             wheels.put(self._files, wheels.FORMER_WHEELS, present)
         wheels.put(self._files, wheels.WHEELS, new)
 
@@ -215,7 +243,7 @@ class Folder:
 
     @property
     def has_new_settings(self) -> bool:
-        """Whether this run changes a zoo.cfg, which takes a restart."""
+        """Whether this run changes a zoo.cfg, so that a server must restart."""
         return any(name.endswith("/zoo.cfg") for name in self._files.pending)
 
     @property
@@ -225,8 +253,10 @@ class Folder:
 
     def save(self, *, renews: bool) -> list[str]:
         """Bring the files in line with the inventory. Return the folders that have changed."""
-        files, inventory = self._files, self.inventory
+        files = self._files
+        inventory = self.inventory
         inventory.check_step_from(self.former)
+
         self._keys.renews = renews
         self._servers.put()
         if not inventory.namespace:
@@ -238,30 +268,40 @@ class Folder:
         self._keys.save()
         if not inventory.namespace:
             change_log.record_run(files, list(map(server_folder, inventory.servers)))
-        files.pending.pop(_INVENTORY, None)  # It goes last, so that a run that is killed can be repeated.
+
+        files.pending.pop(_INVENTORY, None)  # Write the inventory last, so that a run that is killed can be repeated.
         files.put(_INVENTORY, inventory.to_json())
         files.write()
-        shown = (name for name in files.pending if "/" in name or name == BROWSER)
-        unseen = (f"/{INSTALLER}", f"/{INSTALLER}~", f"/{change_log.NAME}")  # These alone are worth no rollout.
-        return list(dict.fromkeys(name.partition("/")[0] for name in shown if not name.endswith(unseen)))
+        return self._changed_folders()
+
+    def _changed_folders(self) -> list[str]:
+        """Return the folders that are worth deploying. A new installer or change log alone does not count."""
+        ignored = (f"/{INSTALLER}", f"/{INSTALLER}~", f"/{change_log.NAME}")
+        changed = [name for name in self._files.pending if "/" in name or name == BROWSER]
+        folders = [name.partition("/")[0] for name in changed if not name.endswith(ignored)]
+        return list(dict.fromkeys(folders))
 
     # --- clients ----------------------------------------------------------------------------------
 
     def _put_clients(self) -> None:
-        files, servers, login = self._files, self.inventory.connect_string, f"digest:{self._keys.credential}"
+        files = self._files
+        servers = self.inventory.connect_string
+        login = f"digest:{self._keys.credential}"
         for client, place in self.inventory.clients.items():
             folder = client_folder(client)
             used_at = Path(place) if place else self.path.resolve() / folder
             for name, template in client_files.templates(servers, used_at, login if client == SUPER else None).items():
-                text = client_files.with_servers(
-                    files.text(f"{folder}/{name}", template), self.former.connect_string, servers
-                )
-                files.put(f"{folder}/{name}", client_files.with_login(text, login) if client == SUPER else text)
+                text = files.text(f"{folder}/{name}", template)
+                text = client_files.with_servers(text, self.former.connect_string, servers)
+                if client == SUPER:
+                    text = client_files.with_login(text, login)
+                files.put(f"{folder}/{name}", text)
             self._keys.put_trusted(folder)
             self._keys.certify(f"{folder}/client.pem", client, ())
 
     def _put_prometheus(self) -> None:
-        former, targets = (client_files.prometheus_targets(each.servers) for each in (self.former, self.inventory))
+        former = client_files.prometheus_targets(self.former.servers)
+        targets = client_files.prometheus_targets(self.inventory.servers)
         for name, template in client_files.prometheus_templates(self.inventory.servers).items():
             path = f"{PROMETHEUS}/{name}"
             text = self._files.text(path, template).replace(former, targets)

@@ -17,13 +17,13 @@ from zkstore.errors import ConfigError
 SUPER: Final = "super"
 PROGRAM: Final = "/opt/zkstore/bin/zkstore"
 PODS: Final = ("zkstore-1", "zkstore-2", "zkstore-3")
-"""The pods of tools/image/kubernetes.yaml, which also has these two services."""
+"""The pods of tools/image/kubernetes.yaml. That file also defines the two services below."""
 _SERVICE: Final = "zkstore"
 _HEADLESS_SERVICE: Final = "zkstore-headless"
 
 _LABEL: Final = r"(?!-)[a-z0-9-]{1,63}(?<!-)"
-_HOST_CHARACTERS_MAX: Final = 240  # It becomes part of a folder's name.
-_SERVER_ID_MAX: Final = 254  # Session ids have one byte for it.
+_HOST_CHARACTERS_MAX: Final = 240  # A host's name becomes part of a folder's name.
+_SERVER_ID_MAX: Final = 254  # A session id has one byte for the server id.
 
 
 @dataclass(slots=True)
@@ -36,8 +36,8 @@ class Inventory:
         clients: where each client's folder will be used, or "" for the place where it was written.
         aliases: further names in the certificates of all servers.
         namespace: the Kubernetes namespace, if the hosts are pods.
-        former_hosts: for a host that has replaced others, their names. Its certificate has them, so that servers with
-            the old lines let it in before they restart.
+        former_hosts: for each host, the names of the hosts that it has replaced. Its certificate includes these names,
+            so that servers which still run with the old server lines accept it.
         templates: the `server_files.checksum` of each unit and script as it was written, to tell if it was edited.
     """
 
@@ -64,22 +64,31 @@ class Inventory:
         """The inverse of `to_json`."""
         try:
             found = cls(**json.loads(text))
-            numbers = list(found.servers.values())
-            former = [host for hosts in found.former_hosts.values() for host in hosts]
-            if (
-                all(host == parse_host(host) for host in (*found.servers, *found.aliases, *former))
-                and all(isinstance(each, str) for each in found.templates.values())
-                and all(_client_name(name) and isinstance(place, str) for name, place in found.clients.items())
-                and all(type(number) is int and 0 < number <= found.last_id for number in (*numbers, found.last_id))
-                and len(set(numbers)) == len(numbers) > 0
-                and isinstance(found.has_plain_port, bool)
-                and isinstance(found.aliases, list)
-            ):
-                found.servers = dict(sorted(found.servers.items(), key=lambda item: item[1]))
+            if found._is_well_formed():
+                found._sort_servers()
                 return found
         except (ValueError, TypeError, AttributeError, RecursionError) as error:
             raise ConfigError(str(error)) from None
         raise ConfigError("a value is not as `zkstore init` writes it")
+
+    def _is_well_formed(self) -> bool:
+        """Return whether all values could come from `to_json`. Some wrong values raise an exception instead."""
+        ids = list(self.servers.values())
+        former = [host for hosts in self.former_hosts.values() for host in hosts]
+        return (
+            all(host == parse_host(host) for host in (*self.servers, *self.aliases, *former))
+            and all(isinstance(each, str) for each in self.templates.values())
+            and all(_client_name(name) and isinstance(place, str) for name, place in self.clients.items())
+            and all(type(number) is int and 0 < number <= self.last_id for number in (*ids, self.last_id))
+            and len(ids) > 0
+            and len(set(ids)) == len(ids)
+            and isinstance(self.has_plain_port, bool)
+            and isinstance(self.aliases, list)
+        )
+
+    def _sort_servers(self) -> None:
+        """Order the servers by their ids."""
+        self.servers = dict(sorted(self.servers.items(), key=lambda item: item[1]))
 
     def to_json(self) -> str:
         """Return the text of the inventory's file."""
@@ -89,7 +98,9 @@ class Inventory:
         """Give each host the next id."""
         for host in hosts:
             self._take_name(host)
-            self.last_id = self.servers[host] = (len(self.servers) if self.namespace else self.last_id) + 1
+            previous_id = len(self.servers) if self.namespace else self.last_id  # Pods are numbered without gaps.
+            self.last_id = previous_id + 1
+            self.servers[host] = self.last_id
             if self.last_id > _SERVER_ID_MAX:
                 raise ConfigError(f"{host}: all {_SERVER_ID_MAX} server ids are taken; three or five servers are usual")
         self._check_servers()
@@ -112,7 +123,8 @@ class Inventory:
         former = [*self.former_hosts.get(old, ()), old]
         number = self._drop(old)
         self._take_name(new)
-        self.servers = dict(sorted([*self.servers.items(), (new, number)], key=lambda item: item[1]))
+        self.servers[new] = number
+        self._sort_servers()
         self.former_hosts[new] = [host for host in former if host != new]
         self._check_servers()
 
@@ -123,16 +135,18 @@ class Inventory:
         return self.servers.pop(host)
 
     def _take_name(self, host: str) -> None:
+        """Check that no server has this name, and remove the name from `former_hosts`."""
         if host in self.servers:
             raise ConfigError(f"{host} is server {self.servers[host]} already; each server needs a host of its own")
         for former in self.former_hosts.values():
             former[:] = [each for each in former if each != host]
 
     def check_step_from(self, former: Inventory) -> None:
-        """Refuse a change of pods that leaves no majority with data. Kubernetes starts or stops them all at once."""
+        """Refuse to add or remove so many pods that no majority has the data. Kubernetes changes all pods at once."""
         fewer, more = sorted((len(self.servers), len(former.servers)))
-        pods_max = fewer if len(self.servers) == more else fewer - 2  # One more is down while the pods restart.
-        if self.namespace and more - fewer > max(pods_max, 0):
+        is_shrinking = len(self.servers) < len(former.servers)
+        changes_max = fewer - 2 if is_shrinking else fewer  # One of the remaining pods is down while they restart.
+        if self.namespace and more - fewer > max(changes_max, 0):
             raise ConfigError(
                 f"from {len(former.servers)} pods to {len(self.servers)}, the ensemble would lose its majority;"
                 " change one pod at a time, and do not shrink below three"
@@ -161,7 +175,7 @@ class Inventory:
         return f"{host}.{_HEADLESS_SERVICE}" if self.namespace else host
 
     def certificate_names(self, hosts: Sequence[str]) -> list[str]:
-        """Return the names in the certificate of these servers. Tunnels and local commands use the loopback ones."""
+        """Return the names for these servers' certificate, with the loopback names for tunnels and local commands."""
         names = list(map(self.peer_host, hosts))
         if namespace := self.namespace:
             domains = ("", f".{namespace}", f".{namespace}.svc", f".{namespace}.svc.cluster.local")
@@ -179,9 +193,11 @@ class Inventory:
 def parse_host(text: str) -> str:
     """Return a host name or an IP address in its usual spelling. Raises ConfigError."""
     with suppress(ValueError):
-        address = ipaddress.ip_address(text[1:-1] if text[:1] + text[-1:] == "[]" else text)
+        has_brackets = text.startswith("[") and text.endswith("]")
+        address = ipaddress.ip_address(text[1:-1] if has_brackets else text)
         if not (address.is_unspecified or address.is_multicast or "%" in text):
             return str(address)
+
     name = text.lower().removesuffix(".")
     labels = name.split(".")
     if "@" in name or "/" in name:

@@ -1,11 +1,11 @@
-"""The keys of an ensemble, and how they are taken back. They are in `private/` of the operator's folder.
+"""Issues and revokes an ensemble's certificates, and keeps its secrets. The files are in the folder `private/`.
 
 authority.pem          the authority's key and certificate
 former-authority.pem   after a recovery, the certificate of the lost authority, which is still trusted
-issued.json            the serial numbers of all certificates so far, by folder; a renewed one stays valid
+issued.json            the serial numbers of all certificates so far, by folder; a renewal revokes none of them
 crl.pem                the list of revoked certificates
 secret, super.auth     the ensemble's secret and super's login
-former-super.auth      the logins that servers may have until they restart; deploy.sh deletes it
+former-super.auth      the logins that servers may have until they restart; deploy.sh deletes this file
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ FORMER_LOGIN: Final = "private/former-super.auth"
 SECRET: Final = "private/secret"
 _ISSUED: Final = "private/issued.json"
 _LIST: Final = "private/crl.pem"
-_UNKNOWN: Final = "unknown"  # It stands for certificates without a record: those of 0.5.0, or of a lost authority.
+_UNKNOWN: Final = "unknown"
+"""Replaces the serial number of a certificate that has no record, because 0.5.0 or a lost authority issued it."""
 
 
 def new_secret() -> str:
@@ -59,6 +60,7 @@ class Keys:
         self.has_revoked = False
         with files.parsing(AUTHORITY):
             self.authority = certificates.Authority(files.text(AUTHORITY).encode(), lifetime)
+
         self._issued = {folder: [_UNKNOWN] for folder in holders}
         self.revocation_list = self.authority.revocation_list(())
         if files.read(_ISSUED) is not None:
@@ -67,8 +69,9 @@ class Keys:
             self.revocation_list = files.text(_LIST).encode()
         with files.parsing(_LIST):
             self.revoked = self.authority.revoked_in(self.revocation_list)
+
         for file in sorted([*files.path.glob("server-*/server.pem"), *files.path.glob("client-*/client.pem")]):
-            with suppress(ValueError):  # `certify` reports it, if the file is still in use.
+            with suppress(ValueError):  # `certify` reports a damaged file, if that file is still in use.
                 self._record(file.parent.name, file.read_bytes())
 
     @property
@@ -76,7 +79,8 @@ class Keys:
         """Super's name and password, with a colon between them."""
         login = self._files.text(LOGIN).strip()
         with self._files.parsing(LOGIN, "Restore it from your copy of this folder, or use --rotate password"):
-            (credential,) = decoding.lines(login[login.index(f"digest:{SUPER}:") :].removeprefix("digest:"))
+            start = login.index(f"digest:{SUPER}:")
+            (credential,) = decoding.lines(login[start:].removeprefix("digest:"))
         return credential
 
     def secrets_in(self, name: str) -> tuple[str, ...]:
@@ -85,7 +89,10 @@ class Keys:
             return value_parsers.ensemble_secrets(self._files.text(name))
 
     def certify(self, name: str, subject: str, hosts: Sequence[str]) -> None:
-        """Issue the certificate in this file, unless it will do. It keeps its key, unless it is revoked."""
+        """Issue a certificate into the file `name`, if the present one is missing, revoked or lacks one of the hosts.
+
+        With `renews`, always issue one. The new certificate gets the key of the old one, unless that is revoked.
+        """
         former = self._files.read(name)
         with self._files.parsing(name, "Move it away, and run this again to get a new one"):
             if former is not None and self.is_revoked(former):
@@ -96,10 +103,11 @@ class Keys:
                 self._record(name.partition("/")[0], issued)
 
     def put_trusted(self, folder: str) -> None:
-        """Put a folder's ca.pem. It keeps the authorities that the operator has added."""
-        name, files = f"{folder}/ca.pem", self._files
+        """Create or update a folder's ca.pem. Authorities that the operator has added are kept."""
+        name = f"{folder}/ca.pem"
+        files = self._files
         files.put_if_missing(name, self.authority.certificate + (files.read(FORMER_AUTHORITY) or b""))
-        if FORMER_AUTHORITY in files.pending:
+        if FORMER_AUTHORITY in files.pending:  # This run recovers the folder, or drops the former authority.
             dropped = b"" if files.read(FORMER_AUTHORITY) else (files.path / FORMER_AUTHORITY).read_bytes()
             with files.parsing(name):
                 trusted = files.read(name) or b""
@@ -114,14 +122,17 @@ class Keys:
         return folder in self._issued
 
     def revoke(self, folder: str) -> tuple[int, bool]:
-        """Revoke all certificates that a folder has had. Return how many are known, and whether that is all of them."""
+        """Revoke every certificate that a folder has had.
+
+        Return the number of its recorded certificates, and whether all of its certificates are recorded.
+        """
         issued = self._issued.get(folder, [_UNKNOWN])
         known = {int(each, 16) for each in issued if each != _UNKNOWN}
         self._revoke(known)
         return len(known), _UNKNOWN not in issued
 
     def revoke_file(self, file: Path) -> list[str]:
-        """Revoke the certificate in a file. Return the folders whose key that takes. Raises ConfigError."""
+        """Revoke the certificate in a file, and return the folders for which it was issued. Raises ConfigError."""
         try:
             serial = self.authority.serial_of(file.read_bytes())
         except ValueError:
@@ -134,12 +145,13 @@ class Keys:
         return [folder for folder, issued in self._issued.items() if f"{serial:x}" in issued]
 
     def drop_former_authority(self) -> None:
-        """Stop trusting the lost authority. No unknown certificate is valid then."""
+        """Stop trusting the lost authority. That also invalidates all certificates without a record."""
         self._files.put(FORMER_AUTHORITY, None)
-        self._issued = {name: [each for each in had if each != _UNKNOWN] for name, had in self._issued.items()}
+        for folder, serials in self._issued.items():
+            self._issued[folder] = [each for each in serials if each != _UNKNOWN]
 
     def save(self) -> None:
-        """Put the records."""
+        """Add the revocation list and the issued serial numbers to the pending changes."""
         self._files.put(_LIST, self.revocation_list)
         self._files.put(_ISSUED, json.dumps(self._issued, indent=2) + "\n")
 
@@ -151,14 +163,17 @@ class Keys:
 
     def _record(self, folder: str, pem: bytes) -> None:
         serial = self.authority.serial_of(pem)
-        issued, entry = self._issued.setdefault(folder, []), _UNKNOWN if serial is None else f"{serial:x}"
+        issued = self._issued.setdefault(folder, [])
+        entry = _UNKNOWN if serial is None else f"{serial:x}"
         if entry not in issued:
             issued.append(entry)
 
 
 def _parse_issued(text: str) -> dict[str, list[str]]:
     try:
-        found = json.loads(text).items()
-        return {name: [each if each == _UNKNOWN else f"{int(each, 16):x}" for each in had] for name, had in found}
+        return {
+            folder: [each if each == _UNKNOWN else f"{int(each, 16):x}" for each in serials]
+            for folder, serials in json.loads(text).items()
+        }
     except (AttributeError, TypeError, RecursionError):
         raise ValueError from None

@@ -18,8 +18,10 @@ from zkstore.server.config.value_cleanup import clean_value
 PEER_PORT: Final = 2888
 INSTALLER: Final = "install.sh"
 DEPLOYER: Final = "deploy.sh"
-LISTS: Final = ("crl.pem", "quorum-crl.pem")
-"""The lists for clients and for other servers. They are equal, but `install.sh` changes the second one later."""
+CLIENT_LIST: Final = "crl.pem"
+QUORUM_LIST: Final = "quorum-crl.pem"
+LISTS: Final = (CLIENT_LIST, QUORUM_LIST)
+"""The revocation lists for clients and for other servers. They are equal, but `install.sh` changes the second later."""
 EMPTY_LIST: Final = ".empty-crl.pem"
 CHECKSUMS_OF_0_5: Final = {
     INSTALLER: "1002b1e3ba6ed5f3",
@@ -28,7 +30,7 @@ CHECKSUMS_OF_0_5: Final = {
     "zkstore-backup.service": "361ae504c1930746",
     "zkstore-backup.timer": "90893f03e44566dc",
 }
-"""That release did not record them."""
+"""The checksums of the units and scripts of release 0.5.0, which did not record them in the inventory."""
 _UNITS: Final = ("zkstore-backup", "zkstore.service", "zkstore-backup.service", "zkstore-backup.timer")
 _SERVER_LINE: Final = r"(?mi)^(?P<key>[ \t]*server\.(?P<id>\d+)[ \t=:]+[\"']?)(?P<host>\[.*?\]|[^:\s]+)"
 
@@ -82,8 +84,10 @@ def zoo_cfg(inventory: Inventory, super_digest: str) -> str:
 
 
 def list_settings(inventory: Inventory) -> dict[str, str]:
-    """Return the settings that name the lists of revoked certificates. Pods share a certificate, so they need one."""
-    lists = {"zkstore.tlsCrlFile": LISTS[0]} | ({} if inventory.namespace else {"zkstore.quorumTlsCrlFile": LISTS[1]})
+    """Return the settings that name the revocation lists. Pods share a certificate, so they need no quorum list."""
+    lists = {"zkstore.tlsCrlFile": CLIENT_LIST}
+    if not inventory.namespace:
+        lists["zkstore.quorumTlsCrlFile"] = QUORUM_LIST
     return {key: f"{_conf(inventory)}/{name}" for key, name in lists.items()}
 
 
@@ -104,18 +108,21 @@ def installer(inventory: Inventory) -> str:
 
 
 def deployer(hosts: Sequence[str], late: Sequence[str]) -> str:
-    """Return the script that visits the hosts in this order. The `late` ones must not start before all old ones."""
+    """Return the script that deploys to the hosts in this order.
+
+    The `late` hosts are new servers that must not start before all existing servers have been updated.
+    """
     return _source(DEPLOYER).replace("@HOSTS@", " ".join(hosts)).replace("@LATE@", " ".join(late))
 
 
 def order_in(script: str) -> tuple[list[str], list[str]]:
-    """Return the arguments that `deployer` had."""
+    """Return the `hosts` and `late` arguments from which `deployer` made this script."""
     found = re.search(r"^all='(.*)'\s+late='(.*)'", script, re.MULTILINE)
     return ([], []) if found is None else (found[1].split(), found[2].split())
 
 
 def checksum(text: str, inventory: Inventory) -> str:
-    """Return what identifies a unit or a script, wherever the program is."""
+    """Return the checksum of a unit or a script. It does not depend on the program's path."""
     return hashlib.sha256(text.replace(_bin(inventory), "@BIN@", 1).encode(errors="replace")).hexdigest()[:16]
 
 
@@ -142,7 +149,11 @@ def hosts_in(zoo_cfg: str, name: str) -> dict[int, str]:
 def with_host(zoo_cfg: str, number: int, host: str) -> str:
     """Return a zoo.cfg in which a server's line has another host."""
     written = f"[{host}]" if ":" in host else host
-    return re.sub(_SERVER_LINE, lambda line: line["key"] + written if int(line["id"]) == number else line[0], zoo_cfg)
+
+    def replaced(line: re.Match[str]) -> str:
+        return line["key"] + written if int(line["id"]) == number else line.group()
+
+    return re.sub(_SERVER_LINE, replaced, zoo_cfg)
 
 
 def with_server_lines(zoo_cfg: str, name: str, inventory: Inventory) -> str:

@@ -13,7 +13,7 @@ from zkstore.model.acl import DIGEST_ALGORITHM, digest_id
 from zkstore.provisioning import certificates, keys, server_files, wheels
 from zkstore.provisioning.changes import Changes
 from zkstore.provisioning.inventory import Inventory
-from zkstore.provisioning.server_files import DEPLOYER, EMPTY_LIST, INSTALLER, LISTS
+from zkstore.provisioning.server_files import CLIENT_LIST, DEPLOYER, EMPTY_LIST, INSTALLER, QUORUM_LIST
 from zkstore.provisioning.wheels import WHEELS
 from zkstore.settings import plain
 
@@ -22,7 +22,10 @@ KUBERNETES_SECRET: Final = f"{KUBERNETES}/secret.yaml"
 KUBERNETES_BOTH_SECRETS: Final = f"{KUBERNETES}/secret-first.yaml"
 _FORMER_SECRETS: Final = ".former-secrets"
 _FORMER_LIST: Final = ".former-crl.pem"
-"""The keys that running servers may still have, for hosts that must join them. deploy.sh deletes both files."""
+"""The files with the secrets and the revocation list that running servers may still use.
+
+A host needs them to join those servers. deploy.sh deletes both files.
+"""
 _FOUNDERS: Final = "zkstore.founders"
 _REMOVED: Final = "zkstore.removedServers"
 _DIGEST: Final = "DigestAuthenticationProvider.superDigest"
@@ -38,8 +41,8 @@ class ServerFolders:
 
     Attributes:
         new_units: the units and scripts of a new release, which replace those that were not edited.
-        start_first: the hosts with a new key, which get their folders before the others refuse the old one.
-        joining: the hosts that begin with an empty disk, beside an ensemble that exists.
+        start_first: the hosts with a new key. They are deployed first, before the other servers refuse their old keys.
+        joining: the hosts that join an existing ensemble with an empty disk.
         take_lists: after `put`, whether all servers' settings name the lists of revoked certificates.
     """
 
@@ -54,17 +57,18 @@ class ServerFolders:
         self.take_lists = True
 
     def put(self) -> None:
-        """Put all their files. Raises ZkStoreError and OSError."""
+        """Add the files of all servers to the pending changes. Raises ZkStoreError and OSError."""
         if self._inventory.namespace:
             self._put_pods(self._inventory.namespace)
         else:
             self._put_hosts()
 
     def _put_pods(self, namespace: str) -> None:
-        files, secret = self._files, f"{KUBERNETES}/secret"
+        files = self._files
+        secret = f"{KUBERNETES}/secret"
         former = self._keys.secrets_in(secret) if keys.SECRET in files.pending and files.read(secret) else ()
         self._put_server(KUBERNETES, list(self._inventory.servers))
-        names = ("zoo.cfg", "secret", "ca.pem", "server.pem", LISTS[0])
+        names = ("zoo.cfg", "secret", "ca.pem", "server.pem", CLIENT_LIST)
         data = {name: content for name in names if (content := files.read(f"{KUBERNETES}/{name}"))}
         files.put(KUBERNETES_SECRET, server_files.kubernetes_secret(namespace, data))
         if former:
@@ -72,76 +76,110 @@ class ServerFolders:
             files.put(KUBERNETES_BOTH_SECRETS, server_files.kubernetes_secret(namespace, data))
 
     def _put_hosts(self) -> None:
-        files, inventory, program = self._files, self._inventory, wheels.carried(self._files)
-        folders = [server_folder(host) for host in self._former.servers]
-        # A new server gets the operator's edits from the first one.
-        first = next((each for each in folders if files.read(f"{each}/zoo.cfg")), folders[0])
-        shared = [
-            name for name in files.names_in(first) if name.partition("/")[0] not in (WHEELS, "myid", "server.pem")
-        ]
-        shared += [name for name in (_FORMER_SECRETS, _FORMER_LIST) if files.read(f"{first}/{name}")]
-        edited = {name: files.read(f"{first}/{name}") for name in shared}
-        units, installer = self.new_units or server_files.units(inventory), server_files.installer(inventory)
+        files = self._files
+        inventory = self._inventory
+        program = wheels.carried(self._files)
+        shared = self._shared_files()
+        units = self.new_units or server_files.units(inventory)
+        new_templates = {**self.new_units, INSTALLER: server_files.installer(inventory)}
         unpacker = wheels.unpacker() if program else {}
+
         for host, number in inventory.servers.items():
             folder = server_folder(host)
-            if host not in self._former.servers:
-                files.require_empty(folder, "Move it away, and run this again")
-            if files.read(f"{folder}/zoo.cfg") is None:
-                self.joining |= {host} if "zoo.cfg" in edited else set()
-                for name, content in edited.items():
-                    files.put_if_missing(f"{folder}/{name}", content or b"")
+            self._fill_if_new(host, shared)
             for name, text in {**units, "myid": f"{number}\n"}.items():
                 files.put_if_missing(f"{folder}/{name}", text)
-            for name, text in {**self.new_units, INSTALLER: installer}.items():
+            for name, text in new_templates.items():
                 self._refresh(folder, name, text)
+
             settings = files.read(f"{folder}/zoo.cfg")
             self._keep_former_keys(folder)
             self._put_server(folder, [host])
             if self.new_units or settings != files.read(f"{folder}/zoo.cfg"):  # The server restarts anyway.
                 self._forget_committed_removal(folder)
+
             if program:
                 wheels.put(files, f"{folder}/{WHEELS}", program)
                 for name, content in unpacker.items():
                     files.put(f"{folder}/{WHEELS}/{name}", content)
-        for name, text in {**self.new_units, INSTALLER: installer}.items():
+
+        for name, text in new_templates.items():
             inventory.templates[name] = server_files.checksum(text, inventory)
         self._put_deployer()
 
+    def _shared_files(self) -> dict[str, bytes | None]:
+        """Return the files that a new server copies from the first server, so that it gets the operator's edits."""
+        files = self._files
+        folders = [server_folder(host) for host in self._former.servers]
+        first = next((each for each in folders if files.read(f"{each}/zoo.cfg")), folders[0])
+
+        not_copied = (WHEELS, "myid", "server.pem")
+        names = [name for name in files.names_in(first) if name.partition("/")[0] not in not_copied]
+        names += [name for name in (_FORMER_SECRETS, _FORMER_LIST) if files.read(f"{first}/{name}")]
+        return {name: files.read(f"{first}/{name}") for name in names}
+
+    def _fill_if_new(self, host: str, shared: Mapping[str, bytes | None]) -> None:
+        """Copy the `shared` files into a host's folder, if that folder has no zoo.cfg yet."""
+        folder = server_folder(host)
+        if host not in self._former.servers:
+            self._files.require_empty(folder, "Move it away, and run this again")
+        if self._files.read(f"{folder}/zoo.cfg") is None:
+            if "zoo.cfg" in shared:
+                self.joining.add(host)
+            for name, content in shared.items():
+                self._files.put_if_missing(f"{folder}/{name}", content or b"")
+
     def _forget_committed_removal(self, folder: str) -> None:
-        """A removal revokes certificates, and deploy.sh deletes the former list only once the members are committed."""
-        files, name = self._files, f"{folder}/zoo.cfg"
+        """Delete zkstore.removedServers from a zoo.cfg, once the ensemble has committed the removal.
+
+        A removal revokes certificates, which creates `_FORMER_LIST`. deploy.sh deletes that file only after the new
+        membership is committed, so its absence is the proof.
+        """
+        files = self._files
+        name = f"{folder}/zoo.cfg"
         is_removing = bool(self._former.servers.keys() - self._inventory.servers.keys())
         if not is_removing and files.read(f"{folder}/{_FORMER_LIST}") is None:
             files.put(name, re.sub(rf"(?m)^{re.escape(_REMOVED)}=.*\n", "", files.text(name)))
 
     def _keep_former_keys(self, folder: str) -> None:
         files = self._files
-        if self._keys.has_revoked and (lists := files.read(f"{folder}/{LISTS[1]}")):
+        if self._keys.has_revoked and (lists := files.read(f"{folder}/{QUORUM_LIST}")):
             files.put_if_missing(f"{folder}/{_FORMER_LIST}", lists)
         if keys.SECRET in files.pending and keys.AUTHORITY not in files.pending:
             name = f"{folder}/{_FORMER_SECRETS}"
-            with suppress(DirectoryUnusableError):  # A new secret is also the cure for a damaged one.
-                oldest, *later = *files.text(name, "").split(), *self._keys.secrets_in(f"{folder}/secret")
+            with suppress(DirectoryUnusableError):  # Rotating the secret must also work if the old one is damaged.
+                kept = files.text(name, "").split()
+                oldest, *later = [*kept, *self._keys.secrets_in(f"{folder}/secret")]
                 files.put(name, "\n".join([oldest, *later[-2:], ""]))  # A handshake has room for four secrets.
 
     def _refresh(self, folder: str, name: str, text: str) -> None:
-        """Replace a unit or a script that was not edited. deploy.sh needs this release's installer in any case."""
-        files, path, written = self._files, f"{folder}/{name}", self._inventory.templates.get(name)
+        """Replace a unit or a script with this release's `text`, unless the operator has edited it.
+
+        If both have changed, one version is saved as NAME~, with a warning. Only the installer is then replaced,
+        because deploy.sh needs this release's installer.
+        """
+        files = self._files
+        path = f"{folder}/{name}"
+        written = self._inventory.templates.get(name)
         present = files.text(path, text)
         if present == text or server_files.checksum(present, self._inventory) == written:
             files.put(path, text)
         elif server_files.checksum(text, self._inventory) != written:
-            is_replaced = name == INSTALLER
-            files.put(path, text if is_replaced else present)
-            files.put(f"{path}~", present if is_replaced else text)
-            whose = "was replaced; yours" if is_replaced else "stays; this release's"
-            self._files.warnings.append(
-                f"{self._files.path / path} has edits, and {whose} is in {name}~. Compare the two"
-            )
+            if name == INSTALLER:
+                files.put(path, text)
+                files.put(f"{path}~", present)
+                outcome = f"was replaced; yours is in {name}~"
+            else:
+                files.put(path, present)
+                files.put(f"{path}~", text)
+                outcome = f"stays; this release's is in {name}~"
+            files.warnings.append(f"{files.path / path} has edits, and {outcome}. Compare the two")
 
     def _put_deployer(self) -> None:
-        """Put new hosts first, but no majority of them: a program of 0.6.0 or before ignores zkstore.founders."""
+        """Write deploy.sh, which visits new hosts first, but never so many that they form a majority.
+
+        Such a majority could found an empty ensemble, because releases up to 0.6.0 ignore zkstore.founders.
+        """
         servers = self._inventory.servers
         order, late = server_files.order_in(self._files.text(DEPLOYER, ""))
         old = [host for host in dict.fromkeys([*order, *self._former.servers]) if host in servers]
@@ -154,41 +192,57 @@ class ServerFolders:
         self._files.put(DEPLOYER, server_files.deployer(order, [host for host in late if host in servers]))
 
     def _put_server(self, folder: str, hosts: Sequence[str]) -> None:
-        files, inventory, name = self._files, self._inventory, f"{folder}/zoo.cfg"
+        files = self._files
+        inventory = self._inventory
+        name = f"{folder}/zoo.cfg"
         text = files.text(name, server_files.zoo_cfg(inventory, digest_id(self._keys.credential.encode())))
         for host, number in inventory.servers.items():
             if host not in self._former.servers and number in self._former.servers.values():
                 text = server_files.with_host(text, number, host)
+
         self._put_secret(folder)
         self._keys.put_trusted(folder)
         text = self._with_lists(folder, self._with_digest(name, text))
         text = server_files.with_server_lines(text, str(self._files.path / name), inventory)
-        joins = any(host in self.joining or host not in self._former.servers for host in hosts)
-        if joins:  # New servers must not begin an ensemble. Pods share their settings, and the first one is never new.
-            text = _replaced(text, _FOUNDERS, "1" if inventory.namespace else "none")
-        if not inventory.namespace and {*self._former.servers.values()} - {*inventory.servers.values()}:
-            # The hosts may lack earlier runs too. So it is needed if half of the ids up to any removed one are gone.
-            removed = sorted({*range(1, inventory.last_id + 1)} - {*inventory.servers.values()})
-            if any(2 * count >= number for count, number in enumerate(removed, 1)):
-                text = _replaced(text, _REMOVED, ",".join(map(str, removed)))
-        files.put(name, text)
+        files.put(name, self._with_membership_settings(text, hosts))
+
         names = inventory.certificate_names(hosts)
         self._keys.certify(f"{folder}/server.pem", names[0], names)
 
+    def _with_membership_settings(self, text: str, hosts: Sequence[str]) -> str:
+        """Return the zoo.cfg of `hosts` with zkstore.founders and zkstore.removedServers, where they are needed."""
+        inventory = self._inventory
+        if any(host in self.joining or host not in self._former.servers for host in hosts):
+            # New servers must not found an ensemble. Pods share their settings, and the first pod is never new.
+            text = _replaced(text, _FOUNDERS, "1" if inventory.namespace else "none")
+
+        ids = set(inventory.servers.values())
+        is_removing = not ids.issuperset(self._former.servers.values())
+        if is_removing and not inventory.namespace:
+            # Earlier runs may not have been deployed either, so the hosts may have any earlier membership.
+            # The setting is therefore needed if, up to any removed id, half of the ids are gone.
+            removed = [number for number in range(1, inventory.last_id + 1) if number not in ids]
+            if any(2 * count >= number for count, number in enumerate(removed, 1)):
+                text = _replaced(text, _REMOVED, ",".join(map(str, removed)))
+        return text
+
     def _put_secret(self, folder: str) -> None:
-        name, secret = f"{folder}/secret", self._keys.secrets_in(keys.SECRET)[0]
+        name = f"{folder}/secret"
+        secret = self._keys.secrets_in(keys.SECRET)[0]
         if keys.SECRET in self._files.pending or self._files.read(name) is None:
             self._files.put(name, self._files.text(keys.SECRET))
         elif secret not in self._keys.secrets_in(name):
             raise self._differs(name, keys.SECRET, "secret")
 
     def _with_digest(self, name: str, text: str) -> str:
+        """Return a zoo.cfg with super's digest, if this run changes the password. Otherwise only check the digest."""
         where = str(self._files.path / name)
         present = server_files.value_in(text, where, _DIGEST)
         algorithm = server_files.value_in(text, where, "DigestAuthenticationProvider.digestAlg")
         with self._files.parsing(name, "Correct its digestAlg"):
             algorithm = plain.digest_algorithm(algorithm) if algorithm else DIGEST_ALGORITHM
         digest = digest_id(self._keys.credential.encode(), algorithm)
+
         if keys.LOGIN in self._files.pending:
             kept = text.replace(present, digest) if present else text
             return kept if server_files.value_in(kept, where, _DIGEST) == digest else _with(text, _DIGEST, digest)
@@ -197,39 +251,50 @@ class ServerFolders:
         return text
 
     def _differs(self, name: str, private: str, what: str) -> DirectoryUnusableError:
-        """Neither may win silently: one of the two may be the key that has leaked."""
+        """Return the error for a server's secret or password that differs from the one in `private/`.
+
+        The operator must choose between the two, because either may be the one that has leaked.
+        """
         advice = f"Write the servers' {what} into {private}, or make a new one for all with --rotate {what}"
         problem = f"its {what} is not the one in {private}; nothing was changed"
         return DirectoryUnusableError(problem, where=self._files.path / name, advice=advice)
 
     def _with_lists(self, folder: str, text: str) -> str:
-        """Put the lists of revoked certificates. Name them in a zoo.cfg of 0.5.0's once that is worth a restart."""
-        files, where = self._files, str(self._files.path / folder / "zoo.cfg")
+        """Update a folder's revocation lists, and return its zoo.cfg with the settings that name them.
+
+        A zoo.cfg from 0.5.0 lacks these settings. Adding them needs a restart, so it waits until a certificate is
+        revoked or the program is upgraded.
+        """
+        files = self._files
+        where = str(self._files.path / folder / "zoo.cfg")
         for key, path in server_files.list_settings(self._inventory).items():
-            name, present = f"{folder}/{Path(path).name}", server_files.value_in(text, where, key)
+            name = f"{folder}/{Path(path).name}"
+            present = server_files.value_in(text, where, key)
             if present is None and not (self._keys.revoked or self.new_units):
                 continue
+
             with files.parsing(name, "Move it away, and run this again to get a new one"):
                 lists = certificates.with_list(files.read(name) or b"", self._keys.revocation_list)
                 lacking = certificates.without_list(files.read(f"{folder}/ca.pem") or b"", lists)
+
             if present is None and not lacking:
-                text, present = _with(text, key, path), path
-                if name.endswith(LISTS[1]):
-                    files.put(
-                        f"{folder}/{EMPTY_LIST}",
-                        certificates.with_list(lists, self._keys.authority.revocation_list(())),
-                    )
+                text = _with(text, key, path)
+                present = path
+                if name.endswith(QUORUM_LIST):
+                    empty_list = self._keys.authority.revocation_list(())
+                    files.put(f"{folder}/{EMPTY_LIST}", certificates.with_list(lists, empty_list))
             files.put(name, lists)
             self.take_lists = self.take_lists and present == path
-            if lacking and present in (None, path) and (present or self._keys.revoked):
+
+            names_another_file = present not in (None, path)
+            if names_another_file:
+                if self._keys.revoked:
+                    files.warnings.append(
+                        f"{where} has its own {key}. Add {name} to that file, or that server ignores revocations"
+                    )
+            elif lacking and (present or self._keys.revoked):
                 harm = "all its certificates are refused" if present else "that server ignores revocations"
-                self._files.warnings.append(
-                    f"Add the list of {lacking[0]} to {self._files.path / name}. Until then, {harm}"
-                )
-            elif present not in (None, path) and self._keys.revoked:
-                self._files.warnings.append(
-                    f"{where} has its own {key}. Add {name} to that file, or that server ignores revocations"
-                )
+                files.warnings.append(f"Add the list of {lacking[0]} to {files.path / name}. Until then, {harm}")
         return text
 
 

@@ -1,4 +1,4 @@
-"""The program as wheels, for the servers' folders: packed from this installation, or read from a folder of pip's."""
+"""The program as wheels, for the servers' folders: packed from this installation, or built by `pip wheel`."""
 
 from __future__ import annotations
 
@@ -64,6 +64,7 @@ def read(folder: Path) -> Wheels:
         except (ValueError, EOFError, zipfile.BadZipFile, zlib.error):
             raise ConfigError(f"{folder / name} is damaged, or no wheel. {HOW_TO_BUILD}") from None
         needed.update(map(_normal, re.findall(r"^Requires-Dist: *([\w.-]+)[^;\n]*$", text, re.MULTILINE)))
+
     versions = sorted({str(each.version) for each in _own(wheels)})
     if len(versions) != 1:
         found = f"zkstore {' and '.join(versions)}; keep one release" if versions else "no wheel of zkstore"
@@ -76,19 +77,23 @@ def read(folder: Path) -> Wheels:
 
 
 def carried(files: Changes, folder: str = WHEELS) -> Wheels:
-    """Return the wheels in a part of the operator's folder."""
+    """Return the wheels in a subfolder of the operator's folder."""
     return {name: files.read(f"{folder}/{name}") or b"" for name in files.names_in(folder) if name.endswith(".whl")}
 
 
 def put(files: Changes, folder: str, wheels: Wheels) -> None:
-    """Let that part have exactly these wheels."""
+    """Put these wheels into a subfolder, and delete all other wheels there."""
     for name in {**carried(files, folder), **wheels}:
         files.put(f"{folder}/{name}", wheels.get(name))
 
 
 def unpacker() -> dict[str, bytes]:
-    """Return the files that install wheels on a host. The wheels of an older release lack the library for that."""
-    library, packed = Path(packaging.__file__).parent, io.BytesIO()
+    """Return the files that install wheels on a host: a script, and the library `packaging` that it needs.
+
+    The library is packed separately, because the wheels of an older release do not include it.
+    """
+    library = Path(packaging.__file__).parent
+    packed = io.BytesIO()
     with zipfile.ZipFile(packed, "w") as archive:
         for file in sorted(library.rglob("*.py")):
             archive.writestr(zipfile.ZipInfo(f"packaging/{file.relative_to(library)}"), file.read_bytes())
@@ -101,6 +106,7 @@ def describe(wheels: Wheels) -> str:
     pythons = sorted({f"3.{each.abi[3:]}" for each in tags if each.abi.startswith("cp3")})
     platforms = " ".join(each.platform for each in tags)
     machines = sorted(set(re.findall(r"linux\d*(?:_\d+)*_(\w+)", platforms)))
+
     own = _own(wheels)
     fits = f" for Python {' or '.join(pythons)} on {' or '.join(machines)}" if pythons and machines else ""
     slow = "in Python alone, which is slower: it was built without the C extension (`zkstore manual configuration`)"
@@ -109,13 +115,14 @@ def describe(wheels: Wheels) -> str:
 
 
 def templates(wheels: Wheels) -> dict[str, str]:
-    """Return the units and scripts of that release. Its backup script may need flags that only it has."""
+    """Return the units and scripts in zkstore's wheel. A backup script may use flags that only its own release has."""
     with zipfile.ZipFile(io.BytesIO(wheels[_own(wheels)[0].file_name])) as archive:
         names = [name for name in archive.namelist() if name.startswith(_TEMPLATES) and not name.endswith("/")]
         return {name.removeprefix(_TEMPLATES): archive.read(name).decode() for name in names}
 
 
 def _own(wheels: Wheels) -> list[Wheel]:
+    """Return the wheels of zkstore itself, without its libraries."""
     return [each for each in map(Wheel.named, wheels) if each.package == "zkstore"]
 
 
@@ -124,8 +131,9 @@ def _normal(package: str) -> str:
 
 
 def _libraries(own: metadata.Distribution) -> Iterator[metadata.Distribution]:
-    """Yield what zkstore needs. A library that only some systems need is taken if it is installed."""
-    waiting, seen = list(own.requires or ()), set()
+    """Yield the libraries that zkstore needs. One that only some systems need is included if it is installed."""
+    waiting = list(own.requires or ())
+    seen = set()
     while waiting:
         requirement, _, condition = waiting.pop().partition(";")
         name = _normal(re.split(r"[^\w.-]", requirement)[0])
@@ -147,7 +155,9 @@ def _pack_library(library: metadata.Distribution) -> tuple[str, bytes]:
     listed = [row[0] for row in csv.reader((library.read_text("RECORD") or "").splitlines()) if row]
     if not tags or not listed or library.read_text("INSTALLER") in ("conda", "conda\n", "rpm\n"):
         raise LookupError(f"{library.name} was not installed from a wheel")  # It may need other packages' C libraries.
+
     places = {name: Path(str(library.locate_file(name))) for name in listed if not name.startswith(("..", "/"))}
+    # A file name lists the Pythons, the ABIs and the platforms of all tags, as in py2.py3-none-any.
     tag = "-".join(".".join(dict.fromkeys(parts)) for parts in zip(*tags, strict=True))
     return _pack(f"{_normal(library.name)}-{library.version}-{tag}.whl", _contents(places))
 
@@ -157,11 +167,14 @@ def _pack_zkstore(own: metadata.Distribution) -> tuple[str, bytes]:
     places = {f"zkstore/{path.relative_to(_PACKAGE)}": path for path in _PACKAGE.rglob("[!.]*")}
     extension = native.EXTENSION.replace(".", "/") + sysconfig.get_config_var("EXT_SUFFIX")
     places = {name: path for name, path in places.items() if name == extension or not name.endswith(".so")}
-    python, machine = f"cp3{sys.version_info.minor}", _normal(sysconfig.get_platform())
+
+    python = f"cp3{sys.version_info.minor}"
+    machine = _normal(sysconfig.get_platform())
     is_compiled = extension in places and (native.is_used() or native.is_switched_off())
     tag = f"{python}-{python}{sys.abiflags}-{machine}" if is_compiled else "py3-none-any"
     if not is_compiled:
         places.pop(extension, None)
+
     described = own.read_text("METADATA") or own.read_text("PKG-INFO") or ""
     about = {
         "METADATA": re.sub(r"(?m)^Version: .*", f"Version: {VERSION}", described, count=1),
@@ -181,10 +194,15 @@ def _contents(places: Mapping[str, Path]) -> dict[str, bytes]:
 
 
 def _pack(file_name: str, files: Mapping[str, bytes]) -> tuple[str, bytes]:
-    """The same files give the same bytes, so a host can tell that it has this release already."""
-    record, packed = io.StringIO(), io.BytesIO()
+    """Return the name and the content of a wheel with these files.
+
+    The same files always give the same bytes, so a host can tell that it has this release already.
+    """
+    record = io.StringIO()
+    packed = io.BytesIO()
     record_name = next(name for name in files if re.fullmatch(r"[^/]+-info/WHEEL", name)).replace("/WHEEL", "/RECORD")
     rows = csv.writer(record, lineterminator="\n")
+
     with zipfile.ZipFile(packed, "w") as archive:
         for name, content in sorted(files.items()):
             digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).decode().rstrip("=")
