@@ -9,12 +9,12 @@ sources               reads files, flags and ZKSTORE_* variables, using `propert
 image_variables       reads the container images' variables
 java_options          reads the JVM's options, using `java_arguments`; `java_logging` reads the log level
 scripts               reads the assignments in java.env and the like, using the modules `script_*`
-protections           stops the start if a protection would be lost; `java_protections` finds those in Java's options
+protections           stops the start if a security setting would be lost; `java_protections` checks Java's options
 precedence            decides which source wins
 validation            checks single settings, and keeps secrets out of messages
 config_warnings       checks combinations of settings
 server_lines          parses the server.N lines and finds this server among them; `myid` reads its id
-member_config         adds its ensemble to a member's `Config`
+member_config         adds the ensemble to a member's `Config`
 ensemble_config       a member's part of a `Config`; `observed_ensemble` covers observers of Apache ensembles
 
 Most regular expressions are kept as strings. `re` compiles each on first use, and a typical start needs few of them.

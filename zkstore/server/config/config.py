@@ -225,7 +225,7 @@ class Config(CoreSettings):
     admin_quorum_tls: TlsSettings | None = None
     """The `ssl.quorum.*` settings, if the HTTP port uses that certificate because there is none for clients."""
     admin_tls_protocols: frozenset[ssl.TLSVersion] = frozenset()
-    """The TLS versions for HTTPS. If empty, those of the port that the certificate belongs to apply."""
+    """The TLS versions for HTTPS. If empty, HTTPS uses the versions of the port whose certificate it shares."""
     admin_tls_ciphers: tuple[str, ...] = ()
     """The ciphers for HTTPS, with the same fallback."""
     ensemble: EnsembleConfig | None = None

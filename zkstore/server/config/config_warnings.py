@@ -19,16 +19,21 @@ _METRICS_TLS_FIELDS: Final = frozenset(
 
 def warnings_for(config: Config, winners: Mapping[str, RawSetting]) -> list[str]:
     """Return the warnings for `config`. `winners` has the line, variable or flag that set each field."""
-    return [*_general_warnings(config, winners), *_admin_warnings(config, winners), *_metrics_warnings(config, winners)]
+    checks = (_general_warnings, _session_warnings, _access_warnings, _admin_warnings, _metrics_warnings)
+    return [warning for check in checks for warning in check(config, winners)]
 
 
 def _general_warnings(config: Config, winners: Mapping[str, RawSetting]) -> Iterator[str]:
-    """Yield warnings for settings that have no effect, or a surprising one."""
+    """Yield warnings for TLS and throttling settings that have no effect."""
     of_tls = [each.field for each in settings.SETTINGS if each.field.startswith("tls_") and each.field in winners]
     if of_tls and not (config.speaks_tls or config.admin_speaks_tls):
         yield f"{winners[of_tls[0]].label}: there is no secureClientPort, so nothing is encrypted"
     if "request_wait_ms_max" in winners and not config.requests_max:
         yield f"{winners['request_wait_ms_max'].label}: without request_throttle_max_requests no request waits"
+
+
+def _session_warnings(config: Config, winners: Mapping[str, RawSetting]) -> Iterator[str]:
+    """Yield warnings about local sessions, and about the settings that need them."""
     if config.local_sessions and config.ensemble is None:
         yield f"{describe(winners['local_sessions'])}: a standalone server has no local sessions"
     elif config.local_sessions_upgrading and not config.local_sessions:
@@ -38,6 +43,10 @@ def _general_warnings(config: Config, winners: Mapping[str, RawSetting]) -> Iter
             f"{describe(winners['read_only_mode'])}: without localSessionsEnabled=true a server that"
             " has no leader opens no sessions, and so serves nobody"
         )
+
+
+def _access_warnings(config: Config, winners: Mapping[str, RawSetting]) -> Iterator[str]:
+    """Yield warnings if a login cannot succeed, or if ACLs are not checked."""
     if config.require_sasl and not (config.sasl_users_file or config.sasl_super_password or config.sasl_passwords):
         yield (
             f"{describe(winners['require_sasl'])}: without java.security.auth.login.config nobody can log in, and every"
@@ -62,6 +71,7 @@ def _admin_warnings(config: Config, winners: Mapping[str, RawSetting]) -> Iterat
     if config.admin_enabled and config.admin_needs_client_auth and not config.admin_force_https:
         demand = describe(winners["admin_needs_client_auth"])
         yield f"{demand}: plain HTTP is answered without a certificate; admin.forceHttps=true prevents that"
+
     if not config.admin_speaks_tls or config.speaks_tls:
         return
     if (

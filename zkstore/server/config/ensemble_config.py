@@ -75,16 +75,15 @@ class EnsembleConfig:
         return replace(self, config_file=path)
 
     def listen_addresses(self, me: ServerLine) -> list[tuple[str, int]]:
-        """Return the hosts and ports on which to listen for peers. `me` is the current entry, which reconfig may
-        change.
+        """Return the hosts and ports on which to listen for peers. `me` is this server's line after any reconfig.
 
         When listening on all interfaces, addresses that differ only by host count as one. If this server's own line has
         no routable address, it listens on the ports of both that line and `me`, because a proxy or NAT may map one to
         the other.
         """
-        is_lost = self.lacks_routable_address
-        is_everywhere = is_lost or self.listens_everywhere
-        addresses = (*me.addresses, *self.me.addresses) if is_lost else me.addresses
+        is_unroutable = self.lacks_routable_address
+        is_everywhere = is_unroutable or self.listens_everywhere
+        addresses = (*me.addresses, *self.me.addresses) if is_unroutable else me.addresses
         return sorted({(_ALL_INTERFACES if is_everywhere else each.host, each.peer_port) for each in addresses})
 
     @property
@@ -106,11 +105,13 @@ class EnsembleConfig:
 def build(membership: Membership, server_id: int, settings: EnsembleSettings) -> EnsembleConfig:
     """Combine the members and the settings. Raises ConfigError."""
     own_line = membership.by_id[server_id]
-    encryption, dials_tls = Encryption.NONE, settings.quorum_tls
+    encryption = Encryption.NONE
+    dials_tls = settings.quorum_tls
     if settings.quorum_port_unification:
         encryption = Encryption.EITHER
     elif dials_tls:
         encryption = Encryption.TLS
+
     return EnsembleConfig(
         settings=settings,
         server_id=server_id,
@@ -131,7 +132,8 @@ def _names_all_interfaces(line: ServerLine) -> bool:
 
 
 def _secret(settings: EnsembleSettings) -> EnsembleSecret | None:
-    secrets, path = settings.ensemble_secret, settings.ensemble_secret_file
+    secrets = settings.ensemble_secret
+    path = settings.ensemble_secret_file
     is_optional = settings.ensemble_secret_optional
     if path is not None:
         if secrets is not None:
@@ -139,6 +141,7 @@ def _secret(settings: EnsembleSettings) -> EnsembleSecret | None:
                 "zkstore.ensembleSecret and zkstore.ensembleSecretFile are both given; leave one of them out"
             )
         secrets = _read_secrets(path)
+
     if secrets is None:
         if is_optional:
             raise ConfigError(
@@ -179,6 +182,7 @@ def tls_settings(settings: EnsembleSettings) -> TlsSettings:
         raise _missing_store(PEER_SETTING_NAMES.key_store, "--quorum-tls-certificate-file")
     if settings.quorum_tls_ca_file is None:
         raise _missing_store(PEER_SETTING_NAMES.trust_store, "--quorum-tls-ca-file")
+
     versions = settings.quorum_tls_protocols or settings.quorum_tls_protocol
     checks_names = settings.quorum_tls_checks_names
     tls = TlsSettings(

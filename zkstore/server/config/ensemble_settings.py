@@ -14,7 +14,7 @@ from zkstore.settings import plain
 from zkstore.settings.declaration import setting
 
 
-@dataclass(eq=False, repr=False)  # Nothing needs them, and generating those methods slows down the start.
+@dataclass(eq=False, repr=False)  # Nothing needs `__eq__` or `__repr__`, and generating them slows down the start.
 class EnsembleSettings:
     """The values as the user set them. `ensemble_config.build` combines them with the server.N lines."""
 

@@ -35,7 +35,7 @@ class Kind(Enum):
 
     VALUE = auto()  # The value is used as it is.
     OLD_PORT = auto()  # Like VALUE, unless ZOO_SERVERS has client ports.
-    SWITCH = auto()  # With yes, true or 1 the row's `key=value` applies. Other rows may need the switch.
+    SWITCH = auto()  # With yes, true or 1, the row's `key=value` applies. Other rows may depend on the switch.
     USERS = auto()  # User names, which are paired with PASSWORDS.
     PASSWORDS = auto()
     SERVERS = auto()  # `server.1=zk1:2888:3888;2181 ...`, or Bitnami's `zk1:2888:3888,...` or `zk1:2888:3888::1,...`
@@ -57,7 +57,7 @@ class Variable(NamedTuple):
     Attributes:
         setting: the zoo.cfg key that it sets.
         needs: a switch that must be on for the variable to apply.
-        default: its value if it is not set. A switch that is on by default also sets its key to false.
+        default: its value if it is not set. Turning off a switch that is on by default sets the switch's key to false.
         preset: the value that the official image always sets, which therefore does not show the user's intent.
     """
 
@@ -289,7 +289,9 @@ def resolve(environ: Mapping[str, str]) -> dict[str, str]:
     resolved = {name: value for name, value in environ.items() if not _is_service_link(name, value)}
     for name, row in _ROWS.items():
         may_be_file = name == "JVMFLAGS" or (name.startswith(ZOO) and row.kind not in _NEVER_AS_FILE)
-        if may_be_file and (path := _unquoted(resolved.pop(name + _FILE, ""))):
+        if not may_be_file:
+            continue
+        if path := _unquoted(resolved.pop(name + _FILE, "")):
             try:
                 resolved[name] = decoding.decode(Path(path).read_bytes()).strip()
             except OSError as error:
@@ -352,11 +354,7 @@ def _read_row(row: Variable, environ: Mapping[str, str]) -> Iterator[RawSetting]
         case Kind.SERVERS:
             yield from _servers(value, environ)
         case Kind.LIST:
-            items = re.split(_BETWEEN_SERVERS if row.setting == "server" else r"[,;\s]+", value.strip("\"' "))
-            for count, item in enumerate(filter(None, items), 1):
-                own = re.match(_NUMBERED, item)
-                key = f"{row.setting}.{own[1] if own else count}"
-                yield RawSetting(key, item[own.end() :] if own else item, f"{row.name}: {item}")
+            yield from _numbered_items(row, value)
         case Kind.ANY_SETTING:
             for name, text in environ.items():
                 if name.startswith(row.name) and name not in names(Kind.SETTINGS) and text:
@@ -367,6 +365,18 @@ def _read_row(row: Variable, environ: Mapping[str, str]) -> Iterator[RawSetting]
             if any("=" in comment for comment in re.findall(_COMMENT, value)):
                 raise ConfigError(f"{row.name}: a setting stands after a #, where the image would take it; remove both")
             yield from _items(row.name, re.sub(_COMMENT, "", value))
+
+
+def _numbered_items(row: Variable, value: str) -> Iterator[RawSetting]:
+    """Yield a setting for each item of a list. An item without a number of its own gets that of its position."""
+    separator = _BETWEEN_SERVERS if row.setting == "server" else r"[,;\s]+"
+    items = re.split(separator, value.strip("\"' "))
+    for position, item in enumerate(filter(None, items), 1):
+        label = f"{row.name}: {item}"
+        if numbered := re.match(_NUMBERED, item):
+            yield RawSetting(f"{row.setting}.{numbered[1]}", item[numbered.end() :], label)
+        else:
+            yield RawSetting(f"{row.setting}.{position}", item, label)
 
 
 def _is_on(switch: str, environ: Mapping[str, str]) -> bool:
@@ -403,6 +413,7 @@ def _servers(text: str, environ: Mapping[str, str]) -> Iterator[RawSetting]:
     if "=" in text:
         yield from _items("ZOO_SERVERS", re.sub(rf"[\s,;]+(?={_NUMBERED})", " ", text))
         return
+
     client_port = _unquoted(environ.get("ZOO_PORT_NUMBER", "")) or DEFAULT_CLIENT_PORT
     items = [item for item in re.split(_BETWEEN_SERVERS, text) if item]
     for count, item in enumerate(items, 1):
@@ -461,6 +472,7 @@ def _hint(prefix: str, name: str, value: str) -> str:
     known = [row.name.removeprefix(prefix) for row in VARIABLES if row.name.startswith(prefix) and row.kind != left_out]
     close = difflib.get_close_matches(name.removeprefix(prefix), known, n=1, cutoff=0.8)
     hint = f"; did you mean {prefix}{close[0]}?" if close else ""
+
     is_alike = re.search("_(TLS|SSL|AUTH|SERVER_USERS)", hint) and value.strip("\"' ").lower() not in OFF
     if is_alike or validation.looks_like_security_switch(name, value):
         raise ConfigError(f"{name}: no variable has this name, and it may be meant to protect{hint}")
@@ -494,6 +506,7 @@ def config_file(environ: Mapping[str, str], warnings: list[str]) -> Path | None:
         if name:  # ZooKeeper's scripts would look in their own installation.
             warnings.append(f"ZOOCFG={name} is not read: ZOOCFGDIR does not say in which directory it is")
         return None
+
     path = (directory or Path()) / (name or "zoo.cfg")
     try:
         return path if path.name != "zoo.cfg" or path.is_symlink() or path.exists() else None
@@ -509,9 +522,16 @@ def beside_file(
     In an image, recognized by ZOO_CONF_DIR, the file disables most variables. Elsewhere, the variables that the user
     has set provide the values that the file omits.
     """
-    wished = [each for each in given if PRESETS.get(each.label.partition(":")[0]) != each.value]
+    set_by_user = [each for each in given if PRESETS.get(_variable_of(each)) != each.value]
     if not environ.get("ZOO_CONF_DIR"):
-        return wished
-    if lost := dict.fromkeys(each.label.partition(":")[0] for each in wished if each.key not in _BESIDE_FILE):
-        warnings.append(f"{', '.join(lost)}: ignored, because {path} exists and overrides the image's variables")
+        return set_by_user
+
+    ignored = dict.fromkeys(_variable_of(each) for each in set_by_user if each.key not in _BESIDE_FILE)
+    if ignored:
+        warnings.append(f"{', '.join(ignored)}: ignored, because {path} exists and overrides the image's variables")
     return [each for each in given if each.key in _BESIDE_FILE]
+
+
+def _variable_of(given: RawSetting) -> str:
+    """Return the name of the variable that a setting comes from."""
+    return given.label.partition(":")[0]

@@ -39,13 +39,20 @@ def options_in(text: str, place: Place, open_files: tuple[str, ...] = ()) -> Ite
         elif word.startswith("-D"):
             key, _, value = word.removeprefix("-D").partition("=")
             yield Option(key, value, place)
-        elif (named := re.fullmatch(_FILE_ARGUMENT, word)) and (file := named[1]) not in open_files:
-            content = read_file(Path(file), str(place))
-            if content is None and (place.is_sure or UNKNOWN in file):
-                raise ConfigError(
-                    f"{place}: there is no file {file.replace(UNKNOWN, '')}, which may hold options that protect the"
-                    " server; correct the path, or remove the argument"
-                )
-            for number, line in enumerate((content or "").split("\n"), 1):
-                here = Place(str(Path(file).absolute()), number)
-                yield from options_in(without_comments(line), here, (*open_files, file))
+        elif named := re.fullmatch(_FILE_ARGUMENT, word):
+            yield from _options_in_file(named[1], place, open_files)
+
+
+def _options_in_file(file: str, named_at: Place, open_files: tuple[str, ...]) -> Iterator[Option]:
+    if file in open_files:  # The files name each other.
+        return
+    content = read_file(Path(file), str(named_at))
+    if content is None and (named_at.is_sure or UNKNOWN in file):
+        raise ConfigError(
+            f"{named_at}: there is no file {file.replace(UNKNOWN, '')}, which may hold options that protect the"
+            " server; correct the path, or remove the argument"
+        )
+
+    for number, line in enumerate((content or "").split("\n"), 1):
+        here = Place(str(Path(file).absolute()), number)
+        yield from options_in(without_comments(line), here, (*open_files, file))

@@ -27,15 +27,18 @@ def read_level(directory: Path | None, options: Mapping[str, str]) -> list[RawSe
         if directory is None or row.kind not in (Kind.LOGBACK, Kind.LOG4J):
             continue
         path = directory / row.name
+        parse = _logback if row.kind is Kind.LOGBACK else _log4j
         try:
-            root, values = (_logback if row.kind is Kind.LOGBACK else _log4j)(decoding.decode(path.read_bytes()))
+            root, values = parse(decoding.decode(path.read_bytes()))
         except (OSError, ConfigError):  # Usually the file does not exist.
             continue
+
         values.update(options)
         if level := _level(root, values):
             threshold = _level(values.get("zookeeper.console.threshold", ""), values) or level
             level = max(level, threshold, key=("debug", "info", "warning", "error").index)
             return [RawSetting(row.setting, level, f"{path}: the root logger")]
+
     level = _level(options.get(ROOT_LOGGER, ""), options)
     return [RawSetting("zkstore.logLevel", level, ROOT_LOGGER)] if level else []
 
@@ -55,6 +58,7 @@ def _log4j(text: str) -> tuple[str, dict[str, str]]:
 
 def _level(text: str, values: Mapping[str, str]) -> str:
     """Return zkstore's name for a level, or "" for an unknown one, which should not prevent the start."""
+    # Expand `${name}` and `${name:-default}`.
     named = re.sub(r"\$\{([^{}:]+)(?::-([^{}]*))?\}", lambda match: values.get(match[1]) or match[2] or "", text)
     try:
         return log_level(named)

@@ -38,7 +38,14 @@ _DEBIAN_DEFAULTS: Final = Path("/etc/default/zookeeper")
 
 
 class JavaOptions(NamedTuple):
-    """The settings that a configuration file overrides, those that override the file, and what was left out."""
+    """The settings that Java's options give.
+
+    Attributes:
+        below_file: the settings that a configuration file overrides.
+        above_file: the settings that override a configuration file.
+        unapplied: the protections that could not be applied.
+        notes: warnings for the log.
+    """
 
     below_file: list[RawSetting]
     above_file: list[RawSetting]
@@ -48,24 +55,45 @@ class JavaOptions(NamedTuple):
 
 def read(environ: Mapping[str, str], directories: Sequence[Path], *, is_kafka: bool) -> JavaOptions:
     """Read the variables, and the scripts in `directories`. The zoo.cfg is in the last one. Raises ConfigError."""
-    variables = names(Kind.JAVA_OPTIONS) + (names(Kind.KAFKA_OPTIONS) if is_kafka else [])
-    variables.sort(key=lambda name: name == "_JAVA_OPTIONS")  # Java reads it after its command line.
+    variables = names(Kind.JAVA_OPTIONS)
+    if is_kafka:
+        variables += names(Kind.KAFKA_OPTIONS)
+    variables.sort(key=lambda name: name == "_JAVA_OPTIONS")  # Java reads this one last, after its command line.
+
     scripts = Scripts({**dict.fromkeys(variables, ""), **environ})
     scripts.passages += [Passage(environ[name], Place(name)) for name in variables if name in environ]
-    for directory in {each.resolve(): each.absolute() for each in directories}.values():
+    distinct_directories = {each.resolve(): each.absolute() for each in directories}
+    for directory in distinct_directories.values():
         _read_scripts(scripts, directory)
+
+    applied, unapplied = _choose_options(environ, scripts, variables)
+    below_file = [option.setting for option in applied if option.key.startswith(PREFIX)]
+    above_file = [option.setting for option in applied if option.key.startswith(_ABOVE_FILE)]
+
+    values = {given.key: given.value for given in below_file}
+    level = java_logging.read_level(directories[-1] if directories else None, values)
+    return JavaOptions(level + below_file, above_file, unapplied, scripts.notes + _computed_options(scripts, variables))
+
+
+def _choose_options(
+    environ: Mapping[str, str], scripts: Scripts, variables: Sequence[str]
+) -> tuple[list[Option], list[Unapplied]]:
+    """Return the options to apply, and the protections that cannot be applied. Warnings go to `scripts.notes`."""
     of_environ = [each for name in variables for each in options_in(environ.get(name, ""), Place(name))]
     options = [*of_environ, *_assigned_options(scripts, variables, of_environ)]
-    at_end, sure_at_end = _final_options(scripts.values, variables), _final_options(scripts.sure_values, variables)
+    at_end = _final_options(scripts.values, variables)
+    sure_at_end = _final_options(scripts.sure_values, variables)
     rivals = [*options, *sure_at_end.values(), *_chosen_by_conditions(scripts)]
 
-    applied: list[Option] = []
     unapplied = list(java_protections.missed(scripts.passages, options, variables))
     unapplied += java_protections.assigned_variables(scripts.passages)
+
+    applied: list[Option] = []
     for option in _last_of_each_name(options):
         if java_protections.is_protection(option.key):
-            lasts = all(option.key in end and end[option.key].value == option.value for end in (at_end, sure_at_end))
-            if doubt := java_protections.doubt_about(option, rivals, is_sure=lasts or option in of_environ):
+            # A value is final if the scripts end with it, whether or not their conditions hold.
+            is_final = all(option.key in end and end[option.key].value == option.value for end in (at_end, sure_at_end))
+            if doubt := java_protections.doubt_about(option, rivals, is_sure=is_final or option in of_environ):
                 unapplied.append(doubt)
                 continue
         elif note := _why_ignored(option):
@@ -73,13 +101,9 @@ def read(environ: Mapping[str, str], directories: Sequence[Path], *, is_kafka: b
             continue
         if option.value:
             applied.append(option)
-    unapplied += java_protections.of_java_itself(applied)
 
-    below_file = [option.setting for option in applied if option.key.startswith(PREFIX)]
-    above_file = [option.setting for option in applied if option.key.startswith(_ABOVE_FILE)]
-    values = {given.key: given.value for given in below_file}
-    level = java_logging.read_level(directories[-1] if directories else None, values)
-    return JavaOptions(level + below_file, above_file, unapplied, scripts.notes + _computed_options(scripts, variables))
+    unapplied += java_protections.of_java_itself(applied)
+    return applied, unapplied
 
 
 def _read_scripts(scripts: Scripts, directory: Path) -> None:
@@ -89,7 +113,7 @@ def _read_scripts(scripts: Scripts, directory: Path) -> None:
         scripts.read(directory / name)
         after = scripts.values["ZOOCFGDIR"]
         if name == "zookeeper-env.sh" and after not in (before, str(directory)):
-            scripts.read(Path(after, "java.env"))  # ZooKeeper's start script looks for it there.
+            scripts.read(Path(after, "java.env"))  # ZooKeeper's start script reads java.env from the new ZOOCFGDIR.
     if directory.is_relative_to(_DEBIAN_DIRECTORY):
         scripts.read(_DEBIAN_DEFAULTS)
 
@@ -112,13 +136,14 @@ def _final_options(values: Mapping[str, str], variables: Sequence[str]) -> dict[
     """Return the last option of each name after the scripts' last line."""
     options: list[Option] = []
     for name in variables:
-        # A file that a condition chooses gives no sure options.
+        # Skip an argument file whose name is not known, for example because a condition chooses it.
         text = re.sub(rf"(@|-XX:VMOptionsFile=)\S*{UNKNOWN}", "", values.get(name, ""))
         options += options_in(text, Place(name, is_sure=False))
     return {option.key: option for option in options}
 
 
 def _chosen_by_conditions(scripts: Scripts) -> Iterator[Option]:
+    """Yield the options whose values depend on a condition, or on something else that only a shell can compute."""
     for each in scripts.passages:
         for key, value in properties.from_options(each.sure_value):
             if COMPUTED in value:
@@ -142,11 +167,11 @@ def _last_of_each_name(options: Sequence[Option]) -> list[Option]:
 
 
 def _why_ignored(option: Option) -> str:
-    """Return why an option that is no protection is left out although the user may expect an effect, or ""."""
+    """Return why an option is ignored although the user may expect an effect, or "". It is not for protections."""
     if field_of(option.setting) is None:
         return ""
     if protections.is_protection(option.key):
         return f"as by Apache ZooKeeper; write {option.key} into zoo.cfg"
-    # In a plain line of java.env, the value's parser refuses it instead.
+    # If the option is in an unconditional line of a script such as java.env, the value's parser refuses it instead.
     is_indirect = not option.place.is_sure or Path(option.place.source).name not in names(Kind.SCRIPT)
     return "because only a shell could compute its value" if UNKNOWN in option.value and is_indirect else ""

@@ -1,4 +1,8 @@
-"""Finds the protections that Java's options would give Apache ZooKeeper, but that zkstore has not surely read."""
+"""Finds the protections in Java's options that Apache ZooKeeper would apply, but that zkstore may have missed.
+
+A protection is a setting that decides who has access (see `protections`). zkstore never runs a script, so it cannot
+always tell which options a script sets. It therefore also searches the scripts' text for the names of protections.
+"""
 
 from __future__ import annotations
 
@@ -38,11 +42,16 @@ def is_protection(key: str) -> bool:
 
 
 def doubt_about(option: Option, rivals: Iterable[Option], *, is_sure: bool) -> Unapplied | None:
-    """Say why `option` cannot be applied. One that may not count is still applied if that cannot admit anybody."""
+    """Return why the protection `option` cannot be applied, or None if it can.
+
+    `is_sure` says that Java would certainly get this value, and `rivals` are the options that it might get instead.
+    An uncertain option is still applied if that cannot give anybody more access.
+    """
     if UNKNOWN in option.value:
         variable = re.search(rf"{UNKNOWN}(\$\w+)", option.value)
         part = variable[1] if variable and not is_secret(option.key) else "a part of its value"
         return _unapplied(option.setting.key, option.place, f"{part} is not replaced here")
+
     has_rival = any(each.key == option.key and each.value != option.value for each in rivals)
     may_admit = has_rival or protections.loosens(option.setting)
     if is_sure or protections.is_strictest(option.setting) or not may_admit:
@@ -52,22 +61,28 @@ def doubt_about(option: Option, rivals: Iterable[Option], *, is_sure: bool) -> U
 
 
 def missed(passages: Sequence[Passage], options: Sequence[Option], variables: Collection[str]) -> Iterator[Unapplied]:
-    """Yield the protections that the text names, but that are not among the `options` of the server's `variables`."""
+    """Yield the protections that the passages name, but that are missing from `options`.
+
+    `options` are the options that were read from the server's `variables`.
+    """
     for_clients = _client_variables(passages, variables)
     computes_names = any(UNKNOWN in option.key for option in options)
     for passage in passages:
         if passage.variable in for_clients:
             continue
-        text = without_comments(passage.text) if re.match(r"\w+\+?=\(", passage.text) else passage.text
+        is_array = re.match(r"\w+\+?=\(", passage.text) is not None
+        text = without_comments(passage.text) if is_array else passage.text
         for found in re.finditer(_NAME, re.sub(_COMMENT_OR_ESCAPE, " ", text)):
             if _names_protection(found, computes_names=computes_names) and not _is_taken(found, passage, options):
-                line = passage.place.line and passage.place.line + found.string.count("\n", 0, found.start())
+                line = passage.place.line
+                if line:  # An environment variable has no line number.
+                    line += found.string.count("\n", 0, found.start())
                 problem = "it may protect the server, but zkstore cannot read it in this form"
                 yield _unapplied(found["key"], passage.place._replace(line=line), problem)
 
 
 def _client_variables(passages: Sequence[Passage], server_variables: Collection[str]) -> set[str]:
-    """Return the variables of clients, and those that only they refer to."""
+    """Return the variables that only affect clients: CLIENT_JVMFLAGS and the like, and variables used only in them."""
     for_clients = {each.variable for each in passages if re.fullmatch(_CLIENT_VARIABLE, each.variable)}
     for_server = set(server_variables)
     for each in reversed(passages):
@@ -78,10 +93,11 @@ def _client_variables(passages: Sequence[Passage], server_variables: Collection[
 
 
 def _is_taken(found: re.Match[str], passage: Passage, options: Sequence[Option]) -> bool:
+    """Return whether the option that was `found` in a passage has been read into `options`."""
     namesakes = [each for each in options if each.key in (found["key"], PREFIX + found["key"])]
     if not passage.variable:
         return any(str(each.place) == str(passage.place) for each in namesakes)
-    # The value may have inherited another option of this name, so a literal value must agree too.
+    # The variable may already have held an option of this name, so the value in the text must match too.
     literal = re.match(r"\w*", found.string[found.end() :])
     agreeing = [each for each in namesakes if literal and each.value.startswith(literal[0])]
     words = {word.removeprefix("-D") for word in split_words(passage.value)}
@@ -99,8 +115,9 @@ def _names_protection(found: re.Match[str], *, computes_names: bool) -> bool:
 
 
 def assigned_variables(passages: Iterable[Passage]) -> Iterator[Unapplied]:
-    """Yield the protections in variables that a script sets, but that count only in the server's environment."""
-    for name, last in {each.variable: each for each in passages if each.variable}.items():
+    """Yield the protections that a script sets in variables which zkstore reads only from its own environment."""
+    last_assignments = {each.variable: each for each in passages if each.variable}
+    for name, last in last_assignments.items():
         given = [each for each in sources.from_environ({name: last.value}) if protections.is_protection(each.key)]
         if key := image_variables.PROTECTING_SWITCHES.get(name):
             given += filter(image_variables.is_demand, [sources.variable(key, last.value, name)])
@@ -132,5 +149,5 @@ def _unapplied(key: str, place: Place, problem: str) -> Unapplied:
         return Unapplied(None, f"{place}: {key}: {problem}; write it plainly in SERVER_JVMFLAGS, or remove it")
     line = f"{bare if setting.several else setting.key}=VALUE"
     message = f"{place}: {key}: {problem}; move it to zoo.cfg, as {line}"
-    # An option of Java itself overrides a zoo.cfg, so a line there does not settle it.
+    # Java's own options override a zoo.cfg. So name no field, or a line in zoo.cfg would silence this error.
     return Unapplied(None if key.startswith(_JAVA_PREFIXES) else setting.field, message)

@@ -48,32 +48,29 @@ def load(
     default_dir = DEFAULT_DATA_DIR.absolute()
     warnings = [*gathered.notes, *precedence.use_image_data_dir(gathered, default_dir)]
     place = server_lines.take_member_lines(gathered.sources, warnings, is_survivor)
-    winners: dict[str, RawSetting] = {}
-    settled: dict[str, RawSetting] = {}
-    for source in gathered.sources:
-        by_field = supported_settings(source.given, warnings, is_member=place is not None)
-        if source.warns_on_override:
-            warnings.extend(override_warnings(settled, by_field))
-            settled.update(by_field)
-        winners.update(by_field)
+
+    winners = _winners(gathered, warnings, is_member=place is not None)
     if "data_dir" not in winners:
         warnings.extend(precedence.data_dir_warnings(gathered, default_dir))
     if place is None:  # Files for a standalone server may set these to 0.
         winners = {name: given for name, given in winners.items() if name not in ("init_limit", "sync_limit")}
-    elif (demand := peer_auth_requirement(given for source in gathered.sources for given in source.given)) is not None:
-        winners["ensemble_proof"] = demand
+    else:
+        demand = peer_auth_requirement(given for source in gathered.sources for given in source.given)
+        if demand is not None:
+            winners["ensemble_proof"] = demand
+
     values = parse_values(winners, warnings)
     of_ensemble = EnsembleSettings(**{name: values[name] for name in values.keys() & ENSEMBLE_FIELDS})
     config = _with_admin_tls(_build(values, winners), values, of_ensemble)
+
     if place is not None:
         from zkstore.server.config.member_config import with_ensemble
 
         config = with_ensemble(config, place, of_ensemble, winners, warnings)
-        is_zoo_cfg = (
-            gathered.path is not None and place.source == str(gathered.path) and gathered.path.suffix.lower() != ".toml"
-        )
+        path = gathered.path
+        is_zoo_cfg = path is not None and place.source == str(path) and path.suffix.lower() != ".toml"
         if config.reconfig_enabled and is_zoo_cfg and config.ensemble is not None:
-            config = replace(config, ensemble=config.ensemble.with_config_file(gathered.path))
+            config = replace(config, ensemble=config.ensemble.with_config_file(path))
     elif of_ensemble.peer_type == "observer":
         raise ConfigError(
             f"{describe(winners['peer_type'])}: this server is standalone, so it cannot be an observer; "
@@ -84,9 +81,23 @@ def load(
             f"{describe(winners['standalone_enabled'])}: no server.N line names a server, so this one"
             " runs standalone, and no other can join it"
         )
+
     protections.require_applied(gathered.unapplied, config)
     warnings += warnings_for(config, winners)
     return config, warnings
+
+
+def _winners(gathered: precedence.GatheredSettings, warnings: list[str], *, is_member: bool) -> dict[str, RawSetting]:
+    """Return the setting from the highest-ranking source for each field, and warn of unexpected overrides."""
+    winners: dict[str, RawSetting] = {}
+    settled: dict[str, RawSetting] = {}
+    for source in gathered.sources:
+        by_field = supported_settings(source.given, warnings, is_member=is_member)
+        if source.warns_on_override:
+            warnings.extend(override_warnings(settled, by_field))
+            settled.update(by_field)
+        winners.update(by_field)
+    return winners
 
 
 def _with_admin_tls(config: Config, values: Mapping[str, Any], of_ensemble: EnsembleSettings) -> Config:
@@ -106,6 +117,7 @@ def _with_admin_tls(config: Config, values: Mapping[str, Any], of_ensemble: Ense
         from zkstore.server.config import ensemble_config
 
         config = replace(config, admin_quorum_tls=ensemble_config.tls_settings(of_ensemble))
+
     # Prefer the settings that belong to the certificate, and fall back to those of the other port.
     prefixes = ("tls_", "quorum_tls_") if has_own else ("quorum_tls_", "tls_")
     protocols = (values.get(prefix + name) for prefix in prefixes for name in ("protocols", "protocol"))
@@ -127,6 +139,7 @@ def _build(parsed: Mapping[str, Any], winners: Mapping[str, RawSetting]) -> Conf
         raise ConfigError(f"{describe(winners['client_port'])}: clients need a port; give this one or secureClientPort")
     if "tls_protocol" in values:
         values.setdefault("tls_protocols", values.pop("tls_protocol"))
+
     words = values.get("four_letter_words", frozenset()) | ALWAYS_ALLOWED_WORDS
     if values.get("read_only_mode", False):
         words |= {"isro"}
@@ -140,6 +153,7 @@ def _derive_session_timeouts(values: dict[str, Any], winners: Mapping[str, RawSe
         values["session_timeout_ms_min"] = limits.SESSION_TIMEOUT_TICKS_MIN * tick_ms
     if values.get("session_timeout_ms_max") is None:
         values["session_timeout_ms_max"] = limits.SESSION_TIMEOUT_TICKS_MAX * tick_ms
+
     low, high = values["session_timeout_ms_min"], values["session_timeout_ms_max"]
     if high > INT_MAX:
         label = winners["tick_ms"].label

@@ -1,4 +1,4 @@
-"""Adds its ensemble to the `Config` of a member. A standalone server never imports this."""
+"""Fills in the `ensemble` of a member's `Config`. A standalone server never imports this module."""
 
 from __future__ import annotations
 
@@ -36,6 +36,7 @@ def with_ensemble(
             f"{describe(winners['ensemble_proof'])}: zkstore servers use a secret or certificates, not SASL; give "
             "zkstore.ensembleSecretFile or sslQuorum=true, too"
         )
+
     role = "participant" if ensemble.me.is_voter else "observer"
     if settings.peer_type not in (None, role):
         warnings.append(f"{describe(winners['peer_type'])}: the line server.{server_id} overrides it with {role}")
@@ -52,6 +53,7 @@ def with_ensemble(
                 " of the two another port"
                 for port in sorted(ensemble.own_ports & {config.client_port, config.secure_client_port})
             )
+
     if followed:
         ensemble = _following(ensemble, followed, settings)
     return replace(config, ensemble=ensemble)
@@ -62,5 +64,5 @@ def _following(
 ) -> EnsembleConfig:
     """Return the configuration for following the Apache ensemble until `successor` takes over."""
     server_id = observed_ensemble.id_in_observed_ensemble(successor.server_id)
-    there = ensemble_config.build(observed_ensemble.membership(voters, server_id), server_id, settings)
-    return replace(there, successor=successor)
+    observed = ensemble_config.build(observed_ensemble.membership(voters, server_id), server_id, settings)
+    return replace(observed, successor=successor)

@@ -40,9 +40,11 @@ def find_server_id(data_dir: Path, given_id: int | None, label: str) -> int:
         is_denied = isinstance(error, PermissionError)
         advice = "make it readable for this user" if is_denied else "put this server's number there as text"
         raise ConfigError(f"{path}: cannot be read ({error.strerror}); {advice}") from None
+
     first_line = next(filter(None, map(str.strip, decoding.lines(text))), "")  # Later lines are ignored.
     text = clean_value(first_line, may_have_comment=True).value
-    if not (text.isascii() and text.isdecimal() and len(text) <= len(str(SERVER_ID_MAX))) or int(text) > SERVER_ID_MAX:
+    is_short_number = text.isascii() and text.isdecimal() and len(text) <= len(str(SERVER_ID_MAX))
+    if not is_short_number or int(text) > SERVER_ID_MAX:
         raise ConfigError(f"{path}: {text[:40]!r} is not a server's number; write one from 1 to {SERVER_ID_MAX}")
     if given_id is not None and given_id != int(text):
         raise ConfigError(

@@ -67,17 +67,22 @@ def _quorum_address(text: str) -> PeerAddress:
 def membership(voters: Sequence[ObservedVoter], server_id: int) -> Membership:
     """Return a membership of the voters plus this server, which the voters' own configuration does not list."""
     ids: Iterable[int] = [voter.server_id or 0 for voter in voters]
-    if len({*ids, server_id, 0}) < len(voters) + 2:  # Some ids are missing or duplicated.
+    all_ids = [*ids, server_id]
+    if 0 in all_ids or len(set(all_ids)) < len(all_ids):  # Some ids are missing or duplicated.
         ids = (number for number in count(1) if number != server_id)
-    members = [ServerLine(each, voter.addresses, True, None, None) for each, voter in zip(ids, voters, strict=False)]
-    members.append(ServerLine(server_id, (_OWN_ADDRESS,), False, None, None))
+
+    members = [
+        ServerLine(number, voter.addresses, is_voter=True, client=None, secure_client=None)
+        for number, voter in zip(ids, voters, strict=False)
+    ]
+    members.append(ServerLine(server_id, (_OWN_ADDRESS,), is_voter=False, client=None, secure_client=None))
     return Membership(tuple(sorted(members, key=lambda member: member.server_id)))
 
 
 def is_successor(voters: Sequence[ObservedVoter], own: Membership) -> bool:
     """Whether the membership `own` describes a different ensemble from the observed one."""
-    observed = {address[:2] for voter in voters for address in voter.addresses}
-    return observed.isdisjoint(address[:2] for member in own.members for address in member.addresses)
+    observed = {(each.host, each.peer_port) for voter in voters for each in voter.addresses}
+    return observed.isdisjoint((each.host, each.peer_port) for member in own.members for each in member.addresses)
 
 
 def voter_warnings(voters: Sequence[ObservedVoter]) -> list[str]:

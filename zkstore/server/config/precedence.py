@@ -53,19 +53,18 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
     path = config_path or image_variables.config_file(environ, notes)
     if path is not None:
         zoo = image_variables.beside_file(zoo, path, environ, notes)
+
     is_confluent = image_variables.is_confluent(environ)
     is_zoo_cfg = path is not None and path.suffix.lower() != ".toml"
     defaults = [_TICK_TIME] if is_zoo_cfg or is_confluent else []
     if host := environ.get(image_variables.DEFAULT_HTTP_HOST):
         defaults.append(RawSetting("admin.serverAddress", host, "the image's admin.serverAddress"))
-    # Users mount a java.env even where the image generates the zoo.cfg.
-    directories = [each for each in (image_variables.config_directory(environ), path and path.parent) if each]
-    # Kafka bundles ZooKeeper, and starts it with a zookeeper.properties.
-    is_kafka = is_confluent or (path is not None and path.suffix == ".properties")
-    java = java_options.read(environ, directories, is_kafka=is_kafka)
+    java = _read_java_options(environ, path, is_confluent=is_confluent)
+
     in_file = sources.from_file(path) if path is not None else []
     extra_lines = [given for given in zoo if given.label.startswith("ZOO_CFG_EXTRA")]
     protections.require_exact_names(extra_lines + (in_file if is_zoo_cfg else []), java.below_file)
+
     ranked = [
         SettingsSource("options of Java", defaults + java.below_file),
         SettingsSource("ZOOKEEPER_SERVERS", image_variables.read_confluent(environ), warns_on_override=True),
@@ -76,11 +75,29 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
         SettingsSource("flags", sources.from_flags(flags)),
     ]
     notes += [given.note for source in ranked for given in source.given if given.note]
+
+    # A protection that was left out does no harm if another source sets the same field.
     above_java = [given for source in ranked[1:] for given in source.given]
     disabled = [_disabled(given, path) for given in all_zoo if given not in zoo and image_variables.is_demand(given)]
     unapplied = protections.not_overridden(java.unapplied, above_java)
     unapplied += protections.not_overridden(disabled, java.below_file + above_java)
     return GatheredSettings(ranked, path, notes + java.notes, unapplied)
+
+
+def _read_java_options(
+    environ: Mapping[str, str], path: Path | None, *, is_confluent: bool
+) -> java_options.JavaOptions:
+    """Read Java's options from the variables, and from the scripts beside the configuration file at `path`."""
+    directories = []
+    # Users mount a java.env even where the image generates the zoo.cfg.
+    if directory := image_variables.config_directory(environ):
+        directories.append(directory)
+    if path is not None:
+        directories.append(path.parent)
+
+    # Kafka bundles ZooKeeper, and starts it with a zookeeper.properties.
+    is_kafka = is_confluent or (path is not None and path.suffix == ".properties")
+    return java_options.read(environ, directories, is_kafka=is_kafka)
 
 
 def _disabled(given: RawSetting, path: Path | None) -> Unapplied:
@@ -101,6 +118,7 @@ def use_image_data_dir(gathered: GatheredSettings, default: Path) -> list[str]:
     is_named = any(settings.find(each.key) is settings.BY_NAME["data_dir"] for each in given)
     if is_named or gathered.path or misspelling_of("dataDir", given) or (default / "format").exists():
         return []
+
     for prefix, place in image_variables.DATA_DIRS.items():
         if any(each.label.startswith(prefix) for each in given) and os.access(place, os.W_OK | os.X_OK):
             gathered.sources[0].given.append(RawSetting("dataDir", place, "the image's dataDir"))
@@ -116,6 +134,7 @@ def data_dir_warnings(gathered: GatheredSettings, default: Path) -> list[str]:
     meant = misspelling_of("dataDir", (given for source in gathered.sources for given in source.given))
     if meant is not None:
         raise ConfigError(f"{meant.label}={meant.value}: no setting has this name; did you mean dataDir?")
+
     in_file = [given for source in gathered.sources if source.where == str(gathered.path) for given in source.given]
     if in_file and not any(is_known(given.key) for given in in_file):
         raise ConfigError(

@@ -57,7 +57,8 @@ def from_options(text: str) -> Iterator[tuple[str, str]]:
 
 def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
     """Yield each logical line with its first line number. Continuations are joined; comments are skipped."""
-    first, joined = 0, ""
+    first = 0
+    joined = ""
     for number, raw in enumerate(lines(text), start=1):
         line = raw.lstrip(_BLANKS)
         if not joined:
@@ -75,12 +76,16 @@ def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
 
 def without(text: str, gone: Collection[int]) -> list[str]:
     """Return the lines of `text` without the properties that start at the lines `gone`, or trailing blank lines."""
-    kept, is_gone = [], False
+    kept = []
+    is_gone = False
     for number, line in enumerate(lines(text), start=1):
-        is_gone = is_gone or number in gone
+        if number in gone:
+            is_gone = True
         if not is_gone:
             kept.append(line)
-        is_gone = is_gone and is_continued(line)
+        elif not is_continued(line):
+            is_gone = False
+
     while kept and not kept[-1].strip():
         kept.pop()
     return kept

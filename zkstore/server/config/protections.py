@@ -1,7 +1,8 @@
 """Says which settings are protections, and stops the start if one of them would be lost.
 
-A protection is a setting that decides who may connect, log in or pass an ACL. Each one that you have written is
-applied, or is overridden by a higher source, or stops the start. A file of settings that cannot be read stops it too.
+A protection is a setting that decides who may connect, log in or pass an ACL. A protection is never ignored: it is
+either applied, or overridden by a higher-ranking source, or the server refuses to start. The server also refuses to
+start if it cannot read a file of settings.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ _STRICTEST: Final[dict[str, object]] = {
     "admin_snapshot_enabled": False,
     "admin_restore_enabled": False,
 }
-"""The switches among the protections, each with the value that admits the fewest."""
+"""The protections that are switches, each with its most restrictive value."""
 
 _GRANTS: Final = r".*super_|sasl_any_user|sasl_passwords|four_letter_words|kerberos_(rules|no_|realm)|admin_names"
 """Matches the fields that give somebody more rights."""
@@ -69,7 +70,7 @@ class Unapplied(NamedTuple):
 
 
 def is_protection(key: str) -> bool:
-    """Whether the setting with this key is a protection, be it supported or not."""
+    """Whether the setting with this key is a protection. zkstore need not support the setting."""
     key = key.removeprefix(PREFIX)
     setting = settings.find(key)
     if setting is None:
@@ -80,7 +81,7 @@ def is_protection(key: str) -> bool:
 
 
 def is_strictest(given: RawSetting) -> bool:
-    """Whether `given` sets a switch to the value that admits the fewest."""
+    """Whether `given` sets a switch to its most restrictive value."""
     field = field_of(given)
     return field in _STRICTEST and _parsed(given, field) == _STRICTEST[field]
 
@@ -105,7 +106,7 @@ def require_applied(unapplied: Iterable[Unapplied], config: Config) -> None:
 
 
 def not_overridden(unapplied: Collection[Unapplied], others: Iterable[RawSetting]) -> list[Unapplied]:
-    """Return the protections whose fields none of the `others` sets."""
+    """Return the unapplied protections, except those whose field is set by one of the `others`."""
     fields = {field_of(given) for given in others} - {None}
     return [each for each in unapplied if each.field not in fields]
 

@@ -1,4 +1,4 @@
-"""Finds and reads the files that may hold Java options. A file that cannot be read never counts as missing."""
+"""Finds and reads the files that may hold Java options. An unreadable file is an error, unlike a missing one."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _ARGUMENT_FILE: Final = r"""(?:[\s"'=(]@|VMOptionsFile=)"?([^\s"')]+)"""
 
 
 class Place(NamedTuple):
-    """A line of a file, or a variable of the environment. `is_sure` is false under a condition."""
+    """A line of a file, or an environment variable. `is_sure` is False if the line runs only under a condition."""
 
     source: str
     line: int = 0
@@ -62,6 +62,7 @@ def input_files(command: str, variables: Mapping[str, str], directory: Path) -> 
     words = re.findall(_ARGUMENT_FILE, command)
     if re.search(r"\$\(|<|^eval ", command):
         words += re.findall(WORD, " ".join(re.findall(_ARGUMENTS, command)))
+
     for word in words:
         is_regular_expression = word.startswith("'") and "*" in word
         if not is_regular_expression:
@@ -72,17 +73,21 @@ def input_files(command: str, variables: Mapping[str, str], directory: Path) -> 
 def locate(name: str, directory: Path) -> list[Path]:
     """Return the files that a script in `directory` may mean by `name`. An unknown part of it matches anything."""
     starts = [directory, Path.cwd()] if os.access(".", os.X_OK) else [directory]
-    if name.startswith(UNKNOWN):  # This is mostly the script's own directory, or ZooKeeper's.
+    if name.startswith(UNKNOWN):  # The unknown part is usually the script's own directory, or ZooKeeper's.
         name = name.partition("/")[2]
         starts = [directory, directory.parent, directory.parent / "bin"]
+
     pattern = re.sub(rf"{re.escape(COMPUTED)}|{UNKNOWN}\$?\w*", "*", name)
     found: list[Path] = []
-    for word in [pattern, *pattern.split()]:  # A loop names several.
-        if not word.strip("*/."):  # It would match every file, and is mostly a part of a program for awk or sed.
+    for word in [pattern, *pattern.split()]:  # The variable of a `for` loop holds several names.
+        if not word.strip("*/."):  # Such a word would match every file, and is usually part of an awk or sed program.
             continue
         for start in starts:
             path = start / os.path.expanduser(word)  # noqa: PTH111  # Path's method raises for an unknown user.
             if "*" in path.name and sources.may_exist(path.parent) and not os.access(path.parent, os.R_OK):
                 raise ConfigError(f"{path.parent}: a script reads options from it; make it readable for this user")
-            found += [path] if sources.may_exist(path) else map(Path, sorted(glob.glob(str(path))))  # noqa: PTH207
+            if sources.may_exist(path):
+                found.append(path)
+            else:
+                found += map(Path, sorted(glob.glob(str(path))))  # noqa: PTH207
     return list(dict.fromkeys(found))

@@ -14,7 +14,7 @@ COMPUTED: Final = f"{UNKNOWN}$(...)"
 _PARENTHESES: Final = r"\((?:[^()]|" * 4 + r"\([^()]*\)" + r")*\)" * 4  # Up to five levels.
 _EXPRESSION: Final = rf"[$<]{_PARENTHESES}|`[^`]*`|\$\{{(?:[^{{}}]|\{{[^{{}}]*\}})*\}}"
 _QUOTED: Final = rf"""'[^']*'|"(?:{_EXPRESSION}|\\[\s\S]|(?!{_EXPRESSION})[^"\\])*\""""
-"""Only one alternative fits at each place, or a quote that is never closed would take exponential time."""
+"""Matches a quoted string. Its alternatives must not overlap, or an unclosed quote would take exponential time."""
 WORD: Final = rf"(?:{_EXPRESSION}|={_PARENTHESES}|{_QUOTED}|\\.|>&|[^\s;&|()])+"
 _HERE_DOCUMENT: Final = r"""<<-? *['"\\]?(?P<end>\w++).*?\n\t*(?P=end)(?=\n)"""
 _TOKEN: Final = rf"(?s)#[^\n]*|\\\n|(?P<word>{_HERE_DOCUMENT}|{WORD})|(?P<separator>(?:&&|\|\||\(\))\s*|[\n;&|()])"
@@ -24,7 +24,12 @@ _KEYWORDS: Final = ("if", "then", "elif", "else", "while", "until", "do", "!", "
 
 
 class Command(NamedTuple):
-    """The words of a command as they are written, and how many blocks, `&&` and `||` it depends on."""
+    """One command of a script.
+
+    Attributes:
+        words: its words as they are written, with their quotes.
+        conditions: how many blocks, `&&` and `||` decide whether it runs.
+    """
 
     words: list[str]
     line: int
@@ -34,33 +39,39 @@ class Command(NamedTuple):
 
 def commands(text: str) -> Iterator[Command]:
     """Yield the commands of any text, without its comments."""
+    # Rewrite `function name` as `name()`, and end the last command with a separator.
     text = re.sub(r"(?m)^[ \t]*function +([\w-]+)(?: *\(\))?", r"\1()", text) + "\n;"
     words: list[str] = []
-    block_ends: list[str] = []
-    function_depth: int | None = None
+    block_ends: list[str] = []  # the closing word of each open block
+    function_depth: int | None = None  # inside a function, the number of blocks around that function
     line = first_line = 1
-    chained = 0
-    for token in re.finditer(_TOKEN, text):
-        if token["separator"] and words:
-            if token[0] == "|":  # This tells a piped `echo` from a message.
+    chained = 0  # how many `&&`, `||` and `|` lead to the current command
+
+    for match in re.finditer(_TOKEN, text):
+        token = match.group()
+        if match["separator"] and words:
+            if token == "|":  # Keep the pipe, so that a piped `echo` is not mistaken for a message.
                 words.append("|")
-            yield Command(words, first_line, len(block_ends) + chained, function_depth is not None)
-            chained = chained + 1 if token[0].startswith(("&&", "|")) else 0
+            yield Command(words, first_line, len(block_ends) + chained, is_in_function=function_depth is not None)
+            chained = chained + 1 if token.startswith(("&&", "|")) else 0
             words = []
-        if not words:
+
+        if not words:  # Blocks open and close only between commands.
             first_line = line
-            if token[0].startswith("()"):
+            if token.startswith("()"):
                 function_depth = len(block_ends)
-            elif token[0] in _BLOCK_ENDS:
-                block_ends.append(_BLOCK_ENDS[token[0]])
-            elif token[0] in block_ends[-1:]:
+            elif token in _BLOCK_ENDS:
+                block_ends.append(_BLOCK_ENDS[token])
+            elif block_ends and token == block_ends[-1]:
                 block_ends.pop()
-                function_depth = None if function_depth == len(block_ends) else function_depth
-            elif token[0].startswith(("&&", "||")):  # As after `(( DEBUG ))`.
+                if function_depth == len(block_ends):
+                    function_depth = None
+            elif token.startswith(("&&", "||")):  # The condition is a block, as in `(( DEBUG )) && ...`.
                 chained = max(chained, 1)
-        if token["word"] and (words or token[0] not in _KEYWORDS):
-            words.append(token[0])
-        line += token[0].count("\n")
+
+        if match["word"] and (words or token not in _KEYWORDS):
+            words.append(token)
+        line += token.count("\n")
 
 
 def expand(word: str, variables: Mapping[str, str], *, is_quoted: bool = False) -> str:

@@ -1,7 +1,11 @@
 """Reads the shell scripts that set ZooKeeper's Java options, such as java.env. They are never run.
 
-Only plain assignments are taken, also from sourced files. All text is kept, with that of the files which a script
-reads, so that `java_protections` can search it. A script that cannot be read or located stops the start.
+Only plain assignments are evaluated, including those in sourced files. The text of the scripts, and of the files that
+they read, is kept so that `java_protections` can search it. The server refuses to start if a script cannot be read or
+located.
+
+Two flags recur. A file `is_taken` if its assignments are evaluated; otherwise it is only searched. A line `is_sure` if
+it runs whatever the script's conditions turn out to be.
 """
 
 from __future__ import annotations
@@ -21,11 +25,15 @@ _MESSAGE: Final = r"echo (?:[^>|]|>&)*"
 _FILE_TEST: Final = r" -[efrsx] FILE"
 _SOURCE_IF_PRESENT: Final = r"(?m)^(if )?(\[\[?|test) -[efrs] FILE[ \]]*(&&|[;\s]+then)\s+(\.|source) FILE"
 _SYSTEM_SCRIPT: Final = r"/etc/(profile.*|.*bashrc)|.*/(init-functions.*|init\.d/functions|\.bashrc|\.(bash_)?profile)"
-"""The operating system's own scripts compute file names, but not for ZooKeeper."""
+"""Matches the operating system's own scripts. They source files by computed names, which do not concern ZooKeeper."""
 
 
 class Passage(NamedTuple):
-    """Text as it is written. If it is an assignment that was taken, it gives `variable` its `value`."""
+    """A piece of a script, as it is written.
+
+    If it is an assignment that was evaluated, `variable` is its target, and `value` and `sure_value` are its result
+    under `Scripts.values` and `Scripts.sure_values`.
+    """
 
     text: str
     place: Place
@@ -35,11 +43,11 @@ class Passage(NamedTuple):
 
 
 class Scripts:
-    """What some scripts say. The methods raise ConfigError.
+    """The variables and the text of the scripts that have been read so far. The methods raise ConfigError.
 
     Attributes:
         values: the variables after all assignments, as if each condition held.
-        sure_values: the same without what a condition adds. A value that a condition replaces is COMPUTED.
+        sure_values: the variables without what conditional lines add. A value that such a line replaces is COMPUTED.
         notes: warnings for the log.
     """
 
@@ -56,17 +64,21 @@ class Scripts:
         text = read_file(path, named_at)
         if not text or path.resolve() in self._open_files:
             return
+
         self._open_files.append(path.resolve())
         for command in commands(text):
-            place = Place(str(path), command.line, is_sure and is_taken and not command.conditions)
+            place = Place(str(path), command.line, is_sure=is_sure and is_taken and not command.conditions)
             written = " ".join(command.words)
             if is_taken and not command.is_in_function and re.fullmatch(_MESSAGE, written):
                 continue
+
             for file in input_files(written, self.values, path.parent):
                 self.read(file, str(place), is_taken=False)
             self._keep(command.words, place, is_taken=is_taken)
             if command.is_in_function and command.words[0] != "local":
+                # Find the assignments that replace a variable, instead of adding to its value.
                 self._set_by_functions.update(re.findall(r"\b(\w+)=(?!.*\$\{?\1\b)", written, re.DOTALL))
+
             match command.words:
                 case ["return", *_] if not command.is_in_function:
                     is_sure = False
@@ -77,6 +89,7 @@ class Scripts:
         self._open_files.pop()
 
     def _keep(self, words: list[str], place: Place, *, is_taken: bool) -> None:
+        """Record a command's words as passages, and evaluate the assignments among them."""
         if words[0] not in _DECLARES and not all(re.match(_ASSIGNMENT, word) for word in words):
             place = place._replace(is_sure=False)  # An assignment may hold only for this command.
         for word in _as_assignments(words):
@@ -86,18 +99,22 @@ class Scripts:
                 self.passages.append(Passage(word, place))
 
     def _assign(self, assignment: re.Match[str], place: Place, *, is_taken: bool) -> None:
-        name, word = assignment["name"], assignment["quote"] + assignment["word"]
+        name = assignment["name"]
+        word = assignment["quote"] + assignment["word"]
         if assignment["append"]:
             word = COMPUTED if word.startswith("(") else f"${{{name}:-}}{word}"
-        value, sure_value = expand(word, self.values), expand(word, self.sure_values)
+        value = expand(word, self.values)
+        sure_value = expand(word, self.sure_values)
+
         former_words = set(self.values.get(name, "").split())
         if place.is_sure:
             # A function may replace the value at any later line.
             self.sure_values[name] = COMPUTED if name in self._set_by_functions else sure_value
         elif former_words <= set(value.split()) and (former_words or is_taken):
-            self.sure_values.setdefault(name, "")
+            self.sure_values.setdefault(name, "")  # The line only adds words, so the earlier words stay certain.
         else:
             self.sure_values[name] = COMPUTED
+
         if is_taken:
             self.values[name] = value
             self.passages.append(Passage(assignment[0], place, name, value, sure_value))
@@ -105,17 +122,21 @@ class Scripts:
             self.passages.append(Passage(assignment[0], place))
 
     def _source(self, word: str, place: Place, *, is_optional: bool, is_taken: bool) -> None:
-        name, sure_name = expand(word, self.values), expand(word, self.sure_values)
+        """Read the file that `source WORD` names, and search every other file that the word may mean."""
+        name = expand(word, self.values)
+        sure_name = expand(word, self.sure_values)
         directory = Path(place.source).parent
         paths = locate(name, directory)
         if not paths and not re.fullmatch(_SYSTEM_SCRIPT, place.source):
             self._report_missing(name, place, is_optional=is_optional)
+
         possible = set(locate(sure_name, directory))
         if name != sure_name:  # A condition chooses the file, so each value that a variable has had may be meant.
             for each in self.passages:
                 if each.variable and each.variable in word:
                     for value in (each.value, *each.value.split()):  # A loop takes one word at a time.
                         possible.update(locate(expand(word, self.values | {each.variable: value}), directory))
+
         is_sure = place.is_sure and name == sure_name
         for path in paths:
             self.read(path, str(place), is_sure=is_sure, is_taken=is_taken and UNKNOWN not in name)
@@ -124,6 +145,7 @@ class Scripts:
             self.read(path, str(place), is_taken=False)
 
     def _report_missing(self, name: str, place: Place, *, is_optional: bool) -> None:
+        """Handle a sourced file that was not found. Raises ConfigError if a shell might find it."""
         shown = name.replace(UNKNOWN, "")
         is_optional = is_optional or name.endswith("/zkEnv.sh")  # ZooKeeper's own script holds no protection.
         is_located = not name or name.startswith(("/", "~"))
@@ -144,7 +166,7 @@ def _is_written(pattern: str, file: str, script: str) -> bool:
 
 
 def _as_assignments(words: list[str]) -> list[str]:
-    """Rewrite the other ways to change a variable, so that its former value does not seem to last."""
+    """Rewrite `for`, `unset`, `read` and `${NAME:=default}` as assignments, because they change variables too."""
     match words:
         case ["for", name, "in", *items]:
             return [f"{name}={' '.join(items)}"]

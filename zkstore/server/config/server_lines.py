@@ -111,12 +111,14 @@ def from_file(named: RawSetting) -> MemberLines:
             f"{named.label}={path}: no such file (from {Path.cwd()}); name the file that holds the server.N lines, or"
             " write them here"
         )
+
     source = [
         given._replace(value=given.value.replace(f";{ALL_INTERFACES}:", ";")) for given in sources.from_file(path)
     ]
     for given in source:
         if not is_member_line(given.key) and given.key != "version":
             raise ConfigError(f"{given.label}: only server.N, group.N and weight.N belong in a dynamicConfigFile")
+
     lines = from_source(source, str(path))
     if lines is None:
         raise ConfigError(f"{named.label}: {path} names no server; write the server.N lines into it")
@@ -192,24 +194,24 @@ def take_member_lines(
     lines, rank = _member_lines(ranked, warnings)
     for source in ranked:
         source.given[:] = [given for given in source.given if not is_member_line(given.key)]
+
     winners = _winners(ranked, ("data_dir", "data_log_dir", "my_id", "standalone_enabled", "observe"))
     values = parse_values(winners, [])
     if "observe" in values and not _names_successor(lines, values):
         return _observer_position(winners, values, lines, warnings)
     if lines is None:
-        if os.path.isfile(file := my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))):  # noqa: PTH113
+        file = my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))
+        if os.path.isfile(file):  # noqa: PTH113
             warnings.append(
                 f"{file} gives this server a number, but no server.N line names an ensemble, so it runs standalone. If"
                 " it is to be a member, start it with its zoo.cfg"
             )
         return None
+
     _take_id_as_images_do(lines, winners, values, warnings)
     place: EnsemblePosition | None = None
-    if (
-        len(lines.servers) == 1
-        and values.get("standalone_enabled", True)
-        and not _stays_member(lines, values, is_survivor)
-    ):
+    may_be_standalone = len(lines.servers) == 1 and values.get("standalone_enabled", True)
+    if may_be_standalone and not _stays_member(lines, values, is_survivor):
         server_id = only_server(lines)
     else:
         members = read(lines)
@@ -222,18 +224,26 @@ def take_member_lines(
                 f"{lines.where}: there is no server.{server_id}, but {who} gives that number; there are {ids}"
             )
         place = EnsemblePosition(members, server_id, lines.where, ranked[rank].where, values.get("observe", ()))
-    own = lines.of(server_id)
-    for given in client_settings(own):
-        setting = settings.BY_NAME[given.key]
-        stated = next((each for each in reversed(ranked[rank].given) if settings.find(each.key) is setting), None)
-        if stated is not None and _comparable(stated.value) not in (_comparable(given.value), *_EVERYWHERE):
-            raise ConfigError(f"{stated.label}={stated.value}: {own.label} says {given.value}; leave one of them out")
-        ranked[rank].given.append(given)
+
+    _add_client_settings(lines.of(server_id), ranked[rank])
     return place
 
 
+def _add_client_settings(own: RawSetting, source: SettingsSource) -> None:
+    """Add the client addresses in this server's line to `source`. Raises ConfigError if the source contradicts them."""
+    for given in client_settings(own):
+        setting = settings.BY_NAME[given.key]
+        stated = next((each for each in reversed(source.given) if settings.find(each.key) is setting), None)
+        if stated is not None and _comparable(stated.value) not in (_comparable(given.value), *_EVERYWHERE):
+            raise ConfigError(f"{stated.label}={stated.value}: {own.label} says {given.value}; leave one of them out")
+        source.given.append(given)
+
+
 def _stays_member(lines: MemberLines, values: Mapping[str, Any], is_survivor: IsSurvivor) -> bool:
-    """Whether a single line means an ensemble of one. Lost servers could not find a standalone one if they return."""
+    """Whether a single server line means an ensemble of one, instead of a standalone server.
+
+    The last server of an ensemble stays a member, so that the lost servers can find it if they return.
+    """
     data_dir = values.get("data_dir", DEFAULT_DATA_DIR)
     with suppress(ConfigError):
         line = read(lines).by_id.get(find_server_id(data_dir, values.get("my_id"), ""))
@@ -286,6 +296,7 @@ def _take_id_as_images_do(
                 f"ZOO_SERVERS: this is server 1, as in the image: neither ZOO_MY_ID nor {file} gives a number"
             )
         values["my_id"] = 1
+
     if given is None or not given.label.startswith("ZOO_") or not file.is_file():
         return
     if find_server_id(file.parent, None, "") != values["my_id"]:
@@ -295,26 +306,31 @@ def _take_id_as_images_do(
 
 def _member_lines(ranked: Sequence[SettingsSource], warnings: list[str]) -> tuple[MemberLines | None, int]:
     """Return the membership lines of the highest-ranking source that has any, and its rank."""
-    highest: tuple[MemberLines | None, int] = None, 0
-    in_own_file: RawSetting | None = None
+    highest: MemberLines | None = None
+    highest_rank = 0
+    dynamic_file: RawSetting | None = None
+    dynamic_rank = 0
     for rank, source in enumerate(ranked):
         lines = from_source(source.given, source.where)
         if lines is not None:
-            if highest[0] is not None and source.warns_on_override:
-                warnings.append(f"{highest[0].where}: {lines.where} names servers too, and overrides these")
-            highest = lines, rank
+            if highest is not None and source.warns_on_override:
+                warnings.append(f"{highest.where}: {lines.where} names servers too, and overrides these")
+            highest = lines
+            highest_rank = rank
         if (named := dynamic_config_setting(source.given)) is not None:
-            in_own_file, own_rank = named, rank
-    if in_own_file is None:
-        return highest
-    if highest[0] is not None and highest[1] < own_rank and ranked[own_rank].warns_on_override:
-        warnings.append(f"{highest[0].where}: {in_own_file.label} names servers too, and overrides these")
-    elif highest[0] is not None:
+            dynamic_file = named
+            dynamic_rank = rank
+
+    if dynamic_file is None:
+        return highest, highest_rank
+    if highest is not None and highest_rank < dynamic_rank and ranked[dynamic_rank].warns_on_override:
+        warnings.append(f"{highest.where}: {dynamic_file.label} names servers too, and overrides these")
+    elif highest is not None:
         raise ConfigError(
-            f"{highest[0].servers[0].label}: {in_own_file.label} names a file of such lines; write this one into"
-            f" {in_own_file.value}, or leave one of the two out"
+            f"{highest.servers[0].label}: {dynamic_file.label} names a file of such lines; write this one into"
+            f" {dynamic_file.value}, or leave one of the two out"
         )
-    return from_file(in_own_file), own_rank
+    return from_file(dynamic_file), dynamic_rank
 
 
 def _winners(ranked: Iterable[SettingsSource], fields: Collection[str]) -> dict[str, RawSetting]:

@@ -63,6 +63,7 @@ def from_file(path: Path) -> list[RawSetting]:
     text = _read(path)
     if not text.strip("\0 \t\r\n"):  # A full disk or a power loss can leave such a file.
         raise ConfigError(f"{path}: there is nothing in this file; restore it, or give none to start with the defaults")
+
     source = list(_from_toml(text, path) if path.suffix.lower() == ".toml" else from_properties(text, path))
     names = {given.key for given in source}
     found: list[RawSetting] = []
@@ -72,6 +73,7 @@ def from_file(path: Path) -> list[RawSetting]:
             place, _, key = given.label.rpartition(" ")
             shown = key.encode("utf-8", "backslashreplace").decode()
             raise ConfigError(f"{place} {shown}: this is not UTF-8; save the file as UTF-8 text")
+
         given = _correct_case(given, names)
         before = next((each for each in found if each.key == given.key), None)
         if before is not None and before.value == given.value:
@@ -84,8 +86,10 @@ def from_file(path: Path) -> list[RawSetting]:
 
 
 def _correct_case(given: RawSetting, names: Collection[str]) -> RawSetting:
-    """Correct the case of a key such as `secureclientport`, unless the file also has the"
-    " exact key, as Java requires."""
+    """Correct the case of a key such as `secureclientport`.
+
+    If the file also has the exact key, only that one counts, as in Java.
+    """
     key = given.key.removeprefix("zookeeper.")
     setting = None if settings.find(key) else settings.find_ignoring_case(key)
     if setting is None or setting.key in names:
@@ -118,31 +122,39 @@ def from_flags(flags: Mapping[str, str]) -> list[RawSetting]:
 def _cleaned(given: RawSetting, *, may_have_comment: bool) -> RawSetting:
     setting = settings.find(given.key.removeprefix("zookeeper."))
     # Quotes and # may be part of a password, but not of a digest. Keys in the wrong case are not corrected yet.
-    is_password = setting.secret and setting.parse is not super_digest if setting else "password" in given.key.lower()
+    if setting is None:
+        is_password = "password" in given.key.lower()
+    else:
+        is_password = setting.secret and setting.parse is not super_digest
     if is_password:
         if may_have_comment and has_quotes_or_comment(given.value):
             return given._replace(note=f"{given.label}: taken as it is written, with its quotes and all that follows")
         return given
+
     value, note = clean_value(given.value, may_have_comment=may_have_comment)
     if MEMBER_KEY.fullmatch(given.key) and given.value.rstrip().endswith(";"):
         note = ""  # Here the semicolon only means that there is no client address.
-    return given._replace(value=value, written=given.value, note=note and f"{given.label}: {note}")
+    return given._replace(value=value, written=given.value, note=f"{given.label}: {note}" if note else "")
 
 
 def from_properties(text: str, path: Path) -> Iterator[RawSetting]:
     """Yield the settings in the text of a zoo.cfg, in order. Raises ConfigError."""
     if text.lstrip()[:1] in ("{", "<"):
         raise ConfigError(f"{path}: this is JSON or XML; give a zoo.cfg, with lines such as dataDir=/var/lib/zkstore")
+
     lines = decoding.lines(text)
     for written, value, line in properties.parse(text, str(path)):
         key = strip_invisible(written)
         if key in _SHELL_WORDS and (assigned := re.fullmatch(_ASSIGNMENT, value)) is not None:
             key, value = assigned.groups()
-        if properties.is_continued(lines[line - 1]) and (swallowed := _key_in_line("".join(lines[line : line + 1]))):
+
+        next_line = lines[line] if line < len(lines) else ""  # `line` counts from 1.
+        if properties.is_continued(lines[line - 1]) and (swallowed := _key_in_line(next_line)):
             raise ConfigError(
                 f"{path}:{line}: {key}: the backslash at the end of this line makes the next one, {swallowed}, a part"
                 " of its value; remove it"
             )
+
         given = _cleaned(RawSetting(key, value, f"{path}:{line}: {key}"), may_have_comment=True)
         setting = settings.find(key)
         is_path = setting is not None and setting.parse in (directory, file, store)
@@ -191,12 +203,14 @@ def _from_toml(text: str, path: Path) -> Iterator[RawSetting]:
     for number, line in enumerate(lines, 1):
         if _DEEP_KEY.match(line):  # `tomllib` takes quadratic time and memory for it.
             raise ConfigError(f"{path}:{number}: this key is nested too deeply; no setting has such a name")
+
     try:
         table = tomllib.loads(text.replace("\r\n", "\n").replace("\r", "\n"))
     except ValueError as error:  # Also raised for a number with thousands of digits.
         raise ConfigError(f"{path}: not TOML: {shorten(str(error))}{_hint(str(error), lines)}") from None
     except RecursionError:
         raise ConfigError(f"{path}: a value is nested too deeply; {_KINDS}") from None
+
     for full_key, value in _flatten(table):
         table_name, _, rest = full_key.partition(".")
         is_heading = table_name in _HEADINGS and rest in settings.BY_NAME and full_key not in settings.BY_NAME

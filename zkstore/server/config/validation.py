@@ -51,6 +51,7 @@ def supported_settings(source: Iterable[RawSetting], warnings: list[str], *, is_
                 given = given._replace(value=f"{before.value},{given.value}")
             by_field[setting.field] = given
             continue
+
         unsupported = unsupported_settings.find(given.key, is_member=is_member)
         if unsupported is None:
             warnings.append(_unknown_warning(given))
@@ -124,10 +125,9 @@ def _unknown_warning(given: RawSetting) -> str:
     """Return the warning for an unknown setting. Raises ConfigError if it looks like a security setting."""
     meant = _suggest(given)
     hint = f"; did you mean {meant.name}?" if meant.name else ""
-    is_alike = (
-        meant.setting is not None and settings.is_security_setting(meant.setting) and given.value.lower() not in OFF
-    )
-    if is_alike or looks_like_security_switch(given.key, given.value):
+    resembles_protection = meant.setting is not None and settings.is_security_setting(meant.setting)
+    is_off = given.value.lower() in OFF
+    if (resembles_protection and not is_off) or looks_like_security_switch(given.key, given.value):
         raise ConfigError(f"{given.label}: no setting has this name, and it may be meant to protect{hint}")
     return f"{given.label}: unknown setting, ignored{hint}"
 
@@ -152,6 +152,7 @@ def _suggest(given: RawSetting) -> _Suggestion:
         fields = {setting.field: setting for setting in settings.SETTINGS}
         close = difflib.get_close_matches(key, fields, n=1, cutoff=_SIMILARITY_MIN)
         return _Suggestion(f"{sources.PREFIX}{close[0].upper()}", fields[close[0]]) if close else _Suggestion()
+
     unsupported = [entry.pattern for entry in unsupported_settings.UNSUPPORTED if not entry.pattern.endswith("*")]
     names = {name.lower(): name for name in [*unsupported, *settings.BY_NAME]}
     close = [name for name in names if name.endswith(f".{key}")]
@@ -164,12 +165,15 @@ def parse_values(winners: Mapping[str, RawSetting], warnings: list[str]) -> dict
     values: dict[str, Any] = {}
     for name, given in winners.items():
         setting = settings.BY_NAME[name]
-        if setting.parse is directory and (odd := value_parsers.existing_data_dir(given.written)) is not None:
-            values[name] = odd  # Existing data would not be found under the cleaned name.
-            continue
+        if setting.parse is directory:
+            existing = value_parsers.existing_data_dir(given.written)
+            if existing is not None:
+                values[name] = existing  # Existing data would not be found under the cleaned name.
+                continue
         if not given.value and setting.key in _DEFAULT_IF_EMPTY:
             warnings.append(f"{describe(given)}: {EMPTY}")
             continue
+
         try:
             value = setting.parse(setting.without_unit(given.value))
         except ValueError as error:

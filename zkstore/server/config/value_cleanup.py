@@ -63,10 +63,15 @@ def clean_value(text: str, *, may_have_comment: bool) -> CleanedValue:
 
 def has_quotes_or_comment(text: str) -> bool:
     """Whether `text` starts with a quoted string or contains a comment."""
-    return _quoted(text)[0] is not None or re.search(_COMMENT, text) is not None
+    inner, _ = _quoted(text)
+    return inner is not None or re.search(_COMMENT, text) is not None
 
 
 def _quoted(text: str) -> tuple[str | None, str]:
     """Return the quoted string that `text` starts with and the text after it, or (None, "") if there is none."""
-    end = text.find(QUOTES[text[0]], 1) if text[:1] in QUOTES else -1
-    return (None, "") if end < 0 else (text[1:end], text[end + 1 :].strip(" \t;,"))
+    if text[:1] not in QUOTES:
+        return None, ""
+    end = text.find(QUOTES[text[0]], 1)
+    if end < 0:
+        return None, ""
+    return text[1:end], text[end + 1 :].strip(" \t;,")

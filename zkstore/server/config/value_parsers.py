@@ -77,7 +77,7 @@ def path(text: str, what: str) -> Path:
     Raises ValueError for a stray quote, an unexpanded variable, a Windows drive and the like. Otherwise the server
     would create a directory with that odd name, and the data would seem lost.
     """
-    marks = {*QUOTES, *QUOTES.values()}
+    quotes = {*QUOTES, *QUOTES.values()}
     if not text:
         raise ValueError(f"{what}, or leave it out")
     if "\0" in text:
@@ -100,8 +100,9 @@ def path(text: str, what: str) -> Path:
         raise ValueError(f"{what}, and no more than one")
     if re.fullmatch(_BRACKETS, text):
         raise ValueError(f"{what} without brackets")
-    if text[0] in marks or text[-1] in marks:
+    if text[0] in quotes or text[-1] in quotes:
         raise ValueError(f"{what} without quotes; one quote is not closed")
+
     if not text.startswith("~"):
         return Path(text)
     try:
@@ -290,7 +291,10 @@ def host_names(text: str) -> frozenset[str]:
 
 
 def metrics_provider(text: str) -> bool | Adjusted:
-    """Parse a boolean, or whether a class is ZooKeeper's Prometheus provider. `mntr` reports metrics either way."""
+    """Return whether to open the metrics port. `text` is a boolean, or the class name of a metrics provider.
+
+    `mntr` reports metrics either way.
+    """
     with suppress(ValueError):
         return boolean(text)
     name = text.rpartition(".")[2]
