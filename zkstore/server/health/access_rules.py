@@ -1,6 +1,7 @@
-"""Compares whom the members admit. A server that has missed a revocation or a new password looks healthy otherwise.
+"""Compares the members' access rules. A server that has missed a revocation or a new password looks healthy otherwise.
 
-Members send each other fingerprints. Those could confirm a guessed password, so callers learn only who differs.
+Members send each other fingerprints of their rules. A fingerprint could confirm a guessed password, so callers learn
+only which servers differ.
 """
 
 from __future__ import annotations
@@ -15,12 +16,16 @@ from zkstore.server.health.kinds import AccessRule
 
 
 def fingerprints(config: Config, auth: Authentication) -> dict[str, str]:
-    """Return a fingerprint of each rule in force. Releases compare them, so a rule's new form needs a new name."""
+    """Return a fingerprint of each rule in force.
+
+    Servers of different releases compare these. So if you change what goes into a fingerprint, rename its rule.
+    """
     has_only_tls = config.client_port is None and config.tls_client_auth is ClientAuth.NEED
     secret = None if config.ensemble is None else config.ensemble.secret
+    sasl = auth.sasl
     rules: dict[AccessRule, object] = {
         AccessRule.SUPER: (config.super_digest, config.x509_super_user, sorted(config.sasl_super_users)),
-        AccessRule.USERS: auth.sasl and (sorted(auth.sasl.passwords.items()), auth.sasl.by_kerberos is not None),
+        AccessRule.USERS: None if sasl is None else (sorted(sasl.passwords.items()), sasl.by_kerberos is not None),
         AccessRule.LOGIN: (has_only_tls, sorted(auth.required_schemes)),
         AccessRule.ACL: (config.skip_acl, config.sasl_any_user, config.digest_enabled and config.digest_algorithm),
         AccessRule.SECRET: None if secret is None or secret.is_optional else sorted(set(secret.texts)),

@@ -1,7 +1,7 @@
-"""The server's part in backups: it syncs for them, and keeps the time of the newest backup.
+"""The server's part in backups: it syncs with its leader before a backup, and tracks the time of the newest one.
 
-A backup leaves its time in the data directory of one server (`storage.backup_markers`). In an ensemble, that server
-copies it to a znode, so that the others do not take themselves for unprotected.
+A backup writes its time into the data directory of one server (`storage.backup_markers`). In an ensemble, that server
+copies the time to a znode, so that the other servers do not warn of a missing backup.
 """
 
 from __future__ import annotations
@@ -46,7 +46,8 @@ class BackupTracker:
         self._config = config
         self._data_dir = config().data_dir
         self._file_ms = backup_markers.read_last_backup(self._data_dir)
-        self._attempt_ms = self._retry_ms = 0
+        self._attempt_ms = 0
+        self._retry_ms = 0
         self._sync_wanted = Alarm()
         self._is_syncing = False
 
@@ -55,7 +56,7 @@ class BackupTracker:
         return max(self._own_ms(), self._shared_ms()) or None
 
     async def run(self, sleep: Sleep = trio.sleep) -> None:
-        """Keep the files and the znode up to date, until cancelled. A standalone server only has to read."""
+        """Keep the marker files and the znode up to date, until cancelled. A standalone server only reads the time."""
         is_over = threading.Event()
         async with trio.open_nursery() as nursery:
             syncs = self._config().ensemble is not None
@@ -72,7 +73,7 @@ class BackupTracker:
                 is_over.set()
 
     def _poll_files(self, token: trio.lowlevel.TrioToken, syncs: bool, is_over: threading.Event) -> None:
-        """Poll in a thread, which wakes the event loop only if there is news. That costs far more than a poll."""
+        """Poll the marker files in a thread. Wake the event loop only for a change, since that costs far more."""
         read_stamp = None
         while not is_over.is_set():
             if syncs and backup_markers.is_sync_wanted(self._data_dir):
@@ -85,7 +86,8 @@ class BackupTracker:
             is_over.wait(_INTERVAL_S)
 
     def _on_backup(self, file_ms: int | None) -> None:
-        self._file_ms, self._retry_ms = file_ms, 0
+        self._file_ms = file_ms
+        self._retry_ms = 0
 
     @property
     def is_busy(self) -> bool:
@@ -93,7 +95,7 @@ class BackupTracker:
         return self._is_syncing or (not self._retry_ms and self._has_news())
 
     async def _serve_syncs(self) -> None:
-        """Sync with the leader while a command asks for it, and tell it the result."""
+        """Sync with the leader whenever a command such as `zkstore backup` asks, and write the result to a file."""
         await self._write_synced(SyncMarker(secrets.token_hex(8)))  # The file shows that this server can be asked.
         while True:
             await self._sync_wanted.sleep_until(math.inf)
@@ -111,13 +113,15 @@ class BackupTracker:
 
     async def _sync(self) -> bool:
         """Sync as for a client, but without a session, which would be a write. Return False if there is no leader."""
-        replica, role = self._replica, self._replica.role
+        replica = self._replica
+        role = self._replica.role
         if not role.is_serving or role.is_read_only:
             return False
         nobody = ClientConnection(("127.0.0.1", 0), {}, lambda _: None, replica.now_ms, replica.memory, 0)
-        pending = role.sync(nobody, 0, b"")  # The next tick sends it, at the latest.
+        pending = role.sync(nobody, 0, b"")  # The request goes out with the next tick, at the latest.
         if pending is None:
             return True
+
         done = trio.Event()
         pending.on_done = lambda _: done.set()
         while replica.role is role and not done.is_set():
@@ -131,15 +135,21 @@ class BackupTracker:
         return ensemble is not None and not ensemble.is_apaches and self._own_ms() > self._shared_ms()
 
     def _share(self) -> None:
-        """Write this server's time to the znode if it is newer. The write gets no reply, so retry until it shows."""
-        replica, own_ms = self._replica, self._own_ms()
+        """Write the time of this server's backup to the znode, if the znode has an older time.
+
+        The write gets no reply, so it is repeated until the tree has the new time.
+        """
+        replica = self._replica
+        own_ms = self._own_ms()
         if not self._has_news() or not replica.role.is_serving or replica.role.is_read_only:
             self._retry_ms = 0
             return
         if replica.now_ms < self._attempt_ms + self._retry_ms:
             return
         self._attempt_ms = replica.now_ms
-        self._retry_ms = min(max(2 * self._retry_ms, _RETRY_MS_MIN), _RETRY_MS_MAX)  # A refused write is a txn too.
+        # Back off, because even a refused write adds a txn to the log.
+        self._retry_ms = min(max(2 * self._retry_ms, _RETRY_MS_MIN), _RETRY_MS_MAX)
+
         data = b"%d" % own_ms
         if LAST_BACKUP not in replica.tree.records:
             request = CreateRequest(LAST_BACKUP, data, _ACL, CreateMode.PERSISTENT)
@@ -155,10 +165,10 @@ class BackupTracker:
     def _shared_ms(self) -> int:
         tree = self._replica.tree
         if LAST_BACKUP in tree.records and tree.acl(LAST_BACKUP) == _ACL:
-            with suppress(ValueError):  # written by hand
+            with suppress(ValueError):  # Somebody may have edited the znode by hand.
                 return self._unless_in_future(int(data_of(tree.records[LAST_BACKUP]) or b""))
         return 0
 
     def _unless_in_future(self, time_ms: int) -> int:
-        """Return 0 for a time from a clock that was wrong. It would suppress the warning until that time has come."""
+        """Return `time_ms`, or 0 if it is in the future. A wrong clock would otherwise suppress the backup warning."""
         return time_ms if 0 < time_ms <= self._replica.time_ms + _CLOCK_SKEW_MS else 0

@@ -14,7 +14,7 @@ from zkstore.server.config.config import Config
 from zkstore.storage.disk_space import DiskSpace, mib_text
 
 FRESH_MS: Final = 100
-"""A measurement takes a thread, so callers share one for this long."""
+"""Measuring a disk needs a thread, so a measurement is reused for this long."""
 
 _SETTINGS: Final = {"data": "dataDir", "log": "dataLogDir"}
 
@@ -29,9 +29,10 @@ class Disks:
         self._read_ms: int | None = None
 
     def spaces(self, age_ms_max: int = FRESH_MS) -> dict[str, DiskSpace]:
-        """Return the space of each disk that tells it. For a disk that hangs, that is the last figure."""
+        """Return the space of each disk that reports its size. If a disk hangs, return the last measurement."""
         if self._read_ms is None or monotonic_ms() - self._read_ms >= age_ms_max:
-            self._spaces, self._read_ms = self._gauge.read(), monotonic_ms()
+            self._spaces = self._gauge.read()
+            self._read_ms = monotonic_ms()
         return self._spaces
 
     def full(self) -> str:
@@ -58,7 +59,10 @@ def _full_text(name: str, space: DiskSpace) -> str:
 def _measure(paths: Mapping[str, Path | None]) -> dict[str, DiskSpace]:
     spaces = {}
     for name, path in paths.items():
+        if path is None:
+            continue
         with suppress(OSError):  # The scrubber reports a directory that has gone.
-            if path is not None and (space := DiskSpace.at(path)).total_bytes:
+            space = DiskSpace.at(path)
+            if space.total_bytes:
                 spaces[name] = space
     return spaces

@@ -1,4 +1,4 @@
-"""What a server knows about its own health. These are pure values, which travel between releases as JSON."""
+"""What a server knows about its own health. Servers of different releases exchange these plain values as JSON."""
 
 from __future__ import annotations
 
@@ -11,19 +11,22 @@ REPORT: Final = "health"
 """The name under which members ask each other for their facts."""
 
 WORD: Final = "hlth"
-"""Asks the client port for all members' reports. A line follows it, which may have `PROBE` and the owner's token."""
+"""The four-letter word that requests all members' reports. The line after it may have `PROBE` and the owner's token."""
 
 PROBE: Final = "probe"
-"""Has the leader propose an empty txn first. An idle ensemble would not notice a disk that hangs."""
+"""An option that makes the leader propose an empty txn first. An idle ensemble would not notice a disk that hangs."""
 
 OPTIONAL: Final = " optional\n"
-"""Follows a four-letter word that the caller can do without. If the whitelist lacks that word, nothing is logged."""
+"""A caller sends this after a four-letter word that it can do without, so that the server logs no refusal."""
 
 PUBLIC: Final = "public"
-"""Asks the HTTP port for what `WORD` tells anybody, where the client port needs a certificate. Only on loopback."""
+"""A query parameter that gets the public part of the reports over HTTP, on loopback only.
+
+It replaces `WORD` where the client port needs a certificate.
+"""
 
 LATE_MS: Final = 2_000
-"""A server that keeps a txn waiting for this long is not counted on, although the ensemble waits for syncLimit."""
+"""A server that keeps a txn waiting for this long is reported as faulty. The ensemble itself waits for syncLimit."""
 
 PROBE_S_MAX: Final = LATE_MS / 1000 + 0.3
 
@@ -43,21 +46,32 @@ class Voting(NamedTuple):
     def of(cls, members: Membership) -> Voting:
         """Return the quorum system of these members."""
         groups = [members.voters & set(ids) for _, ids in members.groups] or [members.voters]
-        return cls([[[each, members.weight(each)] for each in sorted(group)] for group in groups])
+        return cls([[[server_id, members.weight(server_id)] for server_id in sorted(group)] for group in groups])
 
     @property
     def weights(self) -> dict[int, int]:
         """Each voter's weight."""
-        return {voter[0]: voter[1] for group in self.groups for voter in group}
+        return {server_id: weight for group in self.groups for server_id, weight in group}
 
     def failures_tolerated(self, ids: Set[int]) -> int:
-        """Return how many of these servers may fail, whichever they are. It is -1 if they are no quorum."""
-        costs = []  # For each group that counts: the fewest failures that take its majority.
+        """Return how many of these servers may fail in the worst case, or -1 if they do not form a quorum.
+
+        A quorum needs a majority of the weight in a majority of the groups. Groups without weight do not count.
+        """
+        costs = []  # For each group: the fewest failures after which it has no majority.
         for group in self.groups:
-            if total := sum(weight for _, weight in group):
-                weights = sorted(weight for server_id, weight in group if server_id in ids)
-                costs.append(sum(2 * sum(weights[: kept + 1]) > total for kept in range(len(weights))))
-        return sum(sorted(costs)[: (len(costs) + 1) // 2]) - 1
+            total = sum(weight for _, weight in group)
+            if not total:
+                continue
+            weights = sorted(weight for server_id, weight in group if server_id in ids)
+            failures = 0
+            while 2 * sum(weights) > total:
+                weights.pop()  # In the worst case, the heaviest server fails first.
+                failures += 1
+            costs.append(failures)
+
+        groups_to_lose = (len(costs) + 1) // 2
+        return sum(sorted(costs)[:groups_to_lose]) - 1
 
 
 class Learner(NamedTuple):
@@ -71,40 +85,42 @@ class Learner(NamedTuple):
 
 
 class Facts(NamedTuple):
-    """One server's state. The defaults describe a server without a fault.
+    """One server's state. The defaults describe a server without a fault. Below, "it" is that server.
 
     Attributes:
-        mode: standalone, leader, follower, observer, read-only or looking. Of an old server, it may be unknown: "".
-        run_id: random, and new at each start. It tells a clone from the original.
-        is_old: its release states no facts, so that only `mode` is known.
-        has_missed_probe: set by the server that has asked, if this one was not seen to store the txn of a `PROBE`.
-        access_differences: only of the server that has asked the others; see `access_rules.differences`.
+        mode: standalone, leader, follower, observer, read-only or looking. For an old release, it may be unknown: "".
+        run_id: a random id that changes at each start. It distinguishes a cloned server from the original.
+        is_old: its release reports no facts, so only `mode` is known.
+        has_missed_probe: it was not seen to store the txn of a `PROBE`. The server that gathers the facts sets this.
+        access_differences: see `access_rules.differences`. Only the server that gathers the facts has them.
         member_ids, votings: the members, and the quorum system; during a reconfiguration, the old and the new one. Both
             are empty unless it is a member of a zkstore ensemble.
         members_crc: the checksum of the committed members. Releases before 0.9.0 do not state it.
         omitted_ids: the members that an operator has removed from its server.N lines.
-        heard_ids: the voters among those that call or answer, even if they are refused.
+        heard_ids: the voters among `omitted_ids` that still call or answer it, even if they are refused.
         is_enrolled, waits_to_join: see `consensus.enrolment`.
         sync_ms: syncLimit.
-        disk_wait_ms, lag_ms, commit_wait_ms: how long its disk has stored nothing, how long it has been far behind, and
-            how long it has committed nothing as a leader.
+        disk_wait_ms: how long its disk has stored nothing.
+        lag_ms: how long it has been far behind its leader.
+        commit_wait_ms: how long it has committed nothing as a leader.
         apache_lag_ms: how far it is behind Apache's leader, if it observes one; see `apache.lag`.
-        rejoins_in_ms: how long it still stays away from that leader, for which it was too slow.
+        rejoins_in_ms: how long it will wait before it reconnects to Apache's leader, after it was too slow.
         commit_age_ms: how long ago it has last committed a txn, if it leads.
         disk_error, disk_error_age_ms: why its last write has failed, and how long ago.
         full_disk: a sentence about a disk on which the next writes may fail.
         catch_up, catch_up_left_bytes: how far it has got with catching up, in words, and what has yet to arrive.
-        memory: at the memory limit, how much it uses.
+        memory: its memory use in words, if it is at its memory limit.
         refuses_growth: it leads, and some voter is at the memory limit.
         inherits_acl: it has zkstore.inheritAcl, which takes effect while it leads.
         exposes_znodes: its HTTP port gives znodes to strangers on other machines.
-        watch_refusal: how much memory its connections hold, if a client's watches have not fitted lately.
+        watch_refusal: how much memory its connections hold, if it has lately refused watches for lack of memory.
         refusal: why its client port takes no connection at all.
         refused_addresses: the targets of `zkstore refuse`.
         why_no_leader, forks, expired: sentences about its search for a leader, about forks, and about certificates.
         unreachable: the members that it cannot dial, or with which it has no connection, and why.
         fork_counts: the part of `forks` that says which writes each side holds alone.
-        forked_ids, duplicate_ids: the members whose history has forked from its own, and the ids that two servers use.
+        forked_ids: the members whose history has forked from its own.
+        duplicate_ids: the ids that two servers use.
         elections, election_reason: how often it has lost its role lately, and the last reason.
         older_ids, closing_ids: the members because of which an election closes all connections. They run a release
             before 0.6.0, or have zkstore.keepConnections=false.
@@ -168,14 +184,14 @@ class Facts(NamedTuple):
 
     @property
     def is_outsider(self) -> bool:
-        """Whether it knows an ensemble of which it is no member."""
+        """Whether the server knows the members of an ensemble, but is not one of them."""
         return bool(self.member_ids) and self.server_id not in self.member_ids
 
     def public(self) -> Facts:
         """Return what anybody may know: nothing that can name a host, a file or a certificate."""
         return self._replace(
             access_differences={"": max(self.access_differences.values(), key=len)} if self.access_differences else {},
-            disk_error=self.disk_error and "see its log",
+            disk_error="see its log" if self.disk_error else "",
             refused_addresses=[each for each in self.refused_addresses if each.endswith("/0")],
             why_no_leader="",
             forks=(),

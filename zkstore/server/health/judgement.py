@@ -1,7 +1,7 @@
-"""The one judgement of health: a pure function from the servers' facts to faults, each with its cause and its cure.
+"""Judges health: a pure function from the servers' facts to faults, each with its cause and its cure.
 
 `zkstore status` and the web UI pass the facts of all members. `/readyz` and the metrics pass only their own server's,
-because they must not wait for another one. A leader's facts include how far each learner is.
+because they must not wait for another server. A leader's facts include the progress of each learner.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from zkstore.server.health.facts import EXPOSED_ZNODES, LATE_MS, Facts, Voting
 from zkstore.server.health.kinds import AccessRule, FaultKind
 
 ELECTIONS_WINDOW_MS: Final = 600_000
-_ELECTIONS_MIN: Final = 4  # A rolling restart of three servers may cause three.
+_ELECTIONS_MIN: Final = 4  # A rolling restart of three servers may cause three elections.
 
 WAITS_TO_JOIN: Final = "it is empty, and waits to join the ensemble that exists"
 HOW_TO_JOIN: Final = (
@@ -52,7 +52,7 @@ _CURES_BY_FAILURE: Final = (
     ("DNS|[Nn]ame (server|resolution|or service)", "Check the name servers, and the host in its server.N line"),
     ("", _CHECK_IT_RUNS),
 )
-"""Cures for a member that cannot be reached, by a pattern for the reason, which servers send only as text."""
+"""The cure for a member that cannot be reached. Servers send the reason only as text, so a pattern selects the cure."""
 
 _HARMLESS_TO_QUORUM: Final = frozenset(
     {FaultKind.MEMORY, FaultKind.CONNECTIONS, FaultKind.NETWORK, FaultKind.CERTIFICATE, FaultKind.DUPLICATE_ID}
@@ -69,14 +69,14 @@ class Fault(NamedTuple):
 
 
 class Health(NamedTuple):
-    """The judgement of an ensemble, or of a server that is in none.
+    """The judgement of an ensemble, or of a server that belongs to no ensemble.
 
     Attributes:
-        facts: what it rests on, by server id.
-        notes: what is no fault, but may explain a client's trouble.
+        facts: the facts that were judged, by server id.
+        notes: observations that are not faults, but may explain a client's trouble.
         leader_id: None if no server is known to lead.
-        sound: the members that are known to follow the leader and to store its txns in time, and the leader if it does.
-        unknown: the members of which neither that nor a fault is known.
+        sound: the members that are known to lead or to follow the leader, and to store txns in time.
+        unknown: the members that are not known to be sound, but show no fault that affects the quorum.
         unready: the servers that should get no clients, and why.
     """
 
@@ -97,25 +97,34 @@ class Health(NamedTuple):
 
     @property
     def failures_tolerated(self) -> int:
-        """How many more servers may fail, whichever they are. It is -1 if there is no quorum."""
+        """How many more servers may fail in the worst case, or -1 if there is no quorum."""
         if not self.votings:
             return -1 if self.unready else 0
         spare = self._spare(self.sound)
-        return spare if spare <= 0 or self.would_write(self.sound - {self.leader_id}) else 0
+        if spare > 0 and not self.would_write(self.sound - {self.leader_id}):
+            return 0  # The other servers could not elect a new leader.
+        return spare
 
     def would_write(self, ids: Set[int]) -> bool:
         """Return whether these sound servers would commit writes by themselves, after an election if need be."""
         if self.leader_id in ids:
             return self._spare(ids) >= 0
-        electable = (one for one in ids if any(voting.weights.get(one) for voting in self.votings))
-        return any(self._spare({other for other in ids if self._are_linked(one, other)}) >= 0 for one in electable)
+        for candidate in ids:
+            if any(voting.weights.get(candidate) for voting in self.votings):
+                reached = {other for other in ids if self._are_linked(candidate, other)}
+                if self._spare(reached) >= 0:
+                    return True
+        return False
 
     def _spare(self, ids: Set[int]) -> int:
         return min((voting.failures_tolerated(ids) for voting in self.votings), default=-1)
 
     def _are_linked(self, one: int, other: int) -> bool:
-        known = [(self.facts[source], to) for source, to in ((one, other), (other, one)) if source in self.facts]
-        return one == other or not any(to in facts.unreachable or facts.is_quorum_tls_expired for facts, to in known)
+        return one == other or (self._may_reach(one, other) and self._may_reach(other, one))
+
+    def _may_reach(self, source: int, target: int) -> bool:
+        facts = self.facts.get(source)
+        return facts is None or not (target in facts.unreachable or facts.is_quorum_tls_expired)
 
     @property
     def summary(self) -> str:
@@ -124,25 +133,36 @@ class Health(NamedTuple):
             return ""
         if self.leader_id is None:
             return "no server that has answered has a leader, so none of them takes writes"
-        spare, count = self.failures_tolerated, f"{len(self.sound & self.voters)} of {len(self.voters)} voters"
+
+        spare = self.failures_tolerated
+        count = f"{len(self.sound & self.voters)} of {len(self.voters)} voters"
         if unknown := self.unknown & self.voters:
             return f"{count} are known to be in sync; {servers_text(unknown)} could not be checked"
         if full := {key for key in self.voters - self.sound if key in self.facts and self.facts[key].full_disk}:
             count = f"{count} are in sync and have disk space"
-            if spare < 0 <= self._spare({*self.sound, *(full - {*self.unready})}):
+            still_serving = full - self.unready.keys()
+            if spare < 0 and self._spare(self.sound | still_serving) >= 0:
                 return f"{count}, which is no quorum: writes may stop at any moment"
         else:
             count = f"{count} are in sync"
+
         if spare < 0:
             return f"{count}, which is no quorum: {self._fate_of_writes()}"
         margin = f"{spare} more may fail" if spare else "the next failure may stop all writes"
         return f"{count}: {margin}" + ("; the members are changing" if len(self.votings) > 1 else "")
 
     def _fate_of_writes(self) -> str:
-        """Servers that are only late still commit. An idle ensemble, or an older leader, gives no proof of that."""
-        late = {each.server_id for each in self.faults if each.kind in (FaultKind.DISK, FaultKind.LAG)}
-        if self._spare({*self.sound, *(each for each in self.voters - {*self.unready} if each in late)}) < 0:
+        """Say what happens to writes while the sound servers are no quorum.
+
+        Servers that are only late still commit. The proof is a recent commit, which is missing if the ensemble is idle
+        or its leader runs an older release.
+        """
+        late_kinds = (FaultKind.DISK, FaultKind.LAG)
+        late = {each.server_id for each in self.faults if each.kind in late_kinds and each.server_id is not None}
+        late_voters = (late & self.voters) - self.unready.keys()
+        if self._spare(self.sound | late_voters) < 0:
             return "writes do not commit"
+
         leader = None if self.leader_id is None else self.facts.get(self.leader_id)
         if leader is not None and leader.commit_age_ms is not None and leader.commit_age_ms < leader.sync_ms:
             return f"writes commit slowly, the last one {_seconds(leader.commit_age_ms)} ago"
@@ -171,7 +191,7 @@ class Health(NamedTuple):
 
 
 def judge(stated: Iterable[Facts], silent: Mapping[int, str] | None = None) -> Health:
-    """Judge by the facts of at least one server. `silent` has the members that were asked in vain, with the reason."""
+    """Judge by the facts of at least one server. `silent` maps each member that did not answer to the reason."""
     return _Judge({each.server_id: each for each in stated}, silent or {}).health()
 
 
@@ -192,7 +212,10 @@ class _Judge:
 
     def __init__(self, facts: Mapping[int, Facts], silent: Mapping[int, str]) -> None:
         self._facts = facts
-        self._silent = {} if all(each.is_outsider for each in facts.values()) else silent  # Members answer no others.
+        # Members do not answer a server outside their ensemble, so their silence is then no fault.
+        self._silent = {} if all(each.is_outsider for each in facts.values()) else silent
+
+        # Take the leader and the members from the best-informed server.
         # A deposed leader may not have noticed yet, and a server without a leader may have outdated members.
         self._best = best = max(
             facts.values(), key=lambda each: (not each.is_old, each.has_leader, each.epoch, each.mode == "leader")
@@ -209,17 +232,19 @@ class _Judge:
         able = {key for key, each in by_id.items() if all(fault.kind in _HARMLESS_TO_QUORUM for fault in each)}
         sound = set(filter(self._is_vouched_for, able))
         unready = {key: why for key, each in self._facts.items() if (why := _why_unready(each, by_id[key]))}
-        notes, votings = list(self._notes()), self._best.votings
+        notes = list(self._notes())
+        votings = self._best.votings
         return Health(self._facts, faults, notes, self._leader_id, self._ids, votings, sound, able - sound, unready)
 
     def _is_vouched_for(self, server_id: int) -> bool:
+        """Return whether there is evidence that a server without a fault is sound."""
         facts = self._facts.get(server_id)
         if facts is not None and facts.has_missed_probe:
             return False
         if self._learners is not None:
             return True  # Otherwise, the leader's facts would have shown a fault.
         if facts is not None and facts.is_old:
-            return server_id == self._leader_id  # A leader whose disk stands still hands over.
+            return server_id == self._leader_id  # It would have given up the leadership if its disk hung.
         return facts is not None and self._leader_id not in self._silent
 
     def _faults_of(self, server_id: int) -> Iterator[Fault]:
@@ -239,6 +264,7 @@ class _Judge:
         """Judge a member by what the others know."""
         if witnesses := [each for each in self._facts.values() if server_id in each.forked_ids]:
             return FaultKind.FORK, _fork_cause(max(witnesses, key=lambda each: each.has_leader)), _FORK_CURE
+
         failures = {
             key: each.unreachable[server_id] for key, each in self._facts.items() if server_id in each.unreachable
         }
@@ -247,11 +273,13 @@ class _Judge:
             return FaultKind.MISSING, f"it {self._silent[server_id]}", cure
         if not failures:
             return self._by_leader(server_id)
+
         why = max(failures.values(), key=len)
         follows = self._learners is not None and self._by_leader(server_id) is None
         if (follows or server_id == self._leader_id) and self._best.server_id not in failures:
             cause = f"it {'follows the leader' if follows else 'leads'}, but {servers_text(failures)} cannot reach it"
             return FaultKind.NETWORK, _because(cause, why), _cure_of_link(why)
+
         cure = _cure_of(why)
         if any(server_id in each.heard_ids for each in self._facts.values()):
             cure = f"It runs: do not stop it yet. {_cure_of_link(why)}"
@@ -260,6 +288,7 @@ class _Judge:
         return FaultKind.MISSING, _because(f"it cannot be reached from {servers_text(failures)}", why), cure
 
     def _by_leader(self, server_id: int) -> _Finding | None:
+        """Judge a member by what the leader knows of its learners."""
         if self._learners is None or server_id == self._leader_id:
             return None
         learner = self._learners.get(server_id)
@@ -273,7 +302,9 @@ class _Judge:
 
     def _of_role(self, facts: Facts) -> _Finding | None:
         if facts.is_old:
-            return None if facts.has_leader or not facts.mode else (FaultKind.NO_LEADER, "it has no leader", _ASK_THERE)
+            if facts.mode and not facts.has_leader:
+                return FaultKind.NO_LEADER, "it has no leader", _ASK_THERE
+            return None
         if not facts.has_leader:
             return self._of_search(facts)
         if facts.is_outsider:
@@ -287,37 +318,60 @@ class _Judge:
     def _of_search(self, facts: Facts) -> _Finding:
         """Say why a server has no leader."""
         if facts.forked_ids:
-            cause, cure = _fork_cause(facts), f"Run that command only on the machine of server {facts.server_id}"
+            cause = _fork_cause(facts)
+            cure = f"Run that command only on the machine of server {facts.server_id}"
             return FaultKind.FORK, cause, cure if "zkstore reset" in cause else _FORK_CURE
         if facts.is_catching_up:
             return _catching_up(facts.catch_up)
-        voteless = {each.server_id for each in self._facts.values() if not each.is_enrolled} & self._voters
-        why, cure = _named(facts.why_no_leader, facts), f"If this lasts, read its log. {_CHECK_LINK}"
-        if not facts.votings:
-            cure = "Its log says what it has found at each address"
-        elif self._leader_id in facts.unreachable:
-            why, cure = f"it cannot reach server {self._leader_id}, which leads", "Restore that connection"
-        elif self._best.has_leader and facts.server_id not in self._best.member_ids:
-            why = f"server {self._leader_id} leads, but this one is no member of that ensemble"
-            cure = "To add it, restart the others with its server.N line. With `zkstore init`, run deploy.sh again"
-        elif facts.waits_to_join and self._leader_id is None:
-            missing = f", but cannot reach {servers_text(facts.unreachable)}" if facts.unreachable else ""
-            why, cure = WAITS_TO_JOIN + missing, HOW_TO_JOIN
-        elif _lacks_quorum(facts) and facts.heard_ids:
-            heard = servers_text(facts.heard_ids)
-            why = f"it has no quorum, and does not go on alone while it hears {heard}, which its server.N lines omit"
-            cure = f"Do not stop {heard}: writes may be stored only there. {_REJOIN}"
-        elif _lacks_quorum(facts):
-            why = f"there is no quorum without {servers_text(facts.unreachable or self._voters)}"
-            cure = "Cure the missing servers' faults. Only if they are lost for good: `zkstore manual recovery`"
-            if facts.omitted_ids and {*facts.unreachable} <= {*facts.omitted_ids}:
-                cure = "Wait: its server.N lines leave them out, so it goes on without them after initLimit"
-                cure += ". If they are only cut off, stop it now, or it loses their writes"
-        elif self._leader_id is None and _lacks_quorum(facts, voteless):
-            why = f"an empty or damaged data directory leaves {servers_text(voteless)} without a vote"
-            cure = "Start all voters. If that does not help: `zkstore manual recovery`"
-        state = "it has no leader" + (", and serves only reads, which may be stale" if facts.mode != "looking" else "")
+
+        why, cure = self._why_no_leader(facts)
+        state = "it has no leader"
+        if facts.mode != "looking":
+            state += ", and serves only reads, which may be stale"
         return FaultKind.NO_LEADER, _because(state, why), cure
+
+    def _why_no_leader(self, facts: Facts) -> tuple[str, str]:
+        """Return the reason and the cure for a server that has neither forked nor begun to catch up."""
+        own_reason = _named(facts.why_no_leader, facts)
+        if not facts.votings:
+            return own_reason, "Its log says what it has found at each address"
+        if self._leader_id in facts.unreachable:
+            return f"it cannot reach server {self._leader_id}, which leads", "Restore that connection"
+        if self._best.has_leader and facts.server_id not in self._best.member_ids:
+            return (
+                f"server {self._leader_id} leads, but this one is no member of that ensemble",
+                "To add it, restart the others with its server.N line. With `zkstore init`, run deploy.sh again",
+            )
+        if facts.waits_to_join and self._leader_id is None:
+            missing = f", but cannot reach {servers_text(facts.unreachable)}" if facts.unreachable else ""
+            return WAITS_TO_JOIN + missing, HOW_TO_JOIN
+        if _lacks_quorum(facts):
+            return self._why_no_quorum(facts)
+
+        voteless = {each.server_id for each in self._facts.values() if not each.is_enrolled} & self._voters
+        if self._leader_id is None and _lacks_quorum(facts, voteless):
+            return (
+                f"an empty or damaged data directory leaves {servers_text(voteless)} without a vote",
+                "Start all voters. If that does not help: `zkstore manual recovery`",
+            )
+        return own_reason, f"If this lasts, read its log. {_CHECK_LINK}"
+
+    def _why_no_quorum(self, facts: Facts) -> tuple[str, str]:
+        """Return the reason and the cure for a server that cannot reach a quorum."""
+        if facts.heard_ids:
+            heard = servers_text(facts.heard_ids)
+            return (
+                f"it has no quorum, and does not go on alone while it hears {heard}, which its server.N lines omit",
+                f"Do not stop {heard}: writes may be stored only there. {_REJOIN}",
+            )
+
+        why = f"there is no quorum without {servers_text(facts.unreachable or self._voters)}"
+        if facts.omitted_ids and set(facts.unreachable) <= set(facts.omitted_ids):
+            return why, (
+                "Wait: its server.N lines leave them out, so it goes on without them after initLimit"
+                ". If they are only cut off, stop it now, or it loses their writes"
+            )
+        return why, "Cure the missing servers' faults. Only if they are lost for good: `zkstore manual recovery`"
 
     def _of_resources(self, facts: Facts) -> Iterator[_Finding]:
         if facts.full_disk and not facts.disk_error:
@@ -342,6 +396,7 @@ class _Judge:
             other = self._facts.get(other_id)
             if other is None or other_id in facts.forked_ids:
                 continue
+            # If both servers report the connection, show the longer reason. The ids break a tie.
             reverse = other.unreachable.get(facts.server_id)
             if reverse is None or (len(why), other_id) > (len(reverse), facts.server_id):
                 yield FaultKind.NETWORK, _because(f"it cannot reach server {other_id}", why), _cure_of_link(why)
@@ -354,6 +409,8 @@ class _Judge:
             if target.endswith("/0"):
                 cure = f"Run `zkstore lift {target} --only refuse` on a server's machine"
                 yield Fault(None, FaultKind.CONNECTIONS, f"an operator has refused all clients ({target})", cure)
+
+        # If several servers have compared a rule, keep the comparison that covers the most members.
         differences = (each for facts in self._facts.values() for each in facts.access_differences.items())
         fullest = dict(sorted(differences, key=lambda each: sum(map(len, each[1]))))
         for name, groups in fullest.items():
@@ -362,10 +419,19 @@ class _Judge:
             yield Fault(None, FaultKind.ACCESS, cause, _SAME_ACCESS)
 
     def _notes(self) -> Iterator[str]:
+        yield from self._notes_on_refusals()
+        yield from self._notes_on_members()
+        yield from self._notes_on_access()
+        yield from self._notes_on_elections()
+
+    def _notes_on_refusals(self) -> Iterator[str]:
         if refused := [each for each in self._best.refused_addresses if not each.endswith("/0")]:
             yield f"clients are refused from {', '.join(refused)}; `zkstore limits` lists all"
+
+    def _notes_on_members(self) -> Iterator[str]:
         if outsiders := {*(self._learners or ())} - self._ids:
             yield f"the leader is followed by {servers_text(outsiders)}, which its members do not include"
+
         omitting = [each for each in self._facts.values() if each.has_leader and each.heard_ids]
         if leaving := {server_id for each in omitting for server_id in each.heard_ids}:
             yield (
@@ -373,22 +439,29 @@ class _Judge:
                 f" {servers_text(leaving)}, but that change has not committed. Stop none of those until it has: see"
                 " Add or remove servers in `zkstore manual ensemble`"
             )
+
+    def _notes_on_access(self) -> Iterator[str]:
         voters = self._voters & self._facts.keys()
-        if set() < (others := {key for key in voters if not self._facts[key].inherits_acl}) < voters:
+        others = {key for key in voters if not self._facts[key].inherits_acl}
+        if others and others != voters:
             yield (
                 f"zkstore.inheritAcl is off on {servers_text(others)}, but on elsewhere. Only the leader's setting"
                 " counts, so new znodes may stay open to all clients"
             )
         if exposed := {key for key, each in self._facts.items() if each.exposes_znodes}:
             yield f"the HTTP port of {servers_text(exposed)} {EXPOSED_ZNODES}"
+
+    def _notes_on_elections(self) -> Iterator[str]:
         most = max(self._facts.values(), key=lambda each: each.elections)
         if most.elections >= _ELECTIONS_MIN:
-            last = most.election_reason and f"; the last reason: {_named(most.election_reason, most)}"
+            last = f"; the last reason: {_named(most.election_reason, most)}" if most.election_reason else ""
             minutes = ELECTIONS_WINDOW_MS // 60_000
             yield f"server {most.server_id} has lost its leader {most.elections} times in {minutes} minutes{last}"
 
 
 _Finding = tuple[FaultKind, str, str]
+"""The kind, the cause and the cure of a `Fault`."""
+
 
 _WITHOUT_VOTE: Final = (FaultKind.CATCHING_UP, "it began without data, and has no vote yet", "Wait for it")
 
@@ -400,11 +473,13 @@ def _of_progress(facts: Facts) -> _Finding | None:
     if facts.disk_error:
         cure = "Free space on that disk, or repair it. The fault ends with the next write that succeeds"
         return FaultKind.DISK, f"its disk refuses writes: {facts.disk_error}", cure
-    # A catch-up gives the disk long tasks.
-    if facts.disk_wait_ms >= (facts.sync_ms if facts.is_catching_up else min(LATE_MS, facts.sync_ms)):
+
+    # During a catch-up, the disk has long tasks, so it gets more time.
+    disk_wait_ms_max = facts.sync_ms if facts.is_catching_up else min(LATE_MS, facts.sync_ms)
+    if facts.disk_wait_ms >= disk_wait_ms_max:
         return FaultKind.DISK, f"its disk has stored nothing for {_seconds(facts.disk_wait_ms)}", _REPLACE_DISK
     if _lacks_quorum(facts) and not facts.has_leader:
-        return None  # That explains the rest.
+        return None  # The missing quorum explains any lag, and is reported instead.
     if facts.rejoins_in_ms:
         cause = f"it could not keep up with Apache's leader, and joins again in {_seconds(facts.rejoins_in_ms)}"
         return FaultKind.LAG, cause, "Check its disk, its processor and its link: `zkstore manual observe`"
@@ -420,7 +495,11 @@ def _lacks_quorum(facts: Facts, without: Set[int] = frozenset()) -> bool:
 
 
 def _why_unready(facts: Facts, faults: Sequence[Fault]) -> str:
-    """A server at a limit stays ready, because only clients can delete znodes, or show that a disk has space again."""
+    """Return why a server should get no clients, or "".
+
+    A server that is out of memory or disk space stays ready. Only clients can delete znodes, and only their writes show
+    that a disk has space again.
+    """
     if facts.mode == "read-only":
         return "there is no leader: only reads are served"
     cause = faults[0].cause if faults else ""
@@ -433,17 +512,17 @@ def _why_unready(facts: Facts, faults: Sequence[Fault]) -> str:
 
 def _lag(lag_ms: int, catch_up: str = "") -> _Finding:
     cure = "Check its disk, its processor, and its link to the leader: the speed, and that large packets pass (MTU)"
-    return (
-        FaultKind.LAG,
-        f"it has been behind the leader for {_seconds(lag_ms)}" + (catch_up and f", and has got {catch_up}"),
-        cure,
-    )
+    return FaultKind.LAG, _with_progress(f"it has been behind the leader for {_seconds(lag_ms)}", catch_up), cure
 
 
 def _catching_up(catch_up: str) -> _Finding:
-    cause = "it is catching up with the leader" + (catch_up and f", and has got {catch_up}")
+    cause = _with_progress("it is catching up with the leader", catch_up)
     cure = "Wait for it. If it gets no further, check its link to the leader: the speed, and large packets (MTU)"
     return FaultKind.CATCHING_UP, cause, cure
+
+
+def _with_progress(cause: str, catch_up: str) -> str:
+    return f"{cause}, and has got {catch_up}" if catch_up else cause
 
 
 def _cure_of(failure: str) -> str:
@@ -453,8 +532,9 @@ def _cure_of(failure: str) -> str:
 def _cure_of_link(failure: str) -> str:
     """Return the cure for a connection between two servers that both run."""
     cure = _cure_of(failure)
-    is_for_the_dead = cure in (_START, _CHECK_IT_RUNS)
-    return "Check their server.N lines, and the firewalls and proxies between them" if is_for_the_dead else cure
+    if cure in (_START, _CHECK_IT_RUNS):  # These cures are for a server that is down.
+        return "Check their server.N lines, and the firewalls and proxies between them"
+    return cure
 
 
 def _because(cause: str, why: str) -> str:
@@ -470,7 +550,7 @@ def _fork_cause(facts: Facts) -> str:
 
 
 def _named(text: str, facts: Facts) -> str:
-    """Reword a line of a server's log, because it is shown on other machines too."""
+    """Replace "this server" with the server's id, because the text is shown on other machines too."""
     return text.replace("this server", f"server {facts.server_id}").replace("This server", f"Server {facts.server_id}")
 
 

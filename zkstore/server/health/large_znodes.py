@@ -1,6 +1,6 @@
 """Finds the values and the lists of children whose replies are near the size that clients accept.
 
-A scan walks the tree in short slices while it changes, so writes pay nothing. The scan only finds candidates. Their
+A scan walks the changing tree in short slices, so writes need no extra work. The scan only finds candidates. Their
 sizes are read from the current tree, so a znode that has shrunk is dropped at once.
 """
 
@@ -41,7 +41,10 @@ class LargeZnodes:
         return self._large(sizes)
 
     def lists(self) -> dict[bytes, int]:
-        """Return the encoded length of each large list, by parent. Since the last scan, it follows the child count."""
+        """Return the encoded length of each large list, by parent.
+
+        This is an estimate: the current number of children, times their average size at the last scan.
+        """
         children = self._tree().children
         sizes = {path: round(each * len(children.get(path, ()))) for path, each in self._bytes_per_child.items()}
         return self._large(sizes)
@@ -62,33 +65,42 @@ class LargeZnodes:
     def scan(self) -> Iterator[None]:
         """Walk the whole tree once, and yield after each slice. The tree may change, or be replaced, meanwhile."""
         self._values.add(ROOT)
-        parents, visited = [ROOT], 0
+        parents = [ROOT]
+        visited = 0
         while parents:
             parent = parents.pop()
             paths = list(self._tree().children.get(parent, ()))  # A dict cannot be iterated while it changes.
             count = len(paths)
-            list_bytes = count * (INT32.size - len(join(parent, b"")))  # A name has a length, and lacks the parent.
+            # A reply lists each child's path with a length prefix, and without the parent's part.
+            list_bytes = count * (INT32.size - len(join(parent, b"")))
             visited += _PARENT_ZNODES
+
             while True:
                 if visited >= SLICE_ZNODES:
                     visited = 0
                     yield
                 if not paths:
                     break
-                batch = paths[visited - SLICE_ZNODES :]
+                room = SLICE_ZNODES - visited
+                batch = paths[-room:]
                 del paths[-len(batch) :]
                 visited += len(batch)
                 list_bytes += sum(map(len, batch))
                 parents += self._visit(batch)
+
             if count and list_bytes >= self._bytes_min:
                 self._bytes_per_child[parent] = list_bytes / count
             else:
                 self._bytes_per_child.pop(parent, None)
+
         self._values = set(self.values())
         self._bytes_per_child = {path: self._bytes_per_child[path] for path in self.lists()}
 
     def _visit(self, paths: list[bytes]) -> list[bytes]:
-        """Note the long records among these znodes, and return those that have children. The loops run in C."""
+        """Record the znodes that may have a large value, and return the znodes that have children.
+
+        This uses `map` and `filter` with built-in methods, so that the loops run in C.
+        """
         tree = self._tree()
         lengths = map(len, map(tree.records.get, paths, repeat(b"")))
         self._values.update(compress(paths, map(self._bytes_min.__le__, lengths)))

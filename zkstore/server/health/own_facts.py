@@ -1,4 +1,4 @@
-"""Reads the facts about its own health from a running server. This is cheap, and waits for no disk and no peer."""
+"""Reads a running server's facts about its own health. This is cheap, and waits for no disk and no peer."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from zkstore.server.health.warnings import Warnings
 
 _REFUSED_MAX: Final = 5
 _RETRY_MS_MAX: Final = 30_000
-_REFUSAL_LASTS_MS: Final = 30_000  # Clients that cannot restore their watches keep trying, so that fault goes on.
+_REFUSAL_LASTS_MS: Final = 30_000  # A client whose watches are refused keeps retrying, which renews the fault.
 
 
 class OwnFacts:
-    """The facts of one server. The service sets the attributes, which tell what the member does not know.
+    """Reads the facts of one server. The service sets the attributes, to supply what the `Member` does not know.
 
     Attributes:
         add_peers: adds what is known about the connections to the other members.
@@ -34,7 +34,9 @@ class OwnFacts:
     """
 
     def __init__(self, member: Member, config: Callable[[], Config], warnings: Warnings) -> None:
-        self._member, self._config, self._warnings = member, config, warnings
+        self._member = member
+        self._config = config
+        self._warnings = warnings
         self._run_id = secrets.token_hex(4)
         self.add_peers: Callable[[Facts], Facts] = lambda facts: facts
         self.access_rules: Callable[[], dict[str, str]] = dict
@@ -46,10 +48,20 @@ class OwnFacts:
 
     def read(self, mode: str) -> Facts:
         """Return the facts of this moment."""
-        state, replica, ensemble = self._member.peer.state, self._member.replica, self._config().ensemble
+        ensemble = self._config().ensemble
+        facts = self._basic_facts(mode)
+        facts = self._with_progress(facts)
+        facts = self._with_disk_error(facts)
+        if ensemble is not None and not ensemble.is_apaches:
+            facts = self._with_members(facts)
+        return self.add_peers(facts)
+
+    def _basic_facts(self, mode: str) -> Facts:
+        state = self._member.peer.state
+        replica = self._member.replica
         refused = (target.text for action, target in replica.limiter.buckets if action is Action.REFUSE)
         used_bytes, limit_bytes = self.memory_bytes
-        facts = Facts(
+        return Facts(
             state.settings.server_id,
             mode,
             run_id=self._run_id,
@@ -70,6 +82,9 @@ class OwnFacts:
             refused_addresses=sorted(refused, key=lambda text: not text.endswith("/0"))[:_REFUSED_MAX],
             expired=self._warnings.expired(),
         )
+
+    def _with_progress(self, facts: Facts) -> Facts:
+        state = self._member.peer.state
         if (stall := state.stall()) is not None:
             facts = facts._replace(
                 lag_ms=stall.duration_ms if stall.kind is StallKind.LAG else 0,
@@ -78,34 +93,45 @@ class OwnFacts:
         if (catch_up := state.catch_up()) is not None:
             left_bytes = max(0, (catch_up.total_bytes or 0) - catch_up.done_bytes)
             facts = facts._replace(catch_up=str(catch_up), catch_up_left_bytes=left_bytes)
-        if failure := self.disk_failure():
-            # Only a sole voter serves while its disk fails. Any other member keeps trying, until it gets over it.
-            age_ms = max(0, replica.now_ms - failure[1])
-            if state.config.voters == {facts.server_id} or (not facts.has_leader and age_ms < _RETRY_MS_MAX):
-                facts = facts._replace(disk_error=failure[0], disk_error_age_ms=age_ms)
-        if ensemble is None or ensemble.is_apaches:
-            return self.add_peers(facts)
+        return facts
+
+    def _with_disk_error(self, facts: Facts) -> Facts:
+        failure = self.disk_failure()
+        if failure is None:
+            return facts
+        error, failed_ms = failure
+        age_ms = max(0, self._member.replica.now_ms - failed_ms)
+
+        # Only a sole voter keeps serving while its disk fails. Any other member loses its leader, and keeps retrying.
+        # So its disk has recovered if it has a leader again, or if no retry has failed lately.
+        is_sole_voter = self._member.peer.state.config.voters == {facts.server_id}
+        if is_sole_voter or (not facts.has_leader and age_ms < _RETRY_MS_MAX):
+            return facts._replace(disk_error=error, disk_error_age_ms=age_ms)
+        return facts
+
+    def _with_members(self, facts: Facts) -> Facts:
+        state = self._member.peer.state
+        replica = self._member.replica
         expiry = self._warnings.expiries().get("quorum")
         configs = [each for each in (state.config, state.pending_config) if each is not None]
         if configs[-1].has_same_members(configs[0]):  # Only the ensemble's version may be changing.
             del configs[1:]
+
         abilities = {**state.abilities, facts.server_id: state.settings.ability}
         unable = {key for key, each in abilities.items() if key in state.config.by_id and not each.keeps_connections}
         older = {key for key in unable if abilities[key].versions.most < RELEASE_0_6}
-        return self.add_peers(
-            facts._replace(
-                member_ids=sorted({server_id for each in configs for server_id in each.by_id}),
-                members_crc=self._member.members.members_crc,
-                omitted_ids=sorted(state.config.by_id.keys() - (state.local_members or state.config).by_id.keys()),
-                heard_ids=sorted(state.heard_omitted_voters),
-                votings=[Voting.of(each) for each in configs],
-                learners=[_learner(state, each) for each in state.learners()],
-                is_enrolled=state.is_enrolled,
-                commit_age_ms=state.commit_age_ms,
-                older_ids=sorted(older),
-                closing_ids=sorted(unable - older),
-                is_quorum_tls_expired=expiry is not None and expiry.time_ms < replica.time_ms,
-            )
+        return facts._replace(
+            member_ids=sorted({server_id for each in configs for server_id in each.by_id}),
+            members_crc=self._member.members.members_crc,
+            omitted_ids=sorted(state.config.by_id.keys() - (state.local_members or state.config).by_id.keys()),
+            heard_ids=sorted(state.heard_omitted_voters),
+            votings=[Voting.of(each) for each in configs],
+            learners=[_learner(state, each) for each in state.learners()],
+            is_enrolled=state.is_enrolled,
+            commit_age_ms=state.commit_age_ms,
+            older_ids=sorted(older),
+            closing_ids=sorted(unable - older),
+            is_quorum_tls_expired=expiry is not None and expiry.time_ms < replica.time_ms,
         )
 
 

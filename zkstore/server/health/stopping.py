@@ -19,29 +19,42 @@ class Verdict(NamedTuple):
 def ok_to_stop(health: Health, ids: Set[int]) -> Verdict:
     """Return whether the ensemble would go on writing without these members."""
     if not health.votings:
-        return Verdict(False, "it is no member of a zkstore ensemble, so no other server is known to go on")
+        return Verdict(
+            is_ok=False, reason="it is no member of a zkstore ensemble, so no other server is known to go on"
+        )
     if health.leader_id is None:
-        return Verdict(False, "no server is known to lead")
+        return Verdict(is_ok=False, reason="no server is known to lead")
     if sum(each.mode == "leader" for each in health.facts.values()) > 1:
-        return Verdict(False, "several servers lead")
+        return Verdict(is_ok=False, reason="several servers lead")
+
     others = health.voters - ids
-    sound, unknown = others & health.sound, others & health.unknown
+    sound = others & health.sound
     if expired := {key for key, each in health.facts.items() if each.is_quorum_tls_expired} & sound:
         why = "a certificate has expired, or a revocation list has"
-        return Verdict(False, f"no server can connect to {servers_text(expired)} again: {why}")
-    if health.would_write(sound):
-        if any(each.kind is FaultKind.MEMORY and each.server_id in (None, *sound) for each in health.faults):
-            return Verdict(False, "the others would keep a quorum, but refuse writes at their memory limit")
-        return Verdict(True, f"{servers_text(sound)} would go on writing")
+        return Verdict(is_ok=False, reason=f"no server can connect to {servers_text(expired)} again: {why}")
+    if not health.would_write(sound):
+        return Verdict(is_ok=False, reason=_why_no_writes(health, others, health.leader_id))
+    if any(each.kind is FaultKind.MEMORY and each.server_id in (None, *sound) for each in health.faults):
+        return Verdict(is_ok=False, reason="the others would keep a quorum, but refuse writes at their memory limit")
+    return Verdict(is_ok=True, reason=f"{servers_text(sound)} would go on writing")
+
+
+def _why_no_writes(health: Health, others: Set[int], leader_id: int) -> str:
+    """Return why the remaining voters, `others`, are not known to go on writing."""
+    sound = others & health.sound
+    unknown = others & health.unknown
     if health.would_write(sound | unknown):
         reason = f"{servers_text(unknown)} could not be checked"
-        if (leader := health.facts.get(health.leader_id)) is not None and leader.is_old:
+        leader = health.facts.get(leader_id)
+        if leader is not None and leader.is_old:
             reason += ", because the leader runs an older release. Let an upgraded server lead: `zkstore lead SERVER`"
-        return Verdict(False, reason)
+        return reason
+
     if all(voting.failures_tolerated(sound) >= 0 for voting in health.votings):
-        return Verdict(False, f"{servers_text(sound)} cannot all reach each other, so they would elect no leader")
+        return f"{servers_text(sound)} cannot all reach each other, so they would elect no leader"
+
     left = f"only {servers_text(sound)} would be left in sync" if sound else "no voter would be left in sync"
     if full := {key for key in others if key in health.facts and health.facts[key].full_disk}:
         left = f"the disk is full on {servers_text(full)}, so {left}"
     of_both = " of both the old and the new members" if len(health.votings) > 1 else ""
-    return Verdict(False, f"{left}, which is no quorum{of_both}")
+    return f"{left}, which is no quorum{of_both}"

@@ -1,4 +1,4 @@
-"""Decides what to warn of, and tells each caller as much as it may know. The log, metrics and HTTP all ask here."""
+"""Produces a server's warnings for the log, the metrics and HTTP. Each caller sees only what it may know."""
 
 from __future__ import annotations
 
@@ -88,16 +88,19 @@ class Warnings:
     def current(self, identities: tuple[Identity, ...] | None, *, is_for_log: bool = False) -> list[HealthWarning]:
         """Return the warnings for a caller with these identities. None is a caller that may read no znode.
 
-        A znode is named only if the caller may read it and all its ancestors. Of the others it learns only the number.
+        A znode is named only if the caller may read it and all its ancestors. Other znodes are only counted.
         Clients are named only to super.
         """
-        tree, disk_age_ms_max = self._replica.tree, _DISK_INTERVAL_MS if is_for_log else FRESH_MS
+        tree = self._replica.tree
+        disk_age_ms_max = _DISK_INTERVAL_MS if is_for_log else FRESH_MS
         of_disks = self.disks.warnings(tree_bytes(len(tree.records), tree.data_bytes), disk_age_ms_max)
+        days = self._config().certificate_warning_days
+        of_certificates = self._of_certificates(days) if days else ()
         return [
             *(HealthWarning(WarningKind.DISK, text) for text in of_disks),
             *self._of_backups(),
-            *(self._of_certificates(days) if (days := self._config().certificate_warning_days) else ()),
-            *self._of_clients(acls.has_super(identities or ()), is_for_log),
+            *of_certificates,
+            *self._of_clients(shows_names=acls.has_super(identities or ()), is_for_log=is_for_log),
             *(HealthWarning(WarningKind.DAMAGE, text) for text in self.scrubs.warnings(self._replica.now_ms)),
             *self._of_znodes(WarningKind.LARGE_VALUE, self.large_znodes.values(), identities),
             *self._of_znodes(WarningKind.LARGE_LIST, self.large_znodes.lists(), identities),
@@ -130,23 +133,20 @@ class Warnings:
                 self.log()
 
     def log(self) -> None:
-        """Log each warning once a day. Large znodes may come and go, so each kind also has a limit for a minute."""
+        """Log each warning once a day. Each kind is also limited per minute, because large znodes may come and go."""
         now_ms = self._replica.now_ms
         logged = self._logged_ms = {key: at_ms for key, at_ms in self._logged_ms.items() if now_ms - at_ms < _DAY_MS}
         recent = Counter(kind for (kind, _), at_ms in logged.items() if now_ms - at_ms < _BURST_MS)
         for warning in self.current((SUPER,), is_for_log=True):
-            key = warning.kind, shorten(warning.path or "") if warning.path or warning.znodes else warning.message
-            if warning.kind is WarningKind.FORK:  # The count of a side that serves keeps growing.
-                key = warning.kind, re.sub(r"[\d,]+ (write|txn)s?", "", warning.message)
-            if warning.kind is WarningKind.DISK:
-                key = warning.kind, warning.message.partition(":")[0]
+            key = warning.kind, _subject(warning)
             if key not in logged and recent[warning.kind] < _BURST_LINES_MAX:
                 logged[key] = now_ms
                 recent[warning.kind] += 1
                 logger.warning("%s", warning.message)
 
     def _of_backups(self) -> Iterator[HealthWarning]:
-        asked_hours, newest_ms = self._config().backup_warning_hours, self.backups.newest_ms()
+        asked_hours = self._config().backup_warning_hours
+        newest_ms = self.backups.newest_ms()
         hours = _BACKUP_HOURS if asked_hours is None else asked_hours
         period = "1 hour" if hours == 1 else f"{hours:g} hours"
         if newest_ms is None:
@@ -162,12 +162,13 @@ class Warnings:
     def _of_certificates(self, days: float) -> Iterator[HealthWarning]:
         return expiry_warnings(self.certificates, self._replica.time_ms, days)
 
-    def _of_clients(self, names: bool, is_for_log: bool) -> Iterator[HealthWarning]:
-        now_ms, days = self._replica.time_ms, self._config().certificate_warning_days
+    def _of_clients(self, *, shows_names: bool, is_for_log: bool) -> Iterator[HealthWarning]:
+        now_ms = self._replica.time_ms
+        days = self._config().certificate_warning_days
         if self.clients is None or not days:
             return
         expiring = self.clients.expiring(now_ms + days * _DAY_MS, takes_ended=is_for_log)
-        named = expiring[:NAMED_MAX] if names else []
+        named = expiring[:NAMED_MAX] if shows_names else []
         for time_ms, name in named:
             text = (
                 f"the certificate of the client {_shown(name)} {'expires' if time_ms > now_ms else 'expired'} at"
@@ -176,7 +177,8 @@ class Warnings:
             yield HealthWarning(WarningKind.CERTIFICATE, text, time_ms=time_ms)
         if len(named) < len(expiring):
             text = f"the certificates of {'more' if named else 'some'} clients expire soon, or have expired"
-            yield HealthWarning(WarningKind.CERTIFICATE, text, time_ms=expiring[len(named)][0])
+            first_unnamed_ms, _ = expiring[len(named)]
+            yield HealthWarning(WarningKind.CERTIFICATE, text, time_ms=first_unnamed_ms)
 
     def _of_znodes(
         self, kind: WarningKind, sizes: Mapping[bytes, int], identities: tuple[Identity, ...] | None
@@ -187,6 +189,7 @@ class Warnings:
         if identities is not None:
             largest_first = sorted(sizes, key=lambda path: (-sizes[path], path))
             named += islice((path for path in largest_first if self._may_know(path, identities)), NAMED_MAX)
+
         for path in named:
             text = size_warnings.of_znode(what, path, sizes[path], limit_bytes)
             yield HealthWarning(kind, text, text_of(path), sizes[path])
@@ -204,16 +207,31 @@ class Warnings:
         return False
 
 
+def _subject(warning: HealthWarning) -> str:
+    """Return the part of a warning that stays the same while its figures change, so that it is logged only once."""
+    if warning.kind is WarningKind.FORK:  # The number of writes keeps growing on a side that serves.
+        return re.sub(r"[\d,]+ (write|txn)s?", "", warning.message)
+    if warning.kind is WarningKind.DISK:
+        return warning.message.partition(":")[0]
+    if warning.path or warning.znodes:
+        return shorten(warning.path or "")
+    return warning.message
+
+
 def expiry_warnings(by_port: Mapping[str, Certificates | None], now_ms: int, days: float) -> Iterator[HealthWarning]:
     """Yield a warning for each certificate and revocation list that has expired, or does so within these days."""
     ports: dict[Expiry, list[str]] = {}
     needed: set[Expiry] = set()
-    for port, trust in ((port, each.trust) for port, each in by_port.items() if each is not None):
+    for port, certificates in by_port.items():
+        if certificates is None:
+            continue
+        trust = certificates.trust
         needed.update(trust.expiries)
         # Trust stores often keep authorities that have expired long ago.
         for expiry in {*trust.expiries, *(each for each in trust.authorities if each.time_ms > now_ms)}:
             if expiry.time_ms - now_ms < days * _DAY_MS:
                 ports.setdefault(expiry, []).append(port)
+
     for expiry, (*others, last) in sorted(ports.items()):
         where = f"{', '.join(others)} and {last} ports" if others else f"{last} port"
         when = f"{'expires' if expiry.time_ms > now_ms else 'expired'} at {_time_text(expiry.time_ms)}"

@@ -1,7 +1,7 @@
-"""Gathers one report from every server of the ensemble, so that the web UI and the commands need only one of them.
+"""Gathers a report from every server of the ensemble, so that the web UI and the commands need to ask only one server.
 
-The others are asked at the peer port, where servers authenticate each other. A query names the caller's identities, and
-each server decides by its own rules what they may see. No password or token is passed on.
+That server asks the other members at the peer port, where servers authenticate each other. A query names the caller's
+identities, and each member decides by its own rules what that caller may see. No password or token is passed on.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Reporter: TypeAlias = Callable[[ServerView, HttpRights, Mapping[str, str]], Awai
 
 
 async def gather(view: ServerView, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> dict[str, Fields]:
-    """Return the reports by server id, this server's first. The report of one that fails has `trouble`."""
+    """Return the reports by server id, this server's first. If a server fails, its report has the field `trouble`."""
     ensemble = view.config().ensemble
     own_id = 1 if ensemble is None else ensemble.server_id
     reports = {str(own_id): await view.reporters[name](view, rights, parameters)}
@@ -37,10 +37,11 @@ async def gather(view: ServerView, name: str, rights: HttpRights, parameters: Ma
     async def add(server_id: int) -> None:
         reports[str(server_id)] = await ask(view, server_id, name, rights, parameters)
 
+    members = () if view.queries is None else view.member.members.members
     async with trio.open_nursery() as nursery:
-        for member in () if view.queries is None else view.member.members.members:
+        for member in members:
             if member.server_id != own_id:
-                reports[str(member.server_id)] = {}  # Its place fixes the order.
+                reports[str(member.server_id)] = {}  # A placeholder, so that the order does not depend on the replies.
                 nursery.start_soon(add, member.server_id)
     return reports
 
@@ -59,14 +60,18 @@ def about(view: ServerView, server_id: int, client_port: int | None) -> Fields:
     member = None if view.queries is None else view.member.members.by_id.get(server_id)
     if member is None:
         return {"server_id": server_id}
-    host, line = member.addresses[0].host, member.client or member.secure_client
-    port = client_port or (line and line.port)
+
+    host = member.addresses[0].host
+    client_address = member.client or member.secure_client
+    port = client_port
+    if not port and client_address is not None:
+        port = client_address.port
     name = host_and_port(host, port) if port else f"server {server_id} at {host}"
     return {"server_id": server_id, "host": host, "name": name, "is_voter": member.is_voter}
 
 
 async def ask(view: ServerView, server_id: int, name: str, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
-    """Return one member's report, which may be this server's. If another one fails, that has `trouble`."""
+    """Return one member's report, which may be this server's. If another member fails, the report has `trouble`."""
     queries = view.queries
     if server_id == view.member.peer.state.settings.server_id:
         return await view.reporters[name](view, rights, parameters)
@@ -74,15 +79,17 @@ async def ask(view: ServerView, server_id: int, name: str, rights: HttpRights, p
         return {"trouble": "is no member"}
     from zkstore.net.peers.queries import QueryError  # A standalone server never loads the peer port.
 
-    identities = rights.identities
-    # Without its login, a caller only sees less.
-    logins = (identities, (identities[0], SUPER) if rights.is_super else identities[:1])
-    bodies = (json.dumps([name, parameters, some]).encode() for some in logins)
+    # If the identities do not fit into a query, send only the address and super. The caller then merely sees less.
+    address = rights.identities[0]
+    fewer_identities = (address, SUPER) if rights.is_super else (address,)
+    bodies = (json.dumps([name, parameters, some]).encode() for some in (rights.identities, fewer_identities))
     try:
         reply = await queries.ask(server_id, next(each for each in bodies if len(each) <= PEER_QUERY_BYTES_MAX))
         return await report_thread.run(lambda: dict(json.loads(zlib.decompress(reply))))
     except QueryError as error:
-        return {"trouble": str(error), **({"is_unsupported": True} if error.is_unsupported else {})}
+        if error.is_unsupported:
+            return {"trouble": str(error), "is_unsupported": True}
+        return {"trouble": str(error)}
     except (ValueError, TypeError, zlib.error):
         return {"trouble": "has sent an invalid report"}
 

@@ -23,7 +23,8 @@ from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 
 _FIGURES: Final = "figures"
-_RULES: Final = "rules"  # Only on request, because a server before 0.7.0 would pass them on to its caller.
+_RULES: Final = "rules"
+"""Requests the fingerprints of the access rules. A server before 0.7.0 would pass them on, so it must not get them."""
 _DIGESTS_MAX: Final = 32
 _POLL_S: Final = 0.05
 
@@ -31,12 +32,12 @@ _POLL_S: Final = 0.05
 async def gather(
     view: ServerView, rights: HttpRights, *, with_figures: bool = False, probes: bool = False
 ) -> list[Fields]:
-    """Return each member's report. This server's has `is_own`. For `probes`, see `facts.PROBE`."""
+    """Return each member's report. `is_own` marks this server's report. For `probes`, see `facts.PROBE`."""
     state = view.member.peer.state
     late = await _probe(view, rights, state.leader_id) if probes and state.leader_id is not None else set()
-    reports = await ensemble_reports.listed(
-        view, REPORT, rights, {_RULES: ""} | ({_FIGURES: ""} if with_figures else {})
-    )
+    parameters = {_RULES: "", _FIGURES: ""} if with_figures else {_RULES: ""}
+    reports = await ensemble_reports.listed(view, REPORT, rights, parameters)
+
     differences = access_rules.differences({each["server_id"]: each.pop(_RULES, {}) for each in reports})
     async with trio.open_nursery() as nursery:
         for each in reports:
@@ -45,23 +46,29 @@ async def gather(
                 each["facts"]["access_differences"] = differences
             if each.pop("is_unsupported", False):
                 nursery.start_soon(_ask_old_server, view, rights, each)
-    for facts in (each["facts"] for each in reports if each["server_id"] in late and "facts" in each):
-        facts["has_missed_probe"] = True
+
+    for each in reports:
+        if each["server_id"] in late and "facts" in each:
+            each["facts"]["has_missed_probe"] = True
     return reports
 
 
 def public(reports: list[Fields]) -> list[Fields]:
     """Return what anybody may know of the reports."""
-    return [
-        {name: each[name] for name in ("server_id", "is_own", "trouble") if name in each}
-        | ({"facts": Facts.decode(each["facts"]).public().encode()} if "facts" in each else {})
-        for each in reports
-    ]
+    return [_public_part(each) for each in reports]
+
+
+def _public_part(entry: Fields) -> Fields:
+    shown: Fields = {name: entry[name] for name in ("server_id", "is_own", "trouble") if name in entry}
+    if "facts" in entry:
+        shown["facts"] = Facts.decode(entry["facts"]).public().encode()
+    return shown
 
 
 async def report(view: ServerView, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
     """Return this server's report."""
-    config, facts = view.config(), view.facts()
+    config = view.config()
+    facts = view.facts()
     fields: Fields = {"facts": facts.encode(), "client_port": config.client_port or config.secure_client_port}
     if PROBE in parameters and facts.mode == "leader":
         server_writes.propose_noop(view.member.replica)
@@ -95,20 +102,22 @@ def _figures(view: ServerView, facts: Facts) -> Fields:
 
 async def _probe(view: ServerView, rights: HttpRights, leader_id: int) -> set[int]:
     """Have the leader propose an empty txn. Return the members that were not seen to store a new txn in time."""
-    late, before_zxid = set(view.member.members.by_id), None
+    late = set(view.member.members.by_id)
+    before_zxid = None
     with trio.move_on_after(PROBE_S_MAX):
         while True:
-            reply = await ensemble_reports.ask(
-                view, leader_id, REPORT, rights, {PROBE: ""} if before_zxid is None else {}
-            )
+            parameters = {PROBE: ""} if before_zxid is None else {}  # Only the first query proposes a txn.
+            reply = await ensemble_reports.ask(view, leader_id, REPORT, rights, parameters)
             if "facts" not in reply:
                 return set() if reply.get("is_unsupported") else late
             leader = Facts.decode(reply["facts"])
             if leader.mode != "leader":
                 break
+
             zxids = {each.server_id: each.stored_zxid for each in leader.learners if each.is_in_step}
             zxids[leader_id] = leader.stored_zxid
-            before_zxid = max(zxids.values()) if before_zxid is None else before_zxid
+            if before_zxid is None:
+                before_zxid = max(zxids.values())
             late -= {server_id for server_id, zxid in zxids.items() if zxid > before_zxid}
             if late.isdisjoint(zxids.keys() & view.member.members.voters):
                 break
@@ -117,7 +126,7 @@ async def _probe(view: ServerView, rights: HttpRights, leader_id: int) -> set[in
 
 
 async def _ask_old_server(view: ServerView, rights: HttpRights, entry: Fields) -> None:
-    """Fill in the report of a member whose release has none. From 0.4.0 on, its load report has its mode."""
+    """Fill in the entry of a member whose release has no health report. From 0.4.0 on, its load report has its mode."""
     server_id = entry["server_id"]
     load = await ensemble_reports.ask(view, server_id, load_report.REPORT, rights, {"minute": "0"})
     mode = load.get("mode", "").replace("not serving", "looking")

@@ -33,10 +33,11 @@ class _Question(NamedTuple):
 
 
 class HealthWord:
-    """Callers with the same question share one round of queries, so a flood costs the other members little."""
+    """Answers the word. Callers with the same question share one round of queries, so a flood costs members little."""
 
     def __init__(self, view: ServerView, token: str) -> None:
-        self._view, self._token = view, token
+        self._view = view
+        self._token = token
         questions = [_Question(is_owners, probes) for is_owners in (False, True) for probes in (False, True)]
         self._waiting: dict[_Question, list[ClientConnection]] = {each: [] for each in questions}
         self._is_asked = {each: trio.Event() for each in questions}
@@ -48,7 +49,8 @@ class HealthWord:
             raise ProtocolError(f"the line after {WORD} is too long")
         if following.endswith(b"\n"):
             words = following.decode(errors="replace").split()
-            question = _Question(locality.is_owner(self._token, words, connection.peer[0]), PROBE in words)
+            host, _ = connection.peer
+            question = _Question(is_owners=locality.is_owner(self._token, words, host), probes=PROBE in words)
             if len(self._waiting[question]) >= _WAITING_MAX:
                 raise ProtocolError(f"too many connections wait for the reply to {WORD}")
             connection.state = ConnectionState.REPORTING
@@ -65,12 +67,15 @@ class HealthWord:
         while True:
             await self._is_asked[question].wait()
             connections = self._waiting[question]
-            self._is_asked[question], self._waiting[question] = trio.Event(), []
+            self._is_asked[question] = trio.Event()
+            self._waiting[question] = []
+
             try:
                 reply = await self._reply(question)
             except Exception:  # No report may stop the server.
                 logger.exception("the four-letter word %s failed", WORD)
                 reply = b"\n"
+
             for connection in connections:
                 if connection.state is ConnectionState.REPORTING:
                     connection.send_frame(reply)
@@ -85,12 +90,14 @@ class HealthWord:
         sees_all = question.is_owners or "*" in view.config().four_letter_words
         rights = ensemble_reports.rights_of(view, "0.0.0.0", (SUPER,) if question.is_owners else ())
         found = await health_reports.gather(view, rights, with_figures=sees_all, probes=question.probes)
-        for own in (each["figures"] for each in found if each["is_own"] and "figures" in each):
-            own["connections"] = max(0, own["connections"] - 1)  # The caller is no client.
+        for each in found:
+            if each["is_own"] and "figures" in each:
+                figures = each["figures"]
+                figures["connections"] = max(0, figures["connections"] - 1)  # Leave out the caller's connection.
         return json.dumps({"servers": found if sees_all else health_reports.public(found)}).encode() + b"\n"
 
 
 async def _report(*arguments: Any) -> dict[str, Any]:
-    from zkstore.server.reports import health_reports  # A standalone server loads it for the first question.
+    from zkstore.server.reports import health_reports  # Imported lazily, to keep startup fast.
 
     return await health_reports.report(*arguments)
