@@ -37,33 +37,40 @@ class ServerAddresses(NamedTuple):
     @property
     def client_ports(self) -> set[int]:
         """The ports for clients, plain and TLS."""
-        return {address[1] for address in (self.plain, self.secure) if address}
+        return {port for _, port in filter(None, (self.plain, self.secure))}
 
 
 def write(config: Config, ports: Ports) -> None:
     """Replace the file. The caller must hold the directory's lock. A failure is only logged."""
-    data_dir, ensemble = config.data_dir, config.ensemble
+    data_dir = config.data_dir
+    ensemble = config.ensemble
     files = {"ca": config.tls_ca_file, "cert": config.tls_certificate_file, "key": config.tls_key_file}
     rows = [("clients", ports.plain), ("tls", ports.secure)]
     if ensemble is not None:
         members = ensemble.others if ensemble.is_apaches else ensemble.membership.members
         rows += [("member", (each.host, each.peer_port)) for member in members for each in member.addresses[:1]]
+
     try:
         (data_dir / NAME).unlink(missing_ok=True)
         with open(data_dir / NAME, "x", encoding="utf-8", opener=owner_only_opener) as file:
-            file.writelines(f"{kind} {address[0]} {address[1]}\n" for kind, address in rows if address)
-            file.writelines(
-                f"option --{name} {quote(bytes(path.absolute()))}\n" for name, path in files.items() if path
-            )
+            for kind, address in rows:
+                if address:
+                    host, port = address
+                    file.write(f"{kind} {host} {port}\n")
+            for name, path in files.items():
+                if path:
+                    file.write(f"option --{name} {quote(bytes(path.absolute()))}\n")
     except OSError as error:
         logger.warning("%s: cannot write the addresses file for `zkstore status`: %s", data_dir, error.strerror)
 
 
 def parse(text: str) -> ServerAddresses:
     """Parse the file's text, skipping malformed lines."""
-    rows = [words for line in text.splitlines() if len(words := line.split()) == 3 and words[2].isdecimal()]
+    split_lines = (line.split() for line in text.splitlines())
+    rows = [words for words in split_lines if len(words) == 3 and words[-1].isdecimal()]
     by_kind = {kind: (host, int(port)) for kind, host, port in rows}
     members = frozenset((host, int(port)) for kind, host, port in rows if kind == "member")
+
     options = re.findall(r"^option --(ca|cert|key) (\S+)$", text, re.MULTILINE)
     files = tuple((name, Path(unquote(path, errors="surrogateescape"))) for name, path in options)
     return ServerAddresses(by_kind.get("clients"), by_kind.get("tls"), members, files)

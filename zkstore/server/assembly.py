@@ -59,11 +59,15 @@ async def open_service(config: Config) -> AsyncIterator[Service]:
     descriptors.raise_limit()
     auth = authentication.load(config)
     await boot.look_up_hosts(config)
+
     # Recover in a thread, so that health probes get responses meanwhile. Ctrl-C does not wait for the thread.
     opening = partial(boot.open_store, config, boot.listening_voters)
     store, recovered = await trio.to_thread.run_sync(opening, abandon_on_cancel=True)
     service: Service | None = None
-    at_start = [recovered]  # A leader's snapshot may replace this tree, so this frame must not keep a reference to it.
+
+    # A leader's snapshot may replace the recovered tree, which must then be freed. So this frame keeps the tree only in
+    # a list, which it clears before the server runs.
+    at_start = [recovered]
     del recovered
     try:
         for warning in at_start[0].report.warnings:
@@ -116,7 +120,7 @@ def assemble(config: Config, auth: Authentication, store: Store, recovered: Reco
 
 
 def _attach_history(service: Service, config: Config, store: Store) -> None:
-    """Start the reader for history requests, and the one for mirrors that resume, each with its first request."""
+    """Attach two readers of the log: for history requests, and for mirrors that resume. Each starts on first use."""
     replica = service.replica
     parts = replica, config, service.port.settle, service.checkpoints.await_log_for_reader, store.damage.suspect
 
@@ -157,8 +161,9 @@ def _log_extension() -> None:
     is_missed = state is native.ExtensionState.NOT_BUILT and system.can_have_extension() and os.isatty(2)
     faults = native.ExtensionState.BUILD_FAILED, native.ExtensionState.STALE, native.ExtensionState.BROKEN
     level = logging.WARNING if is_missed or state in faults else logging.INFO
-    logger.log(level, "the server runs %s", description := native.describe(state, error))
+    description = native.describe(state, error)
+    logger.log(level, "the server runs %s", description)
     if native.AGAIN in description and system.can_have_extension():
-        from zkstore.installation import rebuild_advice  # It would slow every start.
+        from zkstore.installation import rebuild_advice  # Imported lazily, to keep startup fast.
 
         logger.log(level, "to install zkstore again, %s", rebuild_advice())

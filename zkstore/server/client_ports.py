@@ -79,6 +79,7 @@ def with_committed_addresses(config: Config, started_with: ServerLine, agreed: S
     if agreed.client is not None and agreed.client != started_with.client:
         host = _host(config.client_host, started_with.client, agreed.client)
         config = replace(config, client_host=host, client_port=agreed.client.port)
+
     secure = agreed.secure_client
     if secure is not None and secure != started_with.secure_client:
         if config.speaks_tls:
@@ -94,7 +95,7 @@ def with_committed_addresses(config: Config, started_with: ServerLine, agreed: S
 
 
 def _host(chosen: str, started_with: ClientAddress | None, agreed: ClientAddress) -> str:
-    """Return the host to listen on. If neither line names one, keep the `chosen` one, which restricts access."""
+    """Return the host to listen on. If neither line names a host, keep `chosen`, because it may restrict access."""
     named = {agreed.host, ALL_INTERFACES if started_with is None else started_with.host}
     return chosen if named == {ALL_INTERFACES} else agreed.host
 
@@ -111,6 +112,7 @@ def move_ports(ports: Ports, before: Config, now: Config) -> tuple[Ports, Config
         except ConfigError as error:
             _log_failed_move(ports, error)
             now = replace(now, client_host=before.client_host, client_port=before.client_port)
+
     if (before.secure_client_host, before.secure_client_port) != (now.secure_client_host, now.secure_client_port):
         try:
             secure = _listen_secure(now, ports.secure_listener)
@@ -119,6 +121,7 @@ def move_ports(ports: Ports, before: Config, now: Config) -> tuple[Ports, Config
             now = replace(
                 now, secure_client_host=before.secure_client_host, secure_client_port=before.secure_client_port
             )
+
     moved = Ports(plain, secure)
     if moved != ports:
         logger.info("clients are served %s now, after a reconfiguration; existing connections stay open", moved)
@@ -158,11 +161,11 @@ def _listen(config: Config, host: str, port: int, encryption: Encryption, old: L
 
 def _advice(config: Config, port: int, error: OSError, *, is_secure: bool) -> str:
     key, flag = ("secureClientPort", "--secure-client-port") if is_secure else ("clientPort", "--client-port")
-    other = f"hoose another {key} ({flag}; 0 picks a free one)"
+    choose_another = f"Choose another {key} ({flag}; 0 picks a free one)"
     if error.errno == errno.EADDRINUSE:
         conflict = config.other_setting_with_port(key, port)
         cause = f"{conflict} is {port}, too." if conflict else "Is another server running there?"
-        return f"{cause} C{other}"
+        return f"{cause} {choose_another}"
     if error.errno == errno.EACCES:
-        return f"Ports below 1024 need root or CAP_NET_BIND_SERVICE. C{other}"
+        return f"Ports below 1024 need root or CAP_NET_BIND_SERVICE. {choose_another}"
     return f"Give an address of this machine as {key}Address ({flag.replace('port', 'host')}), or none to listen on all"

@@ -18,7 +18,10 @@ _KEPT: Final = 12
 
 
 class Events:
-    """One server's events. Each is logged by its caller's logger, because released configurations name those."""
+    """One server's events.
+
+    Each method takes its caller's logger, because users' logging configurations refer to those loggers by name.
+    """
 
     def __init__(self) -> None:
         self.recent: deque[dict[str, Any]] = deque(maxlen=_KEPT)
@@ -27,10 +30,12 @@ class Events:
 
     def on_recovered(self, logger: logging.Logger, store: Store, recovered: Recovered, took_ms: float) -> None:
         """Note what the start has found on disk."""
-        tree, report = recovered.tree, recovered.report
+        tree = recovered.tree
+        report = recovered.report
         if report.source == "nothing":
             logger.info("a new data directory: the tree is empty")
             return
+
         stop = "a clean stop" if store.was_stopped_cleanly else "a crash"
         base = "an empty tree" if report.source == "log" else f"the {report.source} at {report.image_zxid:#x}"
         sessions = _counted(len(without_tombstones(tree.sessions)), "session")
@@ -46,16 +51,17 @@ class Events:
     def on_looking(self, reason: str, silent_ms: int = 0) -> None:
         """Note why this server has no leader. The first reason is the cause, and later ones are failed attempts.
 
-        Writes have already waited for the `silent_ms` that it took to give a silent leader up.
+        `silent_ms` is how long the leader was silent before this server gave it up. It counts as part of the outage.
         """
         if self._served_epoch is not None and self._lost is None:
             self._lost = monotonic_ms() - silent_ms, reason
 
     def on_caught_up(self, logger: logging.Logger, epoch: int, leader: str, received: Received | None) -> None:
-        """Note what this server has got from its leader, unless it had everything."""
+        """Record a catch-up with the leader, unless this server lacked nothing."""
         if received is None or not (received.segments or received.snapshot_bytes):
             return
-        txns, segments = _counted(received.txns, "txn"), _counted(received.segments, "segment")
+        txns = _counted(received.txns, "txn")
+        segments = _counted(received.segments, "segment")
         how = f"the log: {txns} in {segments}, {size_text(received.log_bytes)}"
         if received.snapshot_bytes:
             how = f"a snapshot of {size_text(received.snapshot_bytes)} and {how}"
@@ -64,13 +70,18 @@ class Events:
         self.add(logger, "catch-up", epoch, text)
 
     def on_serving(self, logger: logging.Logger, epoch: int, role: str, *, leads: bool = False) -> None:
-        """Note that this server has the `role` now. To join a leader that has led before is no election."""
-        text, is_election = f"{role}; clients are served", leads or self._served_epoch not in (None, epoch)
+        """Record that this server now serves in `role`.
+
+        The event is an election if this server leads, or has last served in another epoch. Otherwise it is a join.
+        """
+        text = f"{role}; clients are served"
+        is_election = leads or self._served_epoch not in (None, epoch)
         if self._lost is not None:
             lost_ms, reason = self._lost
             text += f" again after {monotonic_ms() - lost_ms} ms. Cause: {reason}"
         self.add(logger, "election" if is_election else "join", epoch, text)
-        self._served_epoch, self._lost = epoch, None
+        self._served_epoch = epoch
+        self._lost = None
 
     def add(self, logger: logging.Logger, kind: str, epoch: int, text: str, level: int = logging.INFO) -> None:
         """Log an event, and keep it."""
@@ -80,7 +91,7 @@ class Events:
 
 def _counted(count: int, noun: str) -> str:
     """Format a count without the separators that the commands print, because scripts parse these lines."""
-    return f"{count} {noun}{'s' * (count != 1)}"
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
 def merged(reports: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:

@@ -34,7 +34,10 @@ def address_text(request: Request) -> str:
 
 
 def _forwarded_for(request: Request) -> str | None:
-    """Return the address that the nearest proxy names. Anybody can claim one, so it never replaces the real one."""
+    """Return the caller's address according to the nearest proxy.
+
+    Anybody can send that header, so the address is only logged beside the socket's address, and never replaces it.
+    """
     last = request.headers.get("x-forwarded-for", "").rpartition(",")[2]
     try:
         return str(ipaddress.ip_address(last.strip().partition("%")[0]))

@@ -34,7 +34,7 @@ def report(view: ServerView, request: Request, failure: LoginFailure) -> None:
 
 
 async def review(view: ServerView, request: Request, status: int) -> None:
-    """Report the credential in a request's header or link, if it has failed. `status` is that of the response."""
+    """Report a failed login if the credential in a request's header or link is wrong. `status` is the response's."""
     is_denied = status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
     authorization = request.headers.get("authorization")
     if owner_link.is_link_request(request) or (authorization or "").lower().startswith("bearer "):
@@ -52,7 +52,7 @@ async def review(view: ServerView, request: Request, status: int) -> None:
 
 
 async def digest_failure(view: ServerView, identities: Iterable[Identity]) -> LoginFailure | None:
-    """Return why the digest login among these identities is of no use, if that is so. This may read all ACLs."""
+    """Return why the digest login among these identities grants nothing, or None. This may read all ACLs."""
     identity = next((each for each in identities if each.scheme == "digest"), None)
     super_digest = view.member.replica.settings.super_digest
     if identity is None or identity.id in _admin_ids(view):
@@ -64,7 +64,10 @@ async def digest_failure(view: ServerView, identities: Iterable[Identity]) -> Lo
 
 
 def _may_be_mistyped_admin(view: ServerView, identities: Iterable[Identity]) -> bool:
-    """This is cheap enough for every request, unlike `digest_failure`."""
+    """Return whether an identity has the name of super, or of a user in the ACL of `/`, but the wrong password.
+
+    This is cheap enough for every request, unlike `digest_failure`.
+    """
     admin_ids = _admin_ids(view)
     return any(login_failures.has_wrong_password(each, admin_ids) for each in identities)
 

@@ -4,7 +4,7 @@
     writes                  anyone may try while `/` is open; otherwise only a local or authenticated caller
     admin commands          a local caller, or one with all permissions on `/` (so anyone while `/` is open)
     sessions and history    a local caller, or a known user
-    paths in the load       a caller that could read every znode since the server started; /zookeeper counts apart
+    paths in `top`          a caller that could read every znode since the server started; /zookeeper has its own check
     the whole tree          an admin, or a caller with access to every znode
 
 Anyone can make up a digest password, so having one only gives access to znodes whose ACLs name it. A known user has a
@@ -53,11 +53,14 @@ class HttpRights:
     """
 
     def __init__(self, view: ServerView, request: Request, logged_in: Sequence[Identity] = ()) -> None:
-        self._view, self._request = view, request
+        self._view = view
+        self._request = request
         self._config = view.config()
-        self._settings, self._tree = view.member.replica.settings, view.member.replica.tree
+        self._settings = view.member.replica.settings
+        self._tree = view.member.replica.tree
         self._listable: dict[bytes, bool] = {}
         self.login_failure: LoginFailure | None = None
+
         address = acls.ip_identity(request.acl_address)
         identities = [address, *(logged_in or self._presented_identities())]
         if request.certificate is not None:
@@ -136,7 +139,7 @@ class HttpRights:
 
     @property
     def may_use_znodes(self) -> bool:
-        """Whether the caller gets to znodes at all, or to their names. ACLs still apply to each one."""
+        """Whether the caller may access znodes, or learn their names, at all. ACLs still apply to each znode."""
         if not self._config.admin_znodes_need_login:
             return self.is_admitted
         return self.is_admitted and (self.is_local or self._is_known_by([self._tree.acl(ROOT)]))
@@ -158,12 +161,12 @@ class HttpRights:
 
     @property
     def could_read_every_znode(self) -> bool:
-        """Whether the caller may read under each ACL that a znode outside /zookeeper has had since the server began."""
+        """Whether every ACL that was used outside /zookeeper since the server started lets the caller read."""
         return self._may_read_under(self._tree.acls_held)
 
     @property
     def could_read_reserved_znodes(self) -> bool:
-        """Whether the same holds for /zookeeper too, where the servers keep znodes that only super may read."""
+        """Like `could_read_every_znode`, including /zookeeper, where servers keep znodes that only super may read."""
         return self.could_read_every_znode and self._may_read_under(self._tree.reserved_acls_held)
 
     def _may(self, permission: int, acl: tuple[Acl, ...]) -> bool:
@@ -201,7 +204,7 @@ class HttpRights:
             )
 
     def path_filter(self) -> PathFilter:
-        """Return a filter for the paths of ephemerals and watches. It keeps those that listing would reveal."""
+        """Return a filter for the paths of ephemerals and watches. It keeps the paths that the caller could list."""
         if not self._view.is_serving() or not (self.is_local or self.may_use_znodes):
             return lambda _: []
         if self.is_local or self.is_admin:
@@ -221,14 +224,16 @@ class HttpRights:
 
         The walk is top-down and stops at the first missing znode, because a watched path can have any depth.
         """
-        above, end = ROOT, 0
+        above = ROOT
+        end = 0
         while above in self._tree.records:
             if not self._may(acls.READ, self._tree.acl(above)):
                 return False
             if end == len(path):
                 break
             end = path.find(b"/", end + 1)
-            end = len(path) if end < 0 else end
+            if end < 0:
+                end = len(path)
             above = path[:end]
         return True
 
@@ -261,7 +266,8 @@ def _parse_authorization(authorization: str) -> tuple[str, bytes]:
     credential = text.strip().encode("latin-1")  # Recover the raw bytes, because a password may be UTF-8.
     if scheme.lower() == "basic":
         try:
-            scheme, credential = "digest", base64.b64decode(credential, validate=True)
+            scheme = "digest"
+            credential = base64.b64decode(credential, validate=True)
         except binascii.Error:
             raise AuthFailedError from None
     if scheme == "digest" and not credential:

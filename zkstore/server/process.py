@@ -6,7 +6,7 @@ SIGQUIT           log the stack of each thread and continue, like a JVM (`kill -
 
 During recovery there is nothing to finish, so SIGTERM and SIGINT exit immediately.
 
-A server that gives way to another one's data (see `consensus.fork_notices`) begins again within the same process.
+A server that gives up its data for another server's (see `consensus.fork_notices`) restarts within the same process.
 """
 
 from __future__ import annotations
@@ -77,6 +77,7 @@ async def serve(
 
     signal.signal(signal.SIGHUP, hang_up)
     signal.signal(signal.SIGQUIT, _log_stacks)
+
     try:
         is_stopped = False
         while not is_stopped:
@@ -86,23 +87,25 @@ async def serve(
                 trio.open_nursery() as nursery,
             ):
                 attach(service)
-                # The receiver restores this handler when it closes, so a second SIGINT exits at once, however soon it
-                # comes.
+                # The receiver restores this handler when it closes, so even an immediate second SIGINT exits.
                 signal.signal(signal.SIGINT, pid1.exit_handler())
                 with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
                     await nursery.start(service.run)
                     async with trio.open_nursery() as waiting:
-                        waiting.start_soon(_obey, service, signals, has_terminal, waiting.cancel_scope)
+                        waiting.start_soon(_handle_signals, service, signals, has_terminal, waiting.cancel_scope)
                         waiting.start_soon(_announce, service, config, announce, manager)
                         waiting.start_soon(manager.ping_watchdog)
                         waiting.start_soon(hosts_file.keep_current, config.data_dir)
                         if pid1.is_pid1():
                             waiting.start_soon(pid1.reap)
+
+                        # This wait ends when the server gives way, or when a signal cancels it.
                         try:
                             await service.has_given_way.wait()
                         finally:
                             is_stopped = waiting.cancel_scope.cancel_called
                         waiting.cancel_scope.cancel()
+
                 if is_stopped:
                     _prepare_exit(service, manager, leave)
                 service.stop()
@@ -115,7 +118,7 @@ async def serve(
         leave()
 
 
-async def _obey(
+async def _handle_signals(
     service: Service, signals: AsyncIterator[int], has_terminal: Callable[[], bool], waiting: trio.CancelScope
 ) -> None:
     """Handle signals until one stops the server."""
@@ -138,7 +141,7 @@ def _prepare_exit(service: Service, manager: ServiceManager, leave: Callable[[],
 
 
 def _give_way(config: Config, service: Service) -> Config:
-    """Set the history of a closed service aside, and return the settings with which it joins. Raises StorageError."""
+    """Move a closed service's data aside, and return the settings with which it rejoins. Raises StorageError."""
     from zkstore.storage import history_archive  # A standalone server never needs it.
 
     assert config.ensemble is not None, "only a member has peers"
@@ -161,8 +164,8 @@ def _log_stacks(*_: object) -> None:
 def _exit_after_timeout(service: Service, leave: Callable[[], None]) -> None:
     """Exit if the shutdown takes too long. Every acknowledged write is already in the log.
 
-    Docker allows ten seconds for a stop, and some setups allow less. A session's end that has begun is waited for, as
-    long as it advances.
+    Docker allows ten seconds for a stop, and some setups allow less. If the server is in the middle of closing a
+    session, the timeout is extended for as long as that makes progress.
     """
     zxid = service.replica.tree.zxid
     time.sleep(_SHUTDOWN_TIMEOUT_S)

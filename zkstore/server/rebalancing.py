@@ -1,13 +1,14 @@
 """One server's part in `zkstore rebalance`: it closes some connections, and keeps their clients from coming back.
 
-A client that loses its connection tries the other servers in an order of its own, and would as likely end up at one
-that has enough. So for some seconds, a server that has its share closes the connection of a returning client, which
-then tries the next server. It does so only briefly for each session, because a client may know no other server.
-ClickHouse opens a new session instead of resuming its own, so new sessions are sent on too, briefly for each address.
+A client that loses its connection tries the other servers in its own order, so it may well pick one that has enough
+clients already. So for some seconds, a server that has its *share* of the clients *sends on* any further client: it
+closes the connection, and the client tries the next server. It does that only briefly for each session, because a
+client may know no other server. ClickHouse opens a new session instead of resuming its old one, so new sessions are
+sent on too, briefly for each address.
 
-The next server may be frozen, and then ties the client up for a large part of its timeout. So clients are sent on only
-in the first quarter of their timeouts after the order. One that has waited for a frozen server comes later than that,
-whether it was that server's client or was sent there, and is let in at once.
+The next server may be frozen, and would then cost the client a large part of its session timeout. So a client is sent
+on only during the first quarter of its timeout, counted from when the share was set. A client that has already waited
+for a frozen server arrives later than that, and is let in at once.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _SEND_ON_MS: Final = 500
 """How long one client is sent on. kazoo shuffles its addresses between attempts, and may try a server twice."""
 
 _SEND_ON_NEW_MS: Final = 2_000
-"""The same for the new sessions of one address. It may have many clients, which come back at different times."""
+"""How long new sessions from one address are sent on. It may have many clients, which come back at different times."""
 
 _TIMEOUT_DIVISOR: Final = 4
 
@@ -40,7 +41,10 @@ class Rebalancing:
 
     def __init__(self, replica: ReplicaState) -> None:
         self._replica = replica
-        self._share = self._since_ms = self._until_ms = self._inner_count = 0
+        self._share = 0
+        self._since_ms = 0
+        self._until_ms = 0
+        self._inner_count = 0  # the sessions of the server's own HTTP port
         self._closed: set[int] = set()
         self._returned: set[int] = set()
         self._new_sent_on_ms: dict[str, int] = {}  # by host
@@ -51,7 +55,10 @@ class Rebalancing:
         return sum(not connection.is_preauthenticated for connection in self._replica.by_session.values())
 
     def movable(self) -> list[ClientConnection]:
-        """Return the connections whose clients could move. Local sessions cannot, nor can those that came back."""
+        """Return the connections whose clients could move.
+
+        This excludes local sessions, the HTTP port's sessions, and clients that came back after they were disconnected.
+        """
         closed = self._closed if self._replica.now_ms < self._until_ms else set()
         connections = self._replica.by_session.values()
         return [
@@ -70,17 +77,20 @@ class Rebalancing:
             self._sent_on_ms.clear()
         self._returned.clear()
         self._new_sent_on_ms.clear()
-        self._share, self._since_ms, self._until_ms = share, replica.now_ms, replica.now_ms + SHARE_MS
+        self._share = share
+        self._since_ms = replica.now_ms
+        self._until_ms = replica.now_ms + SHARE_MS
         self._inner_count = len(replica.by_session) - self.count()
         replica.sends_on = self._sends_on
 
     def close_surplus(self, count_max: int) -> int:
         """Close up to `count_max` connections beyond the share, and return how many.
 
-        Idle clients go first, because an outstanding request would fail. Then come those without ephemerals, because
-        the holder of a lock has to doubt it while it has no connection.
+        Idle clients go first, because an outstanding request would fail. Next, prefer clients without ephemerals,
+        because the holder of a lock cannot be sure of its lock while it is disconnected.
         """
-        replica, ephemerals = self._replica, self._replica.tree.ephemerals
+        replica = self._replica
+        ephemerals = self._replica.tree.ephemerals
         count = min(count_max, self.count() - self._share)
         chosen = heapq.nsmallest(
             count, self.movable(), lambda each: (bool(each.waiting), each.session_id in ephemerals)
@@ -94,7 +104,7 @@ class Rebalancing:
     def shed(self, percentage: int) -> int:
         """Close a random `percentage` of the connections that have a session, and return how many.
 
-        Those of the server's own HTTP port stay: they cannot move, and may be in the middle of a restore.
+        The connections of the server's own HTTP port stay: they cannot move, and may be in the middle of a restore.
         """
         attached = [each for each in self._replica.by_session.values() if not each.is_preauthenticated]
         chosen = random.sample(attached, round(len(attached) * percentage / 100))
@@ -104,17 +114,22 @@ class Rebalancing:
         return len(chosen)
 
     def _sends_on(self, connection: ClientConnection, request: ConnectRequest) -> bool:
-        replica, session_id = self._replica, request.session_id
+        """Return whether to close this connection, so that its client tries another server."""
+        replica = self._replica
+        session_id = request.session_id
         if replica.now_ms >= self._until_ms:
             replica.sends_on = None
             return False
+
         count = len(replica.by_session) + len(replica.pending_connections) - self._inner_count
-        if not session_id:
+        if not session_id:  # The client asks for a new session.
             is_early = replica.now_ms - self._since_ms < request.timeout_ms // _TIMEOUT_DIVISOR
             if count < self._share or connection.is_preauthenticated or not is_early:
                 return False
-            first_ms = self._new_sent_on_ms.setdefault(connection.peer[0], replica.now_ms)
+            host, _ = connection.peer
+            first_ms = self._new_sent_on_ms.setdefault(host, replica.now_ms)
             return replica.now_ms - first_ms <= _SEND_ON_NEW_MS
+
         session = replica.tree.sessions.get(session_id)
         if session is None or session.password != request.password:
             return False
@@ -123,7 +138,8 @@ class Rebalancing:
             return False
         if count < self._share or session_id in replica.by_session:
             return False
-        if replica.now_ms - self._sent_on_ms.setdefault(session_id, replica.now_ms) > _SEND_ON_MS:
+        first_ms = self._sent_on_ms.setdefault(session_id, replica.now_ms)
+        if replica.now_ms - first_ms > _SEND_ON_MS:
             return False
         replica.role.touch(session_id)  # The client is alive, and its detour must not cost it the session.
         return True

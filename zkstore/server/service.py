@@ -66,7 +66,7 @@ _WAKEUPS_PER_TICK: Final = 10  # Wake this often per ensemble tick (tickTime), w
 _LIMIT_CHECK_INTERVAL_MS: Final = 1_000
 _TRIM_INTERVAL_MS: Final = 500
 _PLENTY_DIVISOR: Final = 4
-_PYTHON_SLOWDOWN: Final = 3  # Work is forecast as the compiled build would take it.
+_PYTHON_SLOWDOWN: Final = 3  # Estimates of work assume the C extension. Pure Python is this many times slower.
 
 
 class Service:
@@ -76,28 +76,34 @@ class Service:
         ports: its client ports.
         token: the token that authenticates its owner.
         peers: its connections to the other servers.
-        has_given_way: set once it wants another member's data. The owner must stop it, and set its history aside.
+        has_given_way: set when this server must give up its data for another member's. The caller must then stop it,
+            and move its data aside.
         shutdown_marker: the clean-shutdown marker for the data directory; None until a graceful shutdown has finished.
     """
 
     def __init__(self, config: Config, auth: Authentication, store: Store, recovered: Recovered) -> None:
         self.shutdown_marker: ShutdownMarker | None = None
         self.token = owner_token.new()
-        self._store, self._auth = store, auth
+        self._store = store
+        self._auth = auth
         self._nursery: trio.Nursery | None = None
-        self._stopping, self.has_given_way = trio.Event(), trio.Event()
+        self._stopping = trio.Event()
+        self.has_given_way = trio.Event()
         self._tick_ms = max(1, round(longest_sleep_s(config) * 1000))
-        self._next_limit_check_ms = self._next_trim_ms = 0
+        self._next_limit_check_ms = 0
+        self._next_trim_ms = 0
         self._limit = memory.current_limit()
         self._budget = memory.MemoryBudget()
         self._files = [files for files in (auth.certificates, auth.peer_certificates, auth.users) if files is not None]
+
         self.replica = self._make_replica(config, auth, recovered)
         self.member = boot.make_member(config, store, recovered, self.replica)
+
         if config.ensemble is not None:
             config = with_committed_addresses(config, config.ensemble.me, self.member.peer.state.own_line)
         self.ports = open_ports(config)
-        plain, secure = self.ports.plain, self.ports.secure
-        bound = replace(config, client_port=plain and plain[1], secure_client_port=secure and secure[1])
+        bound = replace(config, client_port=_port_of(self.ports.plain), secure_client_port=_port_of(self.ports.secure))
+
         machine = self._machine = RealMachine(store)
         self.checkpoints = Checkpoints(recovered.tree, machine, checkpoint_txns=config.checkpoint_txns)
         self.peers: Peers = NoPeers()
@@ -106,12 +112,14 @@ class Service:
         )
         self.port = self._make_port(config, auth)
         self.view: ServerView = self._make_view(bound)
+
         if config.ensemble is not None:
             try:
                 self._join(config.ensemble)
             except (ConfigError, StorageError):
                 self._close()
                 raise
+
         self._load_monitor = LoadMonitor(self.replica, config)
         self._limit_worker = LimitWorker(self.replica, self._dispatch)
         self.forget_worker = ForgetWorker(self.replica, store, self.checkpoints, is_standalone=config.ensemble is None)
@@ -150,7 +158,8 @@ class Service:
 
     def _make_view(self, config: Config) -> ServerView:
         view = ServerView(config, self.member, self._store, self.port, self.host.disk.sync_ms, self.checkpoints)
-        view.own_facts.refusal, view.own_facts.disk_failure = self.port.refusal_of_all, lambda: self.host.disk.failure
+        view.own_facts.refusal = self.port.refusal_of_all
+        view.own_facts.disk_failure = lambda: self.host.disk.failure
         view.own_facts.access_rules = lambda: access_rules.fingerprints(view.config(), self._auth)
         view.warnings.clients = self.port.client_certificates
         view.warnings.add_port("client", self._auth.certificates)
@@ -166,7 +175,7 @@ class Service:
             self.port.add_source(descriptor, ready)
 
     def _make_peers(self, ensemble: EnsembleConfig) -> Peers:
-        # These need many modules, without which a standalone server starts faster.
+        # Imported lazily, so that a standalone server starts faster.
         from zkstore.server.cluster.ensemble_peers import EnsemblePeers
         from zkstore.server.reports import ensemble_reports
 
@@ -184,7 +193,8 @@ class Service:
             events=view.events,
             server_config=view.config,
         )
-        view.warnings.forks, view.own_facts.add_peers = peers.fork_warnings, peers.add_facts
+        view.warnings.forks = peers.fork_warnings
+        view.own_facts.add_peers = peers.add_facts
         view.queries = peers.links.queries
         view.queries.answer = partial(ensemble_reports.answer, view)
         return peers
@@ -222,6 +232,7 @@ class Service:
                 await nursery.start(self._run_peers)
                 self._check_memory()
                 self._dispatch(self.member.start)  # Start it here, so that its log lines precede the announcement.
+
                 nursery.start_soon(self.port.run)
                 schedule = TickSchedule(self.member, self._tick_ms, self._next_due_ms)
                 ticker = Ticker(schedule, self._now_ms, self._tick, self.view.stalls_ms)
@@ -235,9 +246,11 @@ class Service:
                 for files in self._files:
                     nursery.start_soon(files.watch)
                 task_status.started()
+
                 await self._stopping.wait()
                 await self.host.resign(self.port, self._dispatch)
                 nursery.cancel_scope.cancel()
+
             self._nursery = None
             if await self.host.finish(self.port, self._await_disk):
                 failpoints.hit("service.before_note")
@@ -313,7 +326,9 @@ class Service:
         if replica.now_ms >= self._next_limit_check_ms:  # A container's limit can change while it runs.
             self._next_limit_check_ms = replica.now_ms + _LIMIT_CHECK_INTERVAL_MS
             self._limit = memory.current_limit()
-        limit, used = self._limit, memory.resident_bytes()
+
+        limit = self._limit
+        used = memory.resident_bytes()
         if memory.is_scarce(used, limit.own_bytes):
             memory.enable_eager_release()
         allowance = self._budget.compute(replica.tree, used, limit.growth_bytes, limit.own_bytes)
@@ -322,12 +337,14 @@ class Service:
             memory.release_free_memory()
             used = memory.resident_bytes()
             allowance = self._budget.compute(replica.tree, used, limit.growth_bytes, limit.own_bytes)
+
         replica.set_limits(memory.replica_limits(limit, allowance, used))
         self.view.own_facts.memory_bytes = used, limit.growth_bytes
         self.host.headroom_bytes = max(0, allowance.headroom_bytes)
         # Checkpointing in batches is slower, and unnecessary while most of the machine's memory is free.
         has_plenty = limit.is_unset and used < limit.total_bytes // _PLENTY_DIVISOR
         self._store.checkpoint.batch_bytes_max = None if has_plenty else allowance.batch_bytes_max
+
         if allowance.is_tight != replica.is_memory_tight:
             usage = f"{used >> 20} MiB of {limit.growth_bytes >> 20} MiB"
             self._set_tight(allowance.is_tight, usage, allowance.reserved_bytes)
@@ -339,15 +356,25 @@ class Service:
         logger.warning("memory: %s; %s%s", usage, memory.consequence(self.peers.mode, is_tight=is_tight), advice)
 
 
+def _port_of(address: tuple[str, int] | None) -> int | None:
+    if address is None:
+        return None
+    _, port = address
+    return port
+
+
 def longest_sleep_s(config: Config) -> float:
-    """Return the longest interval between two ticks of a server that is not idle. Tests reap znodes every few ms."""
+    """Return the longest interval between two ticks of a server that is not idle.
+
+    It shrinks with the interval of container checks, which tests set to a few milliseconds.
+    """
     longest_s = min(_TICK_S, max(_TICK_S_MIN, config.container_check_ms / 1000))
     return longest_s if config.ensemble is None else min(longest_s, config.tick_ms / _WAKEUPS_PER_TICK / 1000)
 
 
 def replica_settings(config: Config, auth: Authentication) -> ReplicaSettings:
     """Extract the replica's settings from `config`."""
-    of_ensemble = config.ensemble and config.ensemble.settings
+    of_ensemble = None if config.ensemble is None else config.ensemble.settings
     return replace(
         ReplicaSettings(**values_for(ReplicaSettings, config, of_ensemble, config.ensemble, auth)),
         checks_acl_early=config.checks_acl_early and config.ensemble is not None,

@@ -85,20 +85,25 @@ class ServerView:
         self._sizes = DiskGauge(partial(_directory_sizes, store), DirectorySizes(0, 0))
         self._last_snapshot = DiskGauge(partial(_last_snapshot, store), None)
         self.port = port
-        self.traffic, self.fsync_ms, self.checkpoints_ms = port.traffic, fsync_ms, checkpoints.duration_ms
+        self.traffic = port.traffic
+        self.fsync_ms = fsync_ms
+        self.checkpoints_ms = checkpoints.duration_ms
         self.checkpoints = checkpoints
         self.role_metrics = role_metrics
+
         self.events = Events()
         self.queries: PeerQueries | None = None
         self.reporters: dict[str, Callable[..., Awaitable[dict[str, Any]]]] = {}
         self.started_ms = replica.now_ms
         self.trace_mask = TRACE_MASK
         self.is_recovering = False
+
         self.stalls_ms = Summary()
         self.recovery_ms = Summary()
         self.recovered_txns = Summary()
         self.transfers: Counter[str] = Counter()
         self.restore_ms = Summary()
+
         self.warnings = Warnings(replica, self.config)
         self.own_facts = OwnFacts(member, self.config, self.warnings)
 
@@ -186,7 +191,8 @@ class ServerView:
 
     def connections(self) -> Iterable[ConnectionStats]:
         """Return the stats of every client connection. Each is read when the iteration reaches it."""
-        replica, handshake_ms = self._replica, self._config.handshake_timeout_ms
+        replica = self._replica
+        handshake_ms = self._config.handshake_timeout_ms
         return (_connection(client, replica.time_ms, handshake_ms) for client in list(self.port.clients.values()))
 
     def expiry_buckets(self) -> Iterable[ExpiryBucket]:
@@ -237,9 +243,10 @@ class ServerView:
         """Return recent (zxid, digest) pairs, oldest first. The current one is included, to compare idle servers."""
         if self._replica.apply_hook is not None:
             return list(self._replica.apply_hook.digests)
-        tree, kept = self._replica.tree, list(self._replica.digests)
+        tree = self._replica.tree
+        kept = list(self._replica.digests)
         now = tree.zxid, tree.digest
-        return kept if now in kept[-1:] else [*kept, now]
+        return kept if kept and kept[-1] == now else [*kept, now]
 
     def directory_sizes(self) -> DirectorySizes:
         """Return the sizes on disk. This walks the directories."""
@@ -260,6 +267,7 @@ class ServerView:
         for each in (*vars(self).values(), *(learner.acks_ms for learner in self.member.peer.state.learners())):
             if isinstance(each, Summary):
                 each.reset()
+        # `overview` adds the connections' own counts, which are not reset here. So cancel them out.
         self._replica.stats.sent = -sum(connection.stats.sent for connection in self._replica.connections)
         if self.role_metrics is not None:
             self.role_metrics.reset()
@@ -283,7 +291,7 @@ def _connection(client: ClientSocket, time_ms: int, handshake_timeout_ms: int) -
     return ConnectionStats(
         host=host,
         port=port,
-        interest=0 if is_idle else client.interest & 5,
+        interest=0 if is_idle else client.interest & 5,  # Keep the bits for reading (1) and writing (4).
         queued=len(connection.waiting),
         received=connection.stats.received,
         sent=connection.stats.sent,

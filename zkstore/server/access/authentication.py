@@ -61,12 +61,14 @@ def load(config: Config) -> Authentication:
 
         users = SaslUsers(config.sasl_users_file, config.sasl_section, fixed)
     passwords = fixed if users is None else users.passwords
+
     sasl = None
     if passwords or users is not None:  # An empty users file may gain users on a reload.
         begin_kerberos = _kerberos(config, users)
         sasl = SaslSettings(passwords, config.sasl_super_users, config.allow_sasl_failed, begin_kerberos)
         if passwords or begin_kerberos is None:
             logger.info(HOW_TO_LOG_IN)
+
     schemes = DEFAULT_SCHEMES | config.auth_providers
     if not config.digest_enabled:
         schemes -= {"digest"}
@@ -125,9 +127,11 @@ def tls_settings(config: Config) -> TlsSettings:
 
 def _required_schemes(config: Config, schemes: frozenset[str]) -> frozenset[str]:
     if config.require_sasl:
-        key, required = "sessionRequireClientSASLAuth=true", frozenset({"sasl"})
+        key = "sessionRequireClientSASLAuth=true"
+        required = frozenset({"sasl"})
     elif config.enforce_auth:
-        key, required = "enforce.auth.enabled=true", config.enforce_auth_schemes
+        key = "enforce.auth.enabled=true"
+        required = config.enforce_auth_schemes
         if not required:
             raise ConfigError(f"{key} needs enforce.auth.schemes: name at least one, for example digest,x509")
     else:

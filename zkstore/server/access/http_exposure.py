@@ -1,4 +1,4 @@
-"""Finds out whether the HTTP port is a way to the znodes that the operator may not know of.
+"""Finds out whether the HTTP port gives strangers access to znodes, perhaps without the operator knowing.
 
 ZooKeeper's AdminServer has no API for znodes, so people open it for probes, and guard only the client port.
 """
@@ -21,7 +21,10 @@ def clients_need_certificate(config: Config) -> bool:
 
 
 def exposes_znodes(config: Config, required_schemes: Set[str], addresses: Iterable[str]) -> bool:
-    """Return whether strangers on other machines get znodes at these addresses, and no setting says that they may."""
+    """Return whether strangers on other machines can reach znodes over HTTP at these addresses.
+
+    The result is False if the operator has decided the matter with `admin_znodes_need_login`.
+    """
     if config.admin_znodes_need_login is not None or all(map(is_loopback, addresses)):
         return False
     if clients_need_certificate(config) or (config.admin_force_https and config.admin_needs_client_auth):

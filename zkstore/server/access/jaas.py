@@ -167,7 +167,8 @@ class _Parser:
         return token
 
     def _split(self, text: str) -> Iterator[_Token]:
-        at, line = 0, 1
+        at = 0
+        line = 1
         while at < len(text):
             match = _TOKEN.match(text, at)
             here = _Token("", "", line)
@@ -180,6 +181,7 @@ class _Parser:
             if match["word"] and match["word"][0] in "“”„‘’‚«»":
                 raise self._error(here, 'typographic quotes, as word processors make them; write "straight" ones')
             at = match.end()
+
             if match["mark"]:
                 yield _Token(match["mark"], match["mark"], line)
             elif match["word"]:

@@ -37,7 +37,8 @@ def link(host: str, port: int, token: str, *, is_secure: bool = False) -> str:
     """Return the web UI's URL for a listener, or "" if it is not on loopback, the only place where the token works."""
     host = "127.0.0.1" if host in ("0.0.0.0", "::") else host
     where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    return f"http{'s' if is_secure else ''}://{where}/?token={token}" if is_loopback(host) else ""
+    scheme = "https" if is_secure else "http"
+    return f"{scheme}://{where}/?token={token}" if is_loopback(host) else ""
 
 
 def is_in_container() -> bool:
@@ -48,7 +49,9 @@ def is_in_container() -> bool:
 def show_at_terminal(line: str) -> bool:
     """Print a line that contains the token, but only to a terminal that is not logged. Return whether it printed."""
     terminals = [stream for stream in (sys.stderr, sys.stdout) if stream is not None and stream.isatty()]
-    for stream in () if is_in_container() else terminals:
+    if is_in_container():
+        return False
+    for stream in terminals:
         with suppress(OSError):
             print(line, file=stream, flush=True)
             return True
@@ -71,7 +74,7 @@ def write_files(data_dir: Path, token: str, link: str) -> None:
 def read(path: Path, *, user: int | None = None) -> str:
     """Return the content of one of the files, or "" if `user` does not own it. Raises OSError.
 
-    Root sends this content to another user's process, so that user must not be able to redirect the read with a link.
+    Root sends the content to a process of `user`. That user must not be able to make root read another file by a link.
     """
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     try:

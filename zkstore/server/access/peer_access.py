@@ -19,7 +19,8 @@ def admits_non_members(config: EnsembleConfig, *, reconfig_enabled: bool) -> boo
     """Return whether servers outside this one's server lines may connect, to sync before they become members.
 
     If host names in certificates are all that identifies a member, they may connect only when reconfig is enabled. In
-    every other setup a guest has either proved that it knows the secret, or could just as well claim a member's id.
+    every other setup, such a server has either proved that it knows the secret, or could just as well claim a member's
+    id.
     """
     has_proof = config.secret is not None and not config.secret.is_optional
     relies_on_names = config.encryption is Encryption.TLS and config.tls is not None and config.tls.checks_callers
@@ -31,12 +32,15 @@ def warn_if_open(config: EnsembleConfig, listeners: Sequence[Listener], *, admit
     places = [listener.address for listener in listeners]
     where = " and ".join(host_and_port(*place) for place in places)
     is_reachable_remotely = not all(ip_address(host.partition("%")[0]).is_loopback for host, _ in places)
-    who, advice = "anybody who", "or certificates (sslQuorum=true), or have a firewall let in the other servers only"
+
+    who = "anybody who"
+    advice = "or certificates (sslQuorum=true), or have a firewall let in the other servers only"
     is_open = True
     if config.encryption is Encryption.TLS:
         who = "anybody who has a certificate from the servers' authority and"
         advice = "or have an authority that issues certificates for these servers only"
         is_open = admits_non_members or config.tls is None or not config.tls.checks_callers
+
     if config.secret is not None:
         if config.secret.is_optional:
             logger.warning(

@@ -119,15 +119,22 @@ def read(path: Path, section: str) -> Logins:
         ConfigError: the file cannot be read, or does not parse.
     """
     text = _read(path)
-    modules = _modules(text, path, section) if jaas.is_jaas(text) else None
-    keys = None if modules is None else _keys(modules, path)
+    if jaas.is_jaas(text):
+        modules = _modules(text, path, section)
+        keys = _keys(modules, path)
+        entries = _from_jaas(modules, path)
+    else:
+        keys = None
+        entries = _from_lines(text, path)
+
     users: dict[str, str] = {}
-    for name, password, line in _from_lines(text, path) if modules is None else _from_jaas(modules, path):
+    for name, password, line in entries:
         if not decoding.is_valid(name + password):
             raise ConfigError(f"{path}:{line}: a name or password is not UTF-8; save the file as UTF-8 text")
         if users.get(name, password) != password:
             logger.warning("%s:%d: a second password for %s; this one is used", path, line, name)
         users[name] = password
+
     if not users and keys is None:
         logger.warning(
             '%s=%s: it names no user, so nobody can log in by SASL; give lines such as: user_alice="secret"',
@@ -173,12 +180,16 @@ def _lines(text: str, path: Path) -> Iterator[_User]:
             raise ConfigError(
                 f"{here}: this is not a user name; give lines of the form user = password, # for comments"
             )
+
         password, is_quoted = _password(value, here)
         if not password:
             raise ConfigError(f"{here}: the password is empty; give lines of the form user = password")
+
         if name.startswith(_USER):
             if is_quoted or value.endswith(";"):  # A line copied from a JAAS file.
-                name, password = name.removeprefix(_USER), password if is_quoted else value[:-1].rstrip()
+                name = name.removeprefix(_USER)
+                if not is_quoted:
+                    password = value[:-1].rstrip()
             else:
                 logger.warning(
                     "%s: the user is %s, %s included; to leave that out, write it without", here, name, _USER

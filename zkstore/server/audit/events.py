@@ -1,8 +1,8 @@
 """Turns committed and rejected proposals into audit events.
 
 Each server logs the writes of its own clients, and every ephemeral znode that is deleted with its session. A successful
-multi gets one line per change, and a failed multi a single line. Keeper's writes count as the
-creates and deletes that they make, so one that changes nothing gets no line.
+multi gets one line per change, and a failed multi a single line. The conditional writes of ClickHouse Keeper are logged
+as the creates and deletes that they cause, so a write that changes nothing gets no line.
 """
 
 from __future__ import annotations
@@ -32,6 +32,12 @@ _SET_ACL: Final = int(Opcode.SET_ACL)
 _OWNER: Final = Identity(acls.OWNER_SCHEME, "owner")
 
 SESSION_ENDED: Final = "ephemeralZNodeDeletionOnSessionCloseOrExpire"
+
+# A txn may be a plain tuple, so its fields are read by position. A closeSession has all its paths at `_PATH`.
+_KIND: Final = 0
+_SESSION_ID: Final = 1
+_CXID: Final = 2
+_PATH: Final = 4
 
 _OPERATIONS: Final[dict[int, str]] = {
     **dict.fromkeys(CREATES, "create"),
@@ -71,22 +77,23 @@ class AuditEvent(NamedTuple):
     acl: str | None = None
     result: str = "success"
     user: str | None = None  # replaces the names of `identities`
-    target: str | None = None  # of an operator's command
+    target: str | None = None  # what an operator's command acts on
     forwarded_for: str | None = None  # the address that an HTTP proxy names
 
 
 def events(proposals: Iterable[Proposal], *, has_failed: bool = False) -> Iterator[AuditEvent]:
     """Yield the events of finished writes, in order. With `has_failed`, all of them failed."""
     for proposal in proposals:
-        txn: Any = proposal.txn  # The txn's first field determines its type.
+        txn: Any = proposal.txn
         requester = proposal.connection
-        if txn[0] == CLOSE_SESSION:
-            if txn[4] and not has_failed:
-                yield AuditEvent(SESSION_ENDED, txn[1], paths=txn[4])
+        if txn[_KIND] == CLOSE_SESSION:
+            paths = txn[_PATH]
+            if paths and not has_failed:
+                yield AuditEvent(SESSION_ENDED, txn[_SESSION_ID], paths=paths)
         elif not isinstance(requester, ClientConnection):
-            # The server issues such deletes itself when a session has too many ephemerals for one txn.
-            if txn[0] == DELETE and txn[1] and not txn[2] and not has_failed:
-                yield AuditEvent(SESSION_ENDED, txn[1], paths=(txn[4],))
+            # If a session has too many ephemerals for one txn, the server deletes them with txns that have no cxid.
+            if txn[_KIND] == DELETE and txn[_SESSION_ID] and not txn[_CXID] and not has_failed:
+                yield AuditEvent(SESSION_ENDED, txn[_SESSION_ID], paths=(txn[_PATH],))
         elif proposal.opcode in _OPERATIONS:
             is_failure = has_failed or proposal.failure is not None
             if not is_failure and (proposal.opcode == _MULTI or proposal.opcode in CONDITIONAL_WRITES):
@@ -98,38 +105,40 @@ def events(proposals: Iterable[Proposal], *, has_failed: bool = False) -> Iterat
 def _who(requester: ClientConnection) -> tuple[int, tuple[Identity, ...], str]:
     """Return a client's session, identities and address."""
     identities = requester.identities
-    if identities[1:] == (acls.SUPER,):  # Every other way to become super comes with a user's name.
+    # The first identity is always the client's address.
+    if identities[1:] == (acls.SUPER,):  # Only the server's owner is super without also having a user's name.
         identities = identities[0], _OWNER
     if requester.http_address:
         identities = acls.ip_identity(requester.http_address), *identities[1:]
-    return requester.session_id, identities, requester.http_address or requester.peer[0]
+    host, _ = requester.peer
+    return requester.session_id, identities, requester.http_address or host
 
 
 def _single(proposal: Proposal, requester: ClientConnection, *, has_failed: bool) -> AuditEvent:
-    opcode, request = proposal.opcode, proposal.request
+    opcode = proposal.opcode
+    request = proposal.request
     txn: Any = proposal.txn
     path = None
     if opcode == _RECONFIG:
         path = None if has_failed else CONFIG
     elif opcode != _MULTI:
-        path = _requested_path(request) if has_failed else txn[4]
-    return AuditEvent(
-        _OPERATIONS[opcode],
-        *_who(requester),
-        () if path is None else (path,),
-        _requested_type(opcode, request) if opcode in CREATES else None,
-        _requested_acl(request) if opcode == _SET_ACL else None,
-        "failure" if has_failed else "success",
-    )
+        path = _requested_path(request) if has_failed else txn[_PATH]
+
+    paths = () if path is None else (path,)
+    znode_type = _requested_type(opcode, request) if opcode in CREATES else None
+    acl = _requested_acl(request) if opcode == _SET_ACL else None
+    result = "failure" if has_failed else "success"
+    return AuditEvent(_OPERATIONS[opcode], *_who(requester), paths, znode_type, acl, result)
 
 
 def _changes(proposal: Proposal, requester: ClientConnection) -> Iterator[AuditEvent]:
-    """Yield an event for each run of like changes in a successful multi or conditional write."""
+    """Yield an event for each run of changes of one kind, in a successful multi or conditional write."""
     who = _who(requester)
     changes: Sequence[Any] = parts_of(proposal.txn)
     types = _created_types(proposal)
-    for kind, run in groupby(changes, itemgetter(0)):
-        operation, paths = _CHANGES[kind], [change[4] for change in run]
+    for kind, run in groupby(changes, itemgetter(_KIND)):
+        operation = _CHANGES[kind]
+        paths = [change[_PATH] for change in run]
         if operation != "create":
             yield AuditEvent(operation, *who, paths)
             continue
@@ -138,8 +147,12 @@ def _changes(proposal: Proposal, requester: ClientConnection) -> Iterator[AuditE
 
 
 def _created_types(proposal: Proposal) -> Iterator[str | None]:
-    """Yield the type of each znode that a multi or conditional write has created. Only the request has it."""
-    opcode, body = proposal.opcode, Reader(proposal.request)
+    """Yield the type of each znode that a multi or conditional write has created.
+
+    The types come from the request, because the txn does not record them.
+    """
+    opcode = proposal.opcode
+    body = Reader(proposal.request)
     if opcode == _MULTI:
         ops = MultiRequest.decode(body).ops
     else:
@@ -173,11 +186,15 @@ def _requested_acl(request: bytes) -> str | None:
 
 def _acl_text(permissions: int, scheme: str | None, name: str | None) -> str:
     letters = "".join(letter for letter, bit in _RIGHTS.items() if permissions & bit)
-    return f"{scheme}:{name and _without_password(scheme, name)}:{letters}"
+    shown_name = _without_password(scheme, name) if name else name
+    return f"{scheme}:{shown_name}:{letters}"
 
 
 def _without_password(scheme: str | None, name: str) -> str:
-    """People often write user:password as an entry's id, where a hash, a user alone or nothing belongs."""
+    """Return the id of an ACL entry, without anything that may be a password.
+
+    People often write user:password by mistake, where the scheme expects a hash, only a user, or nothing.
+    """
     user, colon, rest = name.partition(":")
     if scheme in ("world", "ip", "x509") or (scheme == "sasl" and not colon):
         return name

@@ -1,8 +1,8 @@
 """Formats audit events, and writes them to a rotating file or to the server's log.
 
-The event loop formats the lines, so that no writer can get ahead of them. A thread writes them, so that a slow disk
-does not delay clients. No line may be dropped, so clients do wait once a thousand batches are queued. If the file's
-disk stands still, further lines go to the server's log instead.
+The event loop formats the lines, so that clients cannot write faster than their lines are produced. A thread writes
+the lines, so that a slow disk does not delay clients. No line may be dropped, so clients do wait once a thousand
+batches are queued. If the file's disk hangs, further lines go to the server's log instead.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ FILE_BYTES_MAX: Final = 10 << 20
 FILES_KEPT: Final = 10
 
 _QUEUE_MAX: Final = 1000
-_LINES_AT_ONCE: Final = 2048  # Each write waits for the GIL several times, so queued batches share one.
+_LINES_AT_ONCE: Final = 2048  # Each write waits for the GIL several times, so queued batches are written together.
 _CLOSE_STALL_S: Final = 3.0
 _STALL_S: Final = 0.25
 _FIELD_CHARACTERS_MAX: Final = MESSAGE_CHARACTERS_MAX // 4  # Three such fields fit into one log message.
@@ -64,7 +64,8 @@ class AuditLog:
     def __init__(self, path: Path | None) -> None:
         self._file = None if path is None else _RotatingFile(path)
         self._user = _process_user()
-        self._has_begun = self._is_stalled = False
+        self._has_begun = False
+        self._is_stalled = False
         self._queue: Queue[list[str] | None] = Queue(_QUEUE_MAX)
         self._writing: list[str] = []  # the lines that the thread has taken, and not yet written
         self._thread = threading.Thread(target=self._run, name="audit log", daemon=True)
@@ -105,21 +106,23 @@ class AuditLog:
 
     def close(self) -> None:
         """Flush the queue, after logging that the server stops or that it failed to start."""
-        last = (
-            AuditEvent("serverStop", result="invoked")
-            if self._has_begun
-            else AuditEvent("serverStart", result="failure")
-        )
+        if self._has_begun:
+            last = AuditEvent("serverStop", result="invoked")
+        else:
+            last = AuditEvent("serverStart", result="failure")
+
         if not self._finish_writing(lines([last], time.time(), self._user)):
             self._move_rest_to_log()
         elif self._file is not None:
             self._file.close()
 
     def _finish_writing(self, last: list[str]) -> bool:
-        """End the thread after the `last` lines. Return False if it stands still."""
-        self._queue.maxsize = 0  # Nothing follows them, so they need not wait for room.
+        """Let the thread write the `last` lines and end. Return False if the thread hangs."""
+        self._queue.maxsize = 0  # Lift the queue's limit, so that these last entries need not wait for room.
         self._queue.put(last)
         self._queue.put(None)
+
+        # The thread replaces `_writing` after each write. So the same list after a timeout means that it hangs.
         writing = None
         while self._thread.is_alive() and writing is not self._writing:
             writing = self._writing
@@ -163,7 +166,8 @@ class _RotatingFile(RotatingFileHandler):
         super().__init__(
             path, maxBytes=FILE_BYTES_MAX, backupCount=FILES_KEPT, encoding="utf-8", errors="replace", delay=True
         )
-        self._has_failed = self._had_failed = False
+        self._has_failed = False
+        self._had_failed = False
 
     def _open(self):  # type: ignore[no-untyped-def]
         return open(self.baseFilename, self.mode, encoding=self.encoding, errors=self.errors, opener=owner_only_opener)
@@ -174,7 +178,10 @@ class _RotatingFile(RotatingFileHandler):
         self.emit(logging.LogRecord(__name__, logging.INFO, "", 0, text, None, None))
 
     def flush(self) -> None:
-        """Flush without the handler's lock, for which `logging` waits at exit. Only one thread writes."""
+        """Flush without taking the handler's lock, because `logging` would wait for that lock at exit.
+
+        This is safe, since only one thread writes.
+        """
         if self.stream is not None:
             self.stream.flush()
 
@@ -197,11 +204,15 @@ def lines(found: Iterable[AuditEvent], time_s: float, own_name: str) -> list[str
     """
     stamp = f"{_second(int(time_s))},{int(time_s * 1000) % 1000:03}"
     made: list[str] = []
-    previous, head, tail = None, "", ""
+    previous = None
+    head = ""
+    tail = ""
     for event in found:
-        others = event[:_PATHS_AT], event[_PATHS_AT + 1 :]
-        if others != previous:  # The lines of a heavy writer differ only in their paths.
-            previous, head, tail = others, f"{stamp} {_before_path(event, own_name)}", _after_path(event)
+        others = event[:_PATHS_AT], event[_PATHS_AT + 1 :]  # all fields but `paths`
+        if others != previous:  # The lines of a busy client differ only in their paths, so the rest is reused.
+            previous = others
+            head = f"{stamp} {_before_path(event, own_name)}"
+            tail = _after_path(event)
         for path in event.paths:
             made.append(f"{head}\tznode={_field(path.decode('utf-8', 'replace'))}{tail}")
         if not event.paths:

@@ -2,7 +2,7 @@
 
 Only ZooKeeper's leader listens on its quorum port, and it admits any server that claims to be an observer. So this
 server dials all voters, and the one that responds is the leader. The member is then fed a finished election in which
-every voter names that leader. It joins and syncs as usual, through an `LeaderAdapter`.
+every voter names that leader. It joins and syncs as usual, through a `LeaderAdapter`.
 
 The ensemble is not changed: this server has no vote, and is not in its configuration.
 """
@@ -59,7 +59,7 @@ _VOTE_AGAIN_S: Final = 0.05
 _VOTES_MAX: Final = 100
 _LOGGED_PATHS_MAX: Final = 10
 _REPAIR_INTERVAL_S: Final = 600.0
-"""The least time between repairs. Each one saves a copy of the history, and those must not fill the disk."""
+"""The minimum time between repairs. Each repair saves a copy of the history, and the copies must not fill the disk."""
 
 _STABLE_LINK_S: Final = 1.0
 """The dial backoff is reset only if this server stayed in sync with a leader for this long."""
@@ -124,34 +124,41 @@ class ApachePeers:
         self.role_metrics = RoleMetrics(member.replica.now_ms)
         self._peer_stream = PeerStream(dispatch)
         self.sources: Mapping[int, Callable[[], None]] = {self._peer_stream.descriptor: self._peer_stream.turn}
+
         self._member = member
         self._replica = member.replica
         self._observer_id = config.server_id
-        self._store, self._checkpoints = store, checkpoints
+        self._store = store
+        self._checkpoints = checkpoints
         self._digest_check = member.replica.apply_hook = DigestCheck(member.replica, self._on_digest_mismatch)
         self._dispatch = dispatch
         self._record = record
         self._attempts = PeerLog(logger)
         self._search = LeaderSearch(config, member.replica, certificates, self._attempts.log)
         self._fresh_id = secrets.token_bytes(ENSEMBLE_ID_BYTES)
+
         self._interpreter: LeaderAdapter | None = None
         self._link: int | None = None
         self._scope: trio.CancelScope | None = None
-        self._reason = self._leader = ""
+        self._reason = ""
+        self._leader = ""
         self._in_sync_since_s = math.inf
         self._has_outgoing = trio.Event()
         self._is_sending = False
+
         self._wants_snapshot = False
         self._is_installing = False  # A snapshot has arrived, and is not installed yet.
         self._snapshot_failed = False  # The last snapshot could not be used.
         self._next_repair_s = 0.0
         self._differs = False
         self._compared_at_snapshot = -1
+
         self._was_too_slow = False
         self._lag = self._new_lag_meter()
-        self._behind_since_ms = self._replica.now_ms  # It counts while this server has no leader.
+        self._behind_since_ms = self._replica.now_ms  # Without a leader, the lag is measured from this time.
         self._pause_ms = 0
         self._rejoins_at_ms = 0
+
         self.handlers: Mapping[type[Any], Callable[[Any], None]] = {
             Gossip: lambda effect: None,
             Dial: self._dial,
@@ -200,6 +207,7 @@ class ApachePeers:
                     pause.reset()
                 if self._lag.is_far_behind and not self._is_taking_over(link.interpreter):
                     await self._stay_away()
+
             if self._snapshot_failed:
                 self._snapshot_failed = False
                 logger.info(
@@ -210,7 +218,7 @@ class ApachePeers:
             await trio.sleep(pause.next_s())
 
     async def _stay_away(self) -> None:
-        """Spare the leader, because this server was too slow for it. `apache.lag` has the rule."""
+        """Pause before reconnecting, because a slow learner fills the leader's heap. `apache.lag` says how long."""
         now_ms = self._replica.now_ms
         self._pause_ms = next_pause_ms(self._pause_ms, now_ms - self._rejoins_at_ms)
         self._rejoins_at_ms = now_ms + self._pause_ms
@@ -226,7 +234,7 @@ class ApachePeers:
         await trio.sleep(self._pause_ms / 1000)
 
     def _is_taking_over(self, interpreter: LeaderAdapter) -> bool:
-        """Return whether a takeover is under way or in doubt. It needs both the link and the log."""
+        """Return whether a takeover is under way, or its outcome is unknown. The link and the log must then stay."""
         return interpreter.is_exact or bool(self._keeps_zxid(interpreter.epoch))
 
     def _new_lag_meter(self) -> LagMeter:
@@ -252,12 +260,15 @@ class ApachePeers:
 
     async def _observe(self, link: ApacheLink) -> None:
         """Exchange messages with the leader until either side ends the connection."""
-        self._interpreter, self._link, self._reason = link.interpreter, None, "the leader closed the connection"
+        self._interpreter = link.interpreter
+        self._link = None
+        self._reason = "the leader closed the connection"
         self._is_sending = False
         self._in_sync_since_s = math.inf
         self._leader = link.name
         self._lag = self._new_lag_meter()
         self._is_installing = False
+
         try:
             async with trio.open_nursery() as nursery:
                 self._scope = nursery.cancel_scope
@@ -270,7 +281,8 @@ class ApachePeers:
         except* (trio.BrokenResourceError, trio.ClosedResourceError) as errors:
             self._reason = f"the connection to the leader broke ({_error_text(errors.exceptions[0])})"
         finally:
-            self._interpreter, self._scope = None, None
+            self._interpreter = None
+            self._scope = None
             self._store.expect_incoming(None)
             if self._reason:
                 self._attempts.info_once(f"{link.name}: {self._reason}")
@@ -303,11 +315,16 @@ class ApachePeers:
             self._wants_snapshot = True
 
     async def _simulate_election(self, link: ApacheLink) -> None:
-        """Feed the member votes from all voters until it dials their leader. It may be waiting for its disk."""
-        epoch, promised = link.interpreter.epoch, self._member.peer.state.promised_epoch
+        """Feed the member votes from all voters, until it dials their leader.
+
+        The votes are repeated, because the member may still be waiting for its disk.
+        """
+        epoch = link.interpreter.epoch
+        promised = self._member.peer.state.promised_epoch
         if epoch < promised:
             self._fail(ForeignEnsembleError(f"it leads epoch {epoch}, and this server has followed epoch {promised}"))
             return
+
         voters = self._member.peer.state.config.voters
         for number in range(1, _VOTES_MAX):
             for voter in sorted(voters):
@@ -357,10 +374,12 @@ class ApachePeers:
             interpreter.feed(data)
         except ProtocolError as error:
             self._fail(error)
+
         replies, interpreter.probe_replies = interpreter.probe_replies, 0
         self._lag.on_snapshot_progress(interpreter.snapshot_znodes)
         self._lag.on_data(len(data), replies=replies, is_serving=self._replica.role.is_serving)
         self._deliver()
+
         if self._differs:
             self._repair()
         arriving, interpreter.arriving = interpreter.arriving, None
@@ -443,14 +462,17 @@ class ApachePeers:
             self._attempts.log(f"{text}. {error}")
             self._end("the existing history cannot be saved")
             return
+
         self._digest_check.arrives(arriving.zxid, arriving.tree.wrapped_digest)
         if self._differs:
             self._differs = False
             await in_thread(self._log_differences, arrival)
             self._compared_at_snapshot = self._replica.stats.digests_compared
+
         self._store.expect_incoming(arrival.tree)
         if self._link is not None:
-            member, link = self._member, self._link
+            member = self._member
+            link = self._link
             self._dispatch(partial(member.on_message, link, arrival.begin))
             self._dispatch(partial(member.on_snapshot_rows, link, arrival.slices))
             self._dispatch(partial(member.on_message, link, arrival.end))
@@ -477,12 +499,15 @@ class ApachePeers:
         text = f"this server {how} {self._leader}, which leads epoch {effect.epoch}"
         self._events.on_serving(logger, effect.epoch, text)
         self._attempts.on_serving()
+
         self._in_sync_since_s = trio.current_time()
         if self._takeover is not None:
             self._takeover.on_synced(self._leader, effect.epoch)
         self._is_installing = False
         self._was_too_slow = False
-        self._wants_snapshot &= self._differs  # A mismatch may have been found during the sync.
+        if not self._differs:  # A mismatch that was found during the sync still needs a snapshot.
+            self._wants_snapshot = False
+
         epoch = effect.epoch if self._takeover is None else _NEVER_SETTLED
         self._record(partial(self._store.log.set_committed_epoch, epoch))
         self.role_metrics.on_serving(self._replica.now_ms, leads=False, votes=self._takeover is not None)
@@ -538,4 +563,7 @@ def _error_text(error: BaseException) -> str:
 def _describe_paths(txn: Txn) -> str:
     """Describe the paths that a txn changes, for a log message."""
     paths = [path.decode(errors="replace") for path in paths_of(txn)]
-    return ", ".join(paths[:3]) + (f" and {len(paths) - 3} more" if len(paths) > 3 else "") or "no path"
+    text = ", ".join(paths[:3])
+    if len(paths) > 3:
+        text += f" and {len(paths) - 3} more"
+    return text or "no path"

@@ -45,7 +45,7 @@ class DynamicConfigFiles:
         self._has_warned = False
 
     def update(self, members: Membership) -> None:
-        """Schedule a write of these members, unless they exclude this server, which could not start from that file."""
+        """Schedule a write of these members. If this server is not among them, write nothing, so that it can start."""
         if self._server_id in members.by_id:
             self._members = members
             self._has_update.set()
@@ -83,6 +83,7 @@ def write(config_file: Path, members: Membership, me: ServerLine) -> None:
     content = "\n".join(sorted(members.lines())).encode()
     if not lines_file.is_file() or lines_file.read_bytes() != content:
         replace_file(lines_file, content, like=here)
+
     before = here.read_bytes()
     text = decoding.decode(before)
     given = list(sources.from_properties(text, here))
@@ -95,6 +96,7 @@ def write(config_file: Path, members: Membership, me: ServerLine) -> None:
     now = _rewrite_config(text, lines_file, gone, here)
     if now == text:
         return
+
     if any(MEMBER_KEY.fullmatch(one.key) for one in given):
         replace_file(here.with_name(f"{here.name}.bak"), before, like=here)
     line_end = "\r\n" if "\r\n" in text else "\n"
@@ -103,28 +105,32 @@ def write(config_file: Path, members: Membership, me: ServerLine) -> None:
 
 
 def _redundant(line: ClientAddress | None, keys: tuple[str, str], given: Iterable[RawSetting]) -> Collection[str]:
-    """Return those of `keys`, a port's and its address's, that this server's own line makes redundant.
+    """Return the keys that this server's own line makes redundant. `keys` name a port and its address.
 
     A line without a host means all interfaces. A narrower address setting is kept then, because it restricts access.
     """
     if line is None:
         return ()
-    address = settings.BY_NAME[keys[1]]
+    port_key, address_key = keys
+    address = settings.BY_NAME[address_key]
     is_narrower = any(settings.find(one.key) is address and one.value != ALL_INTERFACES for one in given)
-    return keys[:1] if line.host == ALL_INTERFACES and is_narrower else keys
+    return (port_key,) if line.host == ALL_INTERFACES and is_narrower else keys
 
 
 def _rewrite_config(text: str, lines_file: Path, gone: Collection[str], name: Path) -> str:
     """Return the zoo.cfg text with `lines_file` as its dynamicConfigFile, and without the settings in `gone`."""
-    wanted, settled = str(lines_file), [settings.BY_NAME[key] for key in gone]
+    wanted = str(lines_file)
+    settled = [settings.BY_NAME[key] for key in gone]
     given = list(sources.from_properties(text, name))
     is_gone = [MEMBER_KEY.fullmatch(one.key) is not None or settings.find(one.key) in settled for one in given]
     if [one.value for one, goes in zip(given, is_gone, strict=True) if goes] == [wanted]:
-        return text
+        return text  # The only line to replace is a dynamicConfigFile that is already correct.
+
     written = properties.parse(text, str(name))
     kept = properties.without(text, {one.line for one, goes in zip(written, is_gone, strict=True) if goes})
     escaped = wanted.replace("\\", "\\\\")
     now = "\n".join([*kept, f"{_POINTER}={escaped}", ""])
+
     if wanted not in [one.value for one in sources.from_properties(now, name)]:
         raise ConfigError(
             f"{wanted}: a zoo.cfg cannot name this path; give it one without spaces or special characters"

@@ -77,20 +77,28 @@ class EnsemblePeers:
 
         See `PeerAddresses` for `on_client_move`.
         """
-        self._config, self._server_config, self._directory = config, server_config, machine.store.directory
-        self._member, self._replica = member, member.replica
+        self._config = config
+        self._server_config = server_config
+        self._directory = machine.store.directory
+        self._member = member
+        self._replica = member.replica
         self._peer: Peer = member.peer
         self._events = events
         self.serving = trio.Event()
-        self.on_vote, self.on_dialled = member.on_vote, member.on_dialled
-        self.on_message, self.on_link_broken = member.on_message, member.on_link_broken
+
+        self.on_vote = member.on_vote
+        self.on_dialled = member.on_dialled
+        self.on_message = member.on_message
+        self.on_link_broken = member.on_link_broken
         self.links: PeerLinks = self._open_links(listeners, certificates)
         self.sources: Mapping[int, Callable[[], object]] = {self.links.descriptor: self.links.turn}
+
         self._host = EnsembleHost(
             member, machine, checkpoints, self.links, config.membership, dispatch, record, self._start_soon
         )
         self.links.admission.on_ability = self._host.note_old_servers
-        self.send, self.role_metrics = self._host.send, self._host.role_metrics
+        self.send = self._host.send
+        self.role_metrics = self._host.role_metrics
         self.handlers: Mapping[type[Any], Callable[[Any], None]] = {
             **self._host.handlers,
             Dial: self._dial,
@@ -99,6 +107,7 @@ class EnsemblePeers:
             Follow: self._follow,
             Look: self._on_looking,
         }
+
         path = config.config_file
         self._files = None if path is None else DynamicConfigFiles(path, config.server_id, config.membership)
         self._addresses = PeerAddresses(
@@ -108,6 +117,7 @@ class EnsemblePeers:
             on_client_move,
             on_members=lambda members: None if self._files is None else self._files.update(members),
         )
+
         self._nursery: trio.Nursery | None = None
         self._is_resigning = False
         self._attempts = PeerLog(logger)
@@ -120,18 +130,23 @@ class EnsemblePeers:
         self._addresses.refresh()
 
     def _open_links(self, listeners: Sequence[Listener], certificates: Certificates | None) -> PeerLinks:
-        config, peer, settings = self._config, self._peer, self._peer.state.settings
+        config = self._config
+        peer = self._peer
+        settings = self._peer.state.settings
         link_settings = PeerLinksSettings(
             config.server_id, config.dials_tls, config.secret, settings.ability, silence_timeout_ms=settings.sync_ms
         )
         links = PeerLinks(link_settings, listeners, self, certificates=certificates)
-        links.on_lease_message, links.on_partial_message = self._member.on_lease_message, peer.on_partial_message
+        links.on_lease_message = self._member.on_lease_message
+        links.on_partial_message = peer.on_partial_message
+
         admits_non_members = peer_access.admits_non_members(config, reconfig_enabled=settings.reconfig_enabled)
         peer_access.warn_if_open(config, listeners, admits_non_members=admits_non_members)
         admission = links.admission
         admission.admits = lambda server_id: admits_non_members or server_id in config.membership.by_id
         peer.set_abilities(admission.abilities)
-        admission.lineage_for, admission.on_lineage = peer.state.lineage_for_foreign, peer.on_foreign_lineage
+        admission.lineage_for = peer.state.lineage_for_foreign
+        admission.on_lineage = peer.on_foreign_lineage
         return links
 
     def fork_warnings(self) -> list[str]:
@@ -141,23 +156,26 @@ class EnsemblePeers:
 
     def add_facts(self, facts: Facts) -> Facts:
         """Add what is known about the other members to the facts of this server's health."""
-        links, others = self.links, {*facts.member_ids} - {facts.server_id}
+        links = self.links
+        others = {*facts.member_ids} - {facts.server_id}
         lost = [reason for at_ms, reason in self._lost_roles if self._replica.now_ms - at_ms < ELECTIONS_WINDOW_MS]
+        last_loss = lost[-1] if lost else ""
         if not facts.has_leader:
-            ended = self._last_failure or "".join(lost[-1:])
-            why = self._why_no_leader() + (ended and f". The last attempt ended: {ended}")
+            why = self._why_no_leader()
+            if ended := self._last_failure or last_loss:
+                why += f". The last attempt ended: {ended}"
             facts = facts._replace(why_no_leader=why)
+
+        unreachable = [one for one in others if one in links.missing or not links.reaches(one)]
         return facts._replace(
-            unreachable={
-                one: links.problem_with(one) for one in others if one in links.missing or not links.reaches(one)
-            },
+            unreachable={one: links.problem_with(one) for one in unreachable},
             waits_to_join=self._peer.state.waits_to_join,
             forks=self.fork_warnings(),
             fork_counts=fork_advice.counts(self._peer.state, links.foreign_ids),
             forked_ids=sorted({*self._peer.state.forked.by_id, *links.foreign_ids}),
             duplicate_ids=links.admission.duplicate_ids,
             elections=len(lost),
-            election_reason="".join(lost[-1:]),
+            election_reason=last_loss,
         )
 
     @property
@@ -249,11 +267,16 @@ class EnsemblePeers:
         self.serving.set()
 
     def _note_skipped_zxids(self) -> None:
-        """Extend the zxids that a restore has given up to the ensemble's first epoch, which its leader has chosen."""
-        replica, (after_zxid, before_zxid) = self._replica, self._replica.settings.given_up_zxids
-        epochs = [start.epoch for start in self._peer.state.committed_starts if start.prev_zxid == after_zxid]
-        if before_zxid and (epochs or self._peer.state.logged_zxid == after_zxid or replica.tree.zxid == after_zxid):
-            first_zxid = zxids.make(min(epochs, default=self._peer.state.epoch), 0)
+        """After a restore, extend `given_up_zxids` to the start of the ensemble's first epoch.
+
+        That epoch is known only now, because the ensemble's leader chooses it.
+        """
+        replica = self._replica
+        state = self._peer.state
+        after_zxid, before_zxid = replica.settings.given_up_zxids
+        epochs = [start.epoch for start in state.committed_starts if start.prev_zxid == after_zxid]
+        if before_zxid and (epochs or after_zxid in (state.logged_zxid, replica.tree.zxid)):
+            first_zxid = zxids.make(min(epochs, default=state.epoch), 0)
             replica.settings = replace(replica.settings, given_up_zxids=(after_zxid, first_zxid))
 
     def _on_looking(self, effect: Look) -> None:
@@ -261,6 +284,7 @@ class EnsemblePeers:
         how_long = "any more" if self._is_resigning else "until there is a leader"
         held = "" if self._replica.failover is None or self._is_resigning else " (they stay connected)"
         self._attempts.info_once(f"{self._service_status} {how_long}{held}: {effect.reason}")
+
         if self._has_served and self.serving.is_set():
             self._lost_roles.append((self._replica.now_ms, effect.reason))
         # Start the timer only once, so that repeated failures neither repeat nor delay the warning.
@@ -268,6 +292,7 @@ class EnsemblePeers:
             self._warn_at_ms = self._replica.now_ms + _NO_LEADER_WARNING_MS
         self._last_failure = "" if self._has_served else effect.reason
         self._has_served = False
+
         silent_ms = self._peer.state.leaderless_ms
         self._events.on_looking(effect.reason, silent_ms if silent_ms >= self._peer.state.settings.suspicion_ms else 0)
         self.role_metrics.on_looking(self._replica.now_ms)
@@ -282,12 +307,15 @@ class EnsemblePeers:
     def _why_no_leader(self) -> str:
         if forks := self.fork_warnings():
             return "; ".join(forks)
+
         state = self._peer.state
-        leader, me = state.leader_id, self._config.server_id
+        leader = state.leader_id
+        me = self._config.server_id
         if leader is not None and leader != me and self.links.reaches(leader):
             if not state.is_catching_up and (problem := self.links.problem_with(leader)):
                 return f"server {leader} was elected leader, but this server cannot connect to it ({problem})"
             return f"server {leader} was elected leader, but has not synced this server yet"
+
         problems = {one: problem for one in sorted(state.voters - {me}) if (problem := self.links.problem_with(one))}
         if not problems:
             return "all voters can be reached, but they have not agreed on a leader"

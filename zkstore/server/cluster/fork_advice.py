@@ -1,7 +1,8 @@
-"""Tells an operator about a fork: what has happened, what each side holds alone, and what cures it.
+"""Tells an operator about a fork: what has happened, which writes only one side has, and how to resolve it.
 
-Both sides log a warning. A server names its `zkstore reset` command only if that can cost no write: it cannot serve,
-and a side that has a leader holds all its writes. In any other case the operator gets the means to choose.
+A *side* is a group of servers that have forked from this one in the same way. Both sides log a warning. A server
+advises `zkstore reset` only if no write can be lost by that: the server cannot serve, and a side with a leader has all
+of its writes. In any other case, the warning tells the operator how to compare the sides and choose one.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ _TIME_MS_MAX: Final = 1 << 47  # A datetime ends with the year 9999.
 def warnings(
     state: PeerState, foreign_ids: Mapping[int, bytes], directory: DataDirectory, *, ran_alone: bool
 ) -> list[str]:
-    """Return a line for each fork. `foreign_ids` has the ids of the other ensembles that members belong to."""
+    """Return a line for each fork. `foreign_ids` maps each member of another ensemble to that ensemble's id."""
     return [". ".join(_sentences(state, side, directory, ran_alone)) for side in _sides(state, foreign_ids)]
 
 
@@ -47,20 +48,26 @@ def counts(state: PeerState, foreign_ids: Mapping[int, bytes]) -> list[str]:
 
 
 def diff_source(state: PeerState, config: Config, directory: DataDirectory) -> tuple[str, ...]:
-    """Return how `zkstore diff` finds this server's tree, or nothing if that is too long for a handshake."""
+    """Return the arguments with which `zkstore diff` finds this server's tree: its address, or its directories.
+
+    The result is empty if they cannot be sent in a handshake.
+    """
     host, port = config.client_host, config.client_port
     if port is None:
         host, port = config.secure_client_host, config.secure_client_port
     if host in WILDCARDS and (line := state.own_line) is not None:
         host = line.addresses[0].host
+
     source: tuple[str, ...] = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}",)
     if state.role == LOOKING or not port or host in WILDCARDS:
         source = tuple(map(str, dict.fromkeys((directory.root, directory.log_root))))
+
     text = "".join(source)
     return source if text.isprintable() and len(text.encode()) <= _SOURCE_BYTES_MAX else ()
 
 
 def _sides(state: PeerState, foreign_ids: Mapping[int, bytes]) -> list[dict[int, ForkedPeer]]:
+    """Group the forked servers into sides. Each side is keyed by server id."""
     unheard = dict.fromkeys(foreign_ids, ForkedPeer(Fork(ForkKind.FOREIGN), None, state.running_ms))
     sides: dict[tuple[Fork, bytes | None], dict[int, ForkedPeer]] = defaultdict(dict)
     for server_id, forked in sorted({**unheard, **state.forked.by_id}.items()):
@@ -69,11 +76,12 @@ def _sides(state: PeerState, foreign_ids: Mapping[int, bytes]) -> list[dict[int,
 
 
 def _best_id(state: PeerState, side: dict[int, ForkedPeer]) -> int:
-    """Return the server that stands for a side."""
+    """Return the server that represents a side. Prefer one that serves, and then the one with the most own writes."""
     return max(side, key=lambda each: (_serves(state, side[each]), side[each].theirs or ()))
 
 
 def _count(state: PeerState, side: dict[int, ForkedPeer]) -> Iterator[str]:
+    """Yield a sentence about the writes that only one of the two sides has, if the other side has sent its lineage."""
     other = side[_best_id(state, side)]
     if other.lineage is not None:
         since = f"After zxid {other.shared_zxid:#x}" if other.shared_zxid else "With no txn known to be shared"
@@ -85,13 +93,16 @@ def _sentences(
     state: PeerState, side: dict[int, ForkedPeer], directory: DataDirectory, ran_alone: bool
 ) -> Iterator[str]:
     other_id = _best_id(state, side)
-    other, others, is_looking = side[other_id], servers_text(side), state.role == LOOKING
+    other = side[other_id]
+    others = servers_text(side)
+    is_looking = state.role == LOOKING
     yield f"the history of this server has forked from that of {others}, so they refuse each other"
     if ran_alone and is_looking and not other.fork.is_here:
         yield _STANDALONE.format("this server")
     else:
         yield _CAUSES[other.fork.kind].format("this server" if other.fork.is_here else others)
     yield from _count(state, side)
+
     is_prefix = other.fork == Fork(ForkKind.FORCED) and state.logged_zxid == other.shared_zxid
     if is_prefix and is_looking:
         yield "This server has no txn of its own, and follows the side that goes on"
@@ -106,6 +117,7 @@ def _sentences(
     if not is_looking and other.theirs == NO_WRITES:
         yield "This server goes on; the other side's log names the cure"
         return
+
     yield "This server waits with its data" if is_looking else "This server goes on"
     if other.lineage is not None:
         yield from _diff({state.settings.server_id: state.forked.source, other_id: other.lineage.source})
@@ -113,21 +125,29 @@ def _sentences(
 
 
 def _diff(sources: dict[int, tuple[str, ...]]) -> Iterator[str]:
+    """Yield the command that compares two servers' trees, given the `diff_source` of each."""
     first, second = sorted(sources.values(), key=lambda source: (-len(source), source))
-    if len(second) == 1 and first != second:  # Only A can have a log directory. The manual covers the rest.
-        words = [first[0], second[0], *(["--log-directory", first[1]] if first[1:] else [])]
-        directories = [server_id for server_id, source in sources.items() if source[0].startswith("/")]
-        where = f" on a machine that has the data of {servers_text(directories)}" if directories else ""
-        yield f"To compare the two, run `zkstore diff {' '.join(map(quote, words))}`{where}"
+    # `zkstore diff` takes a log directory only for its first argument. The manual covers the other cases.
+    if len(second) != 1 or first == second:
+        return
+
+    place, *log_directories = first
+    words = [place, *second]
+    if log_directories:
+        words += ["--log-directory", log_directories[0]]
+    directories = [server_id for server_id, source in sources.items() if source[0].startswith("/")]
+    where = f" on a machine that has the data of {servers_text(directories)}" if directories else ""
+    yield f"To compare the two, run `zkstore diff {' '.join(map(quote, words))}`{where}"
 
 
 def _serves(state: PeerState, other: ForkedPeer) -> bool:
-    lineage, is_heard = other.lineage, state.running_ms - other.heard_ms < MEMORY_MS
+    lineage = other.lineage
+    is_heard = state.running_ms - other.heard_ms < MEMORY_MS
     return is_heard and lineage is not None and bool(lineage.has_leader) and not lineage.is_waiting
 
 
 def _is_left_out(state: PeerState, side: dict[int, ForkedPeer]) -> bool:
-    """Return whether this server will take no write, however long the operator takes to read the advice."""
+    """Return whether this server will stay unable to accept writes, so that the advice to reset it stays safe."""
     if any(other.fork.kind is ForkKind.FORCED for other in side.values()):
         return any(other.theirs and state.forked.waits_for(other) for other in side.values())
     return (state.local_members or state.config).has_quorum(set(side))

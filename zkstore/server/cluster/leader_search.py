@@ -95,7 +95,8 @@ class LeaderSearch:
 
     async def _explain(self, failures: Sequence[Failure]) -> str:
         """Describe what was found at each address, followed by advice."""
-        found, advice = [], []
+        found = []
+        advice = []
         for failure in failures:
             table = _UNREACHABLE_ADVICE if failure.is_unreachable else _REJECTED_ADVICE
             usual = next((text for pattern, text in table if re.search(pattern, failure.reason)), "")
@@ -120,6 +121,7 @@ class LeaderSearch:
         """Probe the port until a response identifies it. Skip SASL and TLS if they are configured here."""
         if finding := _client_port(await _probe(dialler, b"srvr")) or _election_port(await _probe(dialler, _VOTE)):
             return finding
+
         login = QuorumAuth("", "", "").outgoing
         if self._config.login is None and (await _probe(dialler, login)).startswith(login[:8]):
             return (
@@ -127,6 +129,7 @@ class LeaderSearch:
                 "Set zkstore.observeUser and zkstore.observePassword to a DIGEST-MD5 user of its QuorumServer section;"
                 " ZooKeeper 3.9.6 accepts that only with zookeeper.fips-mode=false",
             )
+
         if self._certificates is None and re.match(rb"[\x15\x16]\x03", await _probe(dialler, _tls_hello())):
             return (
                 "it speaks TLS",
@@ -140,16 +143,19 @@ class LeaderSearch:
 
         They have no ids here, so they borrow the id of the first configured voter.
         """
-        configured = {address[:2] for member in self._config.others for address in member.addresses}
+        configured = {(each.host, each.peer_port) for member in self._config.others for each in member.addresses}
         try:
             named = members_in(self._replica.tree)
         except ConfigError:
             return []
+        if named is None:
+            return []
+
         number = self._config.others[0].server_id
         return [
             member._replace(server_id=number)
-            for member in (named.members if named is not None else ())
-            if member.is_voter and configured.isdisjoint(address[:2] for address in member.addresses)
+            for member in named.members
+            if member.is_voter and configured.isdisjoint((each.host, each.peer_port) for each in member.addresses)
         ]
 
     def _credentials(self, *, has_served: bool) -> QuorumCredentials:

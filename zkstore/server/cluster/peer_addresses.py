@@ -19,11 +19,13 @@ logger = logging.getLogger(__name__)
 
 
 def tell_peer(peer: Peer, links: PeerLinks) -> None:
-    """Tell the peer what the handshakes have shown, and the handshakes which ensemble the peer belongs to."""
-    state, admission = peer.state, links.admission
+    """Pass the peer's ensemble id to the links, and tell the peer which servers the links have found."""
+    state = peer.state
+    admission = links.admission
     # Until an epoch is adopted, the ensemble id may come from a failed leader, and must not lock out any peer.
     if state.ensemble_id is not None and (state.adopted_epoch > 0 or state.has_lost_data):
         admission.ensemble_id = state.ensemble_id
+
     possible = state.config.voters - links.missing - admission.foreign_ids.keys()
     peer.set_peers(possible=possible, established=links.elders, heard=links.heard)
     peer.set_foreign_peers(links.foreign_ids.keys())
@@ -32,8 +34,9 @@ def tell_peer(peer: Peer, links: PeerLinks) -> None:
 class PeerAddresses:
     """Keeps a server's links in line with its peer's configuration. Call `refresh` periodically.
 
-    `on_client_move` is called with this server's old and new line when its client addresses change. Once its lines no
-    longer apply, `on_members` is called with the members in effect, in the form that this server's files should have.
+    `on_client_move` is called with this server's old and new line when its client addresses change. Once a committed
+    membership has replaced this server's configured server.N lines, `on_members` is called with that membership, in the
+    form that this server's files should have.
     """
 
     def __init__(
@@ -51,40 +54,46 @@ class PeerAddresses:
         self._on_members = on_members
         self._memberships: tuple[Membership | None, ...] = ()
         self._line: ServerLine | None = None  # The last line that this server had.
-        self._listens_by: ServerLine | None = None  # The line to which its ports have moved.
+        self._listens_by: ServerLine | None = None  # The line at whose addresses this server listens.
         self._is_member = True
-        self._was_committed = False  # Whether a committed configuration lists it, and not just its own server lines.
+        self._was_committed = False  # Whether a committed membership, not just its own zoo.cfg, has listed this server.
         if config.lacks_routable_address:
             links.admission.learn_line = self._learn_own_line
 
     def refresh(self) -> None:
         """Dial the servers in the current configuration, and those in a pending one. Move this server's ports."""
         self._apply_members()
-        before, now = self._listens_by or self._line, self._line
+        before = self._listens_by or self._line
+        now = self._line
         if before is not None and now is not None and before != now:
             hosts = [host for host, _ in self._config.listen_addresses(now)]
             hosts += [each.host for each in (now.client, now.secure_client) if each is not None]
             if not network_interfaces.are_looked_up(hosts, self._config.other_hosts):
-                return  # All clients would wait for the name servers.
+                return  # Try again later, because a DNS lookup here would block all clients.
             self._move(before, now)
         self._listens_by = now
 
     def _apply_members(self) -> None:
-        state, admission = self._peer.state, self._links.admission
+        state = self._peer.state
+        admission = self._links.admission
         tell_peer(self._peer, self._links)
         memberships = (state.config, state.pending_config, state.local_members)
         if memberships == self._memberships or state.is_catching_up:
             return
         self._memberships = memberships
+
         if state.config.version and state.local_members is None:
             self._on_members(self._for_own_files(state.config))
         self._links.set_members(self._with_dialable_hosts(state.addresses))
         admission.ensemble_version = state.required_version
         admission.lines = self._lines(*memberships)
+
         if self._config.server_id in state.config.by_id:
-            self._is_member, self._was_committed = True, state.config.version > 0
+            self._is_member = True
+            self._was_committed = state.config.version > 0
         else:
             self._on_not_member()
+
         now = state.own_line
         if now is not None:
             admission.addresses = tuple((address.host, address.peer_port) for address in now.addresses)
@@ -93,9 +102,9 @@ class PeerAddresses:
     def _for_own_files(self, members: Membership) -> Membership:
         """Return the members for this server's files. If it cannot know its own address, its line stays as written."""
         config = self._config
-        return (
-            with_addresses(members, config.server_id, config.me.addresses) if config.lacks_routable_address else members
-        )
+        if config.lacks_routable_address:
+            return with_addresses(members, config.server_id, config.me.addresses)
+        return members
 
     def _learn_own_line(self, line: str) -> None:
         """Record the address at which another server says that it reaches this one."""
@@ -106,14 +115,11 @@ class PeerAddresses:
     def _with_dialable_hosts(self, addresses: Addresses) -> Addresses:
         """Return the peers' addresses, using this server's own lines where the committed ones cannot be dialled."""
         configured = {line.server_id: line for line in self._config.others if has_routable_address(line)}
-        return {
-            server_id: (
-                found
-                if server_id not in configured or any(is_routable(host) for host, _ in found)
-                else [(each.host, each.peer_port) for each in configured[server_id].addresses]
-            )
-            for server_id, found in addresses.items()
-        }
+        dialable = dict(addresses)
+        for server_id, found in addresses.items():
+            if server_id in configured and not any(is_routable(host) for host, _ in found):
+                dialable[server_id] = [(each.host, each.peer_port) for each in configured[server_id].addresses]
+        return dialable
 
     def _lines(self, *memberships: Membership | None) -> dict[int, tuple[PeerAddress, ...]]:
         """Return each server's addresses from the last of these memberships that lists it."""
@@ -124,7 +130,8 @@ class PeerAddresses:
             logger.warning(
                 "this server is not a member of the ensemble %s. It continues as a non-voting "
                 "learner until it is stopped or added%s",
-                *(("any more", " again") if self._was_committed else ("yet", "")),
+                "any more" if self._was_committed else "yet",
+                " again" if self._was_committed else "",
             )
         self._is_member = False
 

@@ -32,7 +32,7 @@ REPORT: Final = "limits"
 REFUSAL_S: Final = 3_600
 """How long a refusal lasts, unless the caller says otherwise."""
 _LIMITS_MAX: Final = 1_000
-_CONFIRMATION_S: Final = 3  # How long other servers get to say that a local session is theirs.
+_CONFIRMATION_S: Final = 3  # How long to wait for a server to confirm that it has ended a session.
 _POLL_S: Final = 0.02
 _ATTEMPTS_MAX: Final = 3
 _PARENT: Final = LIMITS.decode()
@@ -50,31 +50,33 @@ class _Call(Call):
     # --- the commands -----------------------------------------------------------------------------
 
     async def limits(self, _: Fields) -> Fields:
-        """List the rates and refusals in force. With `servers=all`, add what they have done on each member."""
+        """List the rates and refusals in force. With `servers=all`, add each member's counts for them."""
         fields: Fields = {"limits": [self._row(bucket.limit) for bucket in self._replica.limiter.buckets.values()]}
         if self._request.query.get("servers") == "all":
             fields["servers"] = await ensemble_reports.listed(self._view, REPORT, self._rights, {})
         return fields
 
     async def limit(self, given: Fields) -> Fields:
-        """Set a target's rate. The target need not exist yet, but the reply tells, because that may be a typo."""
+        """Set a target's rate. The target need not exist yet, but the reply points that out, since it may be a typo."""
         limit = client_limits.parse(Action.LIMIT, given, self.who)
         fields = await self._set(limit)
         is_missing = limit.target.kind is Kind.SUBTREE and limit.target.text.encode() not in self._replica.tree.records
         return {**fields, "is_missing": is_missing, "is_unmatched": self._is_unmatched(limit.target)}
 
     async def refuse(self, given: Fields) -> Fields:
-        """Refuse an address. A refusal that lasts longer stays, because only `lift` may let clients in sooner."""
+        """Refuse an address. An existing refusal that lasts longer is kept, because only `lift` may end one early."""
         return await self._set(client_limits.parse(Action.REFUSE, {"duration_s": REFUSAL_S, **given}, self.who))
 
     async def lift(self, given: Fields) -> Fields:
         """Remove a target's rate and its refusal, or one of them."""
-        target, actions = client_limits.parse_target(given.get("target")), [Action.LIMIT, Action.REFUSE]
+        target = client_limits.parse_target(given.get("target"))
+        actions = [Action.LIMIT, Action.REFUSE]
         if (action := given.get("action")) is not None:
             if action not in actions:
                 raise ValueError(f"action is {quoted(action)}; it has to be limit or refuse")
             actions = [Action(action)]
         self.subject = str(target)
+
         async with self._client() as client:
             lifted = [limit for limit in self._stored() if limit.target == target and limit.action in actions]
             if not lifted:
@@ -91,30 +93,37 @@ class _Call(Call):
             raise ValueError("session is missing; give its id, such as 0x100003a2b4c0007")
         order = client_limits.parse(Action.END, fields, self.who)
         self.subject = str(order.target)
-        replica, session_id = self._replica, parse_long(order.target.text)
+
+        replica = self._replica
+        session_id = parse_long(order.target.text)
         async with self._client() as client:
             self._require_session(order, client)
             is_global = session_id in replica.tree.sessions
             ephemerals = len(replica.tree.ephemerals.get(session_id, ()))
+
+            # The order is a znode, which the server that ends the session deletes.
             order = await self._store(client, order)
             with trio.move_on_after(_CONFIRMATION_S):
                 await _until(lambda: order.path not in replica.tree.records)
-            # Deleting an order that is gone would put a failure into the audit log.
-            is_ignored = order.path in replica.tree.records and await _delete_all(client, [order])
-            if is_ignored and (not is_global or session_id in replica.tree.sessions):
-                if not is_global:
-                    raise CommandError(404, f"no server has the {order.target}; it may have ended already")
+
+            is_ignored = False
+            if order.path in replica.tree.records:  # Deleting a missing znode would put a failure into the audit log.
+                is_ignored = await _delete_all(client, [order]) > 0
+            if is_ignored and not is_global:
+                raise CommandError(404, f"no server has the {order.target}; it may have ended already")
+            if is_ignored and session_id in replica.tree.sessions:
                 raise CommandError(503, "the session has not ended; a leader of an older release cannot end one")
             await _until(lambda: session_id not in replica.tree.sessions)
         return {"session": order.target.text, "ephemerals": ephemerals}
 
-    # --- their parts ------------------------------------------------------------------------------
+    # --- the steps of the commands ----------------------------------------------------------------
 
     async def _set(self, limit: ClientLimit) -> Fields:
         self.subject = str(limit).removeprefix(f"{limit.action} ")
         async with self._client() as client:
             if limit.target.kind is Kind.SESSION:
                 self._require_session(limit, client)
+
             stored = self._stored()
             replaced = [each for each in stored if (each.action, each.target) == (limit.action, limit.target)]
             for earlier in replaced:
@@ -122,6 +131,7 @@ class _Call(Call):
                     return {**self._result(earlier, []), "is_unchanged": True}
             if len(stored) - len(replaced) >= _LIMITS_MAX:
                 raise ValueError(f"there are {_LIMITS_MAX:,} limits already; lift some, or name a whole network")
+
             limit = await self._store(client, limit)
             await _delete_all(client, replaced)
             await _until(lambda: self._is_in_force(limit) or limit not in self._stored())
@@ -149,13 +159,18 @@ class _Call(Call):
             identities = {identity for client in clients for identity in client.identities}
             return all(f"{each.scheme}:{acls.user_name(each)}" != target.text for each in identities)
         if target.kind is Kind.ADDRESS:
-            networks = map(client_limits.network_of, {client.peer[0] for client in clients})
+            peers = (client.peer for client in clients)
+            networks = map(client_limits.network_of, {host for host, _ in peers})
             return not any(target.contains(Target(Kind.ADDRESS, str(each))) for each in networks if each)
         return False
 
     def _require_session(self, limit: ClientLimit, client: Client) -> None:
-        """Raise CommandError if the limit's session cannot exist. Only its own server knows a local session."""
-        replica, session_id = self._replica, parse_long(limit.target.text)
+        """Raise CommandError if the limit's session cannot exist.
+
+        With local sessions, an unknown id is accepted, because the session may be on another server.
+        """
+        replica = self._replica
+        session_id = parse_long(limit.target.text)
         is_known = session_id in replica.tree.sessions or session_id in replica.local_sessions
         if session_id == client.session_id or not (is_known or replica.settings.local_sessions):
             raise CommandError(404, f"there is no {limit.target}; it may have ended already")
@@ -175,7 +190,10 @@ class _Call(Call):
             yield client
 
     async def _store(self, client: Client, limit: ClientLimit) -> ClientLimit:
-        """Create a limit's znode. Anybody may have made its parent, or may replace that while it is empty."""
+        """Create a limit's znode, and return the limit as it is stored.
+
+        This may take several attempts: any client may have created the parent znode, or replace it while it is empty.
+        """
         for _ in range(_ATTEMPTS_MAX):
             path = f"{_PARENT}/{limit.action}-{secrets.token_hex(8)}".encode()
             with suppress(NoNodeError):
@@ -185,14 +203,16 @@ class _Call(Call):
                 except NoChildrenForEphemeralsError:
                     await client.delete(_PARENT)
                     continue
-                if client_limits.is_protected(tree := self._replica.tree):
+                tree = self._replica.tree
+                if client_limits.is_protected(tree):
                     if path in tree.records:
                         return client_limits.decode(path, tree.records[path])
                     return limit._replace(path=path, since_ms=self._replica.time_ms)  # Its session has ended already.
         raise CommandError(503, f"somebody keeps replacing {_PARENT}; close the ACL of /zookeeper")
 
     def _stored(self) -> list[ClientLimit]:
-        tree, found = self._replica.tree, []
+        tree = self._replica.tree
+        found = []
         for path in client_limits.stored_paths(tree):
             with suppress(ValueError):
                 found.append(client_limits.decode(path, tree.records[path]))
@@ -218,7 +238,7 @@ class _Call(Call):
 
 
 async def report(view: ServerView, rights: HttpRights, _: Mapping[str, str]) -> Fields:
-    """Return what each limit has done on this server. Raises NoAuthError."""
+    """Return the counts of each limit on this server. Raises NoAuthError."""
     if not rights.is_super:
         raise NoAuthError
     return {
@@ -233,7 +253,8 @@ async def _make_parent(client: Client) -> None:
     if await client.exists(_PARENT) is None:
         with suppress(NodeExistsError):
             await client.create(_PARENT, acl=SUPER_ACL)
-    if (await client.get_acl(_PARENT))[0] != SUPER_ACL:
+    acl, _ = await client.get_acl(_PARENT)
+    if acl != SUPER_ACL:
         await client.set_acl(_PARENT, SUPER_ACL)
 
 

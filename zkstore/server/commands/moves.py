@@ -1,6 +1,7 @@
 """The HTTP commands behind `zkstore lead` and `zkstore rebalance`.
 
-Any member takes them. It checks the caller's rights, audits the call, and passes an order on to the server concerned.
+Any member accepts these commands. It checks the caller's rights, audits the call, and passes an order on to the
+server that has to act.
 """
 
 from __future__ import annotations
@@ -33,15 +34,18 @@ class _Call(Call):
 
     async def hand_over(self, given: Fields) -> Fields:
         """Have the leader hand over, and return the next leader's id, or None if the election takes long."""
-        state, server_id = self._view.member.peer.state, _number(given, "server_id")
+        state = self._view.member.peer.state
+        server_id = _number(given, "server_id")
         self.subject = f"leadership to server {server_id}"
-        former_id, epoch = state.leader_id, state.epoch
+        former_id = state.leader_id
+        epoch = state.epoch
         if state.settings.is_standalone:
             raise CommandError(409, "this server runs standalone")
         if former_id is None:
             raise CommandError(503, "the ensemble has no leader")
         if server_id == former_id:
             return {"former_leader_id": former_id, "leader_id": former_id}
+
         await self._order(former_id, "hand_over", server_id=server_id)
         with trio.move_on_after(_ELECTION_S):
             while state.epoch == epoch or not self._view.is_serving() or self._view.is_read_only():
@@ -50,7 +54,7 @@ class _Call(Call):
         return {"former_leader_id": former_id, "leader_id": None}
 
     async def share(self, _: Fields) -> Fields:
-        """Count each member's connected sessions, and those of them that could move."""
+        """Count each member's connected sessions, and how many of them could move to another server."""
         return {"servers": await ensemble_reports.listed(self._view, "share", self._rights, {})}
 
     async def rebalance(self, given: Fields) -> Fields:
@@ -63,9 +67,9 @@ class _Call(Call):
         return result
 
     async def _order(self, to: int, name: str, **numbers: int) -> Fields:
-        result = await ensemble_reports.ask(
-            self._view, to, name, self._rights, {key: str(numbers[key]) for key in numbers}
-        )
+        """Have the server `to` carry out one of `ORDERS`, and return its result. Raises CommandError."""
+        parameters = {key: str(number) for key, number in numbers.items()}
+        result = await ensemble_reports.ask(self._view, to, name, self._rights, parameters)
         if "trouble" in result:
             raise CommandError(503, f"server {to} {result['trouble']}")
         if "refusal" in result:
@@ -78,13 +82,16 @@ class _Call(Call):
 
 async def _hand_over(view: ServerView, rights: HttpRights, order: Mapping[str, str]) -> Fields:
     _check(rights)
-    state, server_id = view.member.peer.state, int(order["server_id"])
+    state = view.member.peer.state
+    server_id = int(order["server_id"])
     if reason := _obstacle(state, server_id):
         return {"refusal": reason}
+
     logger.info("handing the leadership to server %d, as an operator has asked", server_id)
     epoch = state.epoch
     view.member.offer_leadership(server_id)
     view.port.settle()
+
     while state.is_handing_over:
         await trio.sleep(_POLL_S)
     if state.role == LEADING and state.epoch == epoch:
@@ -99,12 +106,14 @@ async def _share(view: ServerView, rights: HttpRights, _: Mapping[str, str]) -> 
 
 async def _rebalance(view: ServerView, rights: HttpRights, order: Mapping[str, str]) -> Fields:
     _check(rights)
-    if "trouble" in (counts := _counts(view)):
+    counts = _counts(view)
+    if "trouble" in counts:
         return counts
     view.rebalancing.set_share(int(order["share"]))
     closed = view.rebalancing.close_surplus(int(order["close_max"]))
     view.port.settle()
-    return {**_counts(view), "closed": closed, "resumed": counts["resumed"]}  # The new share has reset that count.
+    # `set_share` has reset the count of resumed sessions, so report the count from before.
+    return {**_counts(view), "closed": closed, "resumed": counts["resumed"]}
 
 
 def _check(rights: HttpRights) -> None:
@@ -113,7 +122,8 @@ def _check(rights: HttpRights) -> None:
 
 
 def _counts(view: ServerView) -> Fields:
-    config, rebalancing = view.config(), view.rebalancing
+    config = view.config()
+    rebalancing = view.rebalancing
     port = {"client_port": config.client_port or config.secure_client_port}
     if not view.is_serving() or view.is_read_only():
         return {**port, "trouble": "has no leader"}
@@ -129,7 +139,7 @@ def _number(given: Fields, name: str) -> int:
 
 
 def _obstacle(state: PeerState, server_id: int) -> str:
-    """Return why this server cannot hand over to that one now, or ""."""
+    """Return why this server cannot hand the leadership to `server_id` now, or ""."""
     if state.role != LEADING:
         return f"server {state.settings.server_id} leads no longer; try again"
     if state.is_handing_over:
@@ -140,6 +150,7 @@ def _obstacle(state: PeerState, server_id: int) -> str:
         return f"server {server_id} is an observer, and cannot lead"
     if not state.config.weight(server_id):
         return f"server {server_id} has the weight 0, and cannot lead"
+
     learner = next((each for each in state.learners() if each.server_id == server_id), None)
     if learner is None:
         return f"server {server_id} is not connected to the leader"

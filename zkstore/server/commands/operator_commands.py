@@ -34,10 +34,12 @@ class CommandError(ZkStoreError):
 
 
 class Call:
-    """One call of a command. `subject` describes it for the audit log, as far as it has been understood."""
+    """One call of a command. `subject` describes the call for the audit log, and is None until its body is parsed."""
 
     def __init__(self, view: ServerView, request: Request, rights: HttpRights) -> None:
-        self._view, self._request, self._rights = view, request, rights
+        self._view = view
+        self._request = request
+        self._rights = rights
         self._replica = view.member.replica
         self.user = rights.user
         self.who = f"{self.user} at {request.address}"
@@ -45,17 +47,19 @@ class Call:
 
     def explain(self, error: Exception) -> str:
         """Return what the caller is told about an error that has interrupted the command."""
-        return f"this may not have taken effect ({str(error) or f'no result within {TIMEOUT_S} s'}); try again"
+        reason = str(error) or f"no result within {TIMEOUT_S} s"
+        return f"this may not have taken effect ({reason}); try again"
 
 
 class Command(NamedTuple):
     """One command.
 
     Attributes:
-        kind, perform: the class of its calls, and the method of that class which runs it.
-        fields: those that its JSON body may have.
-        operation: its name in the audit log. Without one, it changes nothing and is a GET.
-        needs_leader: whether it can change something only while the server serves clients.
+        kind: the class that represents a call of this command.
+        perform: the method of that class which runs the command.
+        fields: the field names that the JSON body may have.
+        operation: the command's name in the audit log. A command without this name changes nothing, and uses GET.
+        needs_leader: whether the command can make its change only while the server serves clients.
     """
 
     name: str
@@ -72,7 +76,8 @@ class Command(NamedTuple):
 
     async def run(self, view: ServerView, request: Request, rights: HttpRights) -> Mapping[str, object]:
         """Return the fields of the response. Raises NoAuthError, CommandError and HttpError."""
-        call, has_failed = self.kind(view, request, rights), True
+        call = self.kind(view, request, rights)
+        has_failed = True
         try:
             if not rights.is_super:
                 raise NoAuthError
@@ -106,6 +111,7 @@ class Command(NamedTuple):
             if body.strip() not in (b"", b"{}"):
                 raise ValueError("this command takes no body")
             return {}
+
         given = None
         with suppress(ValueError):
             given = json_text.parsed(body)

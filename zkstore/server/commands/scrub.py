@@ -9,12 +9,12 @@ from zkstore.server.commands.operator_commands import Call, Command, Fields
 
 class _Call(Call):
     async def scrub(self, given: Fields) -> Fields:
-        """Ask for a scrub. It is over when `ended` has reached its `number`."""
+        """Request a scrub, and return its `number`. The scrub is over when `ended` in the status reaches it."""
         self.subject = "all files"
         return {"number": self._view.warnings.scrubs.request(), **await self.status(given)}
 
     async def status(self, _: Fields) -> Fields:
-        """Tell how far the scrubs are, and what they have found since the server started."""
+        """Return the progress of the scrubs, and the damage that they have found since the server started."""
         status = self._view.warnings.scrubs
         return {
             "begun": status.begun,

@@ -62,18 +62,23 @@ class MirrorCatchUp:
                 feed = await self._receiver.receive()
             if self._is_stale or waiting.cancelled_caught:
                 self._close()
-            if not waiting.cancelled_caught and feed.is_open and (gap := feed.gap) is not None:
-                await self._await_log(gap.end_zxid)
-                piece = await trio.to_thread.run_sync(self._piece, gap, abandon_on_cancel=True)
-                self._replica.mirrors.on_gap_read(feed, piece)
-                self._settle()
-                if piece is None:
-                    await trio.sleep(_AFTER_REFUSAL_S)
+            if not waiting.cancelled_caught and feed.is_open and feed.gap is not None:
+                await self._serve(feed, feed.gap)
+
+    async def _serve(self, feed: MirrorStream, gap: Gap) -> None:
+        await self._await_log(gap.end_zxid)
+        piece = await trio.to_thread.run_sync(self._piece, gap, abandon_on_cancel=True)
+        self._replica.mirrors.on_gap_read(feed, piece)
+        self._settle()
+        if piece is None:
+            await trio.sleep(_AFTER_REFUSAL_S)
 
     def _close(self) -> None:
-        opened, self._open, self._is_stale = self._open, None, False
+        opened, self._open = self._open, None
+        self._is_stale = False
         if opened is not None:
-            opened[0].close()
+            files, _ = opened
+            files.close()
 
     def _piece(self, gap: Gap) -> Piece | None:
         try:
@@ -98,7 +103,9 @@ class MirrorCatchUp:
         if self._open is None:
             files = HistoryFiles(*self._directories, memory.guard, stays_open=True, on_damage=self._on_damage)
             self._open = files, mirror_replay.AclHistory(files)
-        self._open[0].close_replaced()
+        files, acl_history = self._open
+        files.close_replaced()
+
         replica = self._replica
         access = HistoryAccess(gap.identities, replica.settings.skip_acl, replica.settings.sasl_any_user)
-        return mirror_replay.next_piece(*self._open, gap, access, lambda path: replica.tree.records.get(path))
+        return mirror_replay.next_piece(files, acl_history, gap, access, lambda path: replica.tree.records.get(path))

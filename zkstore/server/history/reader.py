@@ -126,7 +126,8 @@ class HistoryReader:
         return view
 
     def _zxid(self, query: HistoryQuery) -> int:
-        zxid, end = query.request.zxid, query.end_zxid
+        zxid = query.request.zxid
+        end = query.end_zxid
         return end if zxid == NEWEST else tree_at.check_in_history(zxid, end)
 
     # --- one handler for each kind of request -----------------------------------------------------
@@ -158,11 +159,14 @@ class HistoryReader:
         return then[: records_.image_end(then)]
 
     def _children(self, query: HistoryQuery) -> tuple[bytes, list[bytes], bool]:
-        view, path = self._view(query), query.request.path or ROOT
+        """Return the znode's image, the next names of its children, and whether more names follow."""
+        view = self._view(query)
+        path = query.request.path or ROOT
         image = self._image(query, view)
         names: list[bytes] = []
         # The znode's own data may fill a whole frame, so always leave space for some names.
-        size, size_max = 0, max(query.reply_bytes - len(image), query.reply_bytes // 4)
+        size = 0
+        size_max = max(query.reply_bytes - len(image), query.reply_bytes // 4)
         for name, _ in view.children(path, query.request.after):
             if not query.access.may_list_child(view.zxid, self._live_record(join(path, name))):
                 continue  # Filter before checking the size, so that "more follows" cannot reveal a hidden child.
@@ -173,11 +177,14 @@ class HistoryReader:
         return image, names, False
 
     def _slice(self, query: HistoryQuery) -> dict[str, Any]:
-        view, access = self._view(query), query.access
+        view = self._view(query)
+        access = query.access
         if not self._copy_check.may_copy_all(access, view, query.end_zxid):
             raise errors.NoAuthError(ROOT)
+
         rows: list[tuple[bytes, bytes]] = []
-        size, is_last = 0, True
+        size = 0
+        is_last = True
         for path, record in view.znodes(after=query.request.after):
             if size > query.reply_bytes:
                 is_last = False
@@ -187,6 +194,7 @@ class HistoryReader:
             rows.append((path, record))
             size += len(path) + len(record) + 10
         self._store.check_intact(view)
+
         found: dict[str, Any] = {"zxid": view.zxid, "rows": rows, "is_last": is_last}
         if query.request.after is None:
             sessions = view.sessions
@@ -196,6 +204,7 @@ class HistoryReader:
         return found
 
     def _segments(self, query: HistoryQuery) -> tuple[list[bytes], bool]:
+        """Return the next segments, and whether they are the last ones."""
         if not query.access.is_super:
             raise errors.NoAuthError(ROOT)  # Segments contain session passwords.
         found: list[bytes] = []
@@ -214,14 +223,18 @@ class HistoryReader:
         self._record_backup()
 
     def _events(self, query: HistoryQuery) -> tuple[list[walk.Event], int, int]:
-        after, end, access = query.request.zxid, query.end_zxid, query.access
+        after = query.request.zxid
+        end = query.end_zxid
+        access = query.access
         root = query.request.path or ROOT
-        hearing = None
+        event_filter = None
         if not access.is_super:
             access.check_readable(root, self._live_record(root))
-            hearing = walk.ForwardEventFilter(access, root, self._live_record, lambda path: self._view(query).get(path))
+            event_filter = walk.ForwardEventFilter(
+                access, root, self._live_record, lambda path: self._view(query).get(path)
+            )
         segments = self._store.segments(after, end)
-        return walk.events(segments, after, end, root, hearing, query.reply_bytes)
+        return walk.events(segments, after, end, root, event_filter, query.reply_bytes)
 
 
 def _sessions_for(

@@ -103,6 +103,7 @@ class HistoryService:
         while True:
             with trio.move_on_after(idle_s) as waiting:
                 lookup, end_zxid = await self._receiver.receive()
+
             try:
                 for module in _READER_MODULES:
                     await late_imports.load(module)
@@ -111,6 +112,7 @@ class HistoryService:
                 lookup.reply(errors.SystemFailureError.code, b"")
                 self._settle()
                 continue
+
             if self._is_stale or waiting.cancelled_caught:
                 self._is_stale = False
                 self._reader.close()

@@ -1,4 +1,4 @@
-"""Merges the servers' reports of load (`load_report`) into one of the ensemble, for `zkstore top` and the web UI."""
+"""Merges the servers' load reports (`load_report`) into one for the ensemble, for `zkstore top` and the web UI."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ USAGE: Final = ("work_ms", "requests", "bytes", "events", "watches")
 """The figures of a client or a path, which add up across servers."""
 
 _BUSY_REQUESTS: Final = 1_000
-_BUSY_WORK_MS: Final = 100  # in a second, so a tenth of a server
+_BUSY_WORK_MS: Final = 100  # per second, which is a tenth of a server's time
 _SUMS: Final = (*USAGE, "writes", "slow_requests", "outstanding", "connections")
 _OF_SERVER: Final = ("server_id", "mode", "duration_ms", "shows_paths", "slow_ms")
 
@@ -26,12 +26,15 @@ def merged(reports: Mapping[str, Row], minute_ms: int | None) -> Row:
     minutes: dict[int, list[Row]] = {}
     for minute in rows("minutes"):
         minutes.setdefault(minute["time_ms"], []).append(minute)
+
     warnings: dict[str, list[str]] = {}
     for warning in rows("warnings"):
         warnings.setdefault(warning["message"], []).append(warning["server"])
+
     paths = grouped(rows("paths"), lambda row: row["pattern"])
     for path in paths:
         del path["server"]
+
     clients = sorted(rows("clients"), key=_work, reverse=True)
     total = _total([report["total"] for report in answered.values()])
     return {
@@ -52,13 +55,16 @@ def merged(reports: Mapping[str, Row], minute_ms: int | None) -> Row:
 
 
 def grouped(rows: Iterable[Row], key: Callable[[Row], Hashable]) -> list[Row]:
-    """Add up the rows that have the same key, busiest first. Their other fields are those of the busiest one."""
+    """Add up the rows that have the same key, and return the sums, busiest first.
+
+    A sum takes its other fields from the busiest of its rows.
+    """
     groups: dict[Hashable, Row] = {}
     for row in sorted(rows, key=_work, reverse=True):
         group = groups.setdefault(key(row), {**row, **dict.fromkeys(USAGE, 0)})
         for name in USAGE:
             group[name] = round(group[name] + row[name], 4)
-        # One znode stands for its pattern only if no server has seen much load on others.
+        # Show the pattern instead of one znode if a fifth of the work so far falls on another znode.
         if "pattern" in row and row["path"] != group["path"] and 5 * row["work_ms"] >= group["work_ms"]:
             group["path"] = row["pattern"]
     return sorted(groups.values(), key=_work, reverse=True)
@@ -73,19 +79,30 @@ def _total(of_servers: Sequence[Row]) -> Row:
 def _busiest(of_servers: Sequence[Row]) -> Row | None:
     clients = ({**row["busiest"], "server": row["server"]} for row in of_servers if row["busiest"])
     busiest = max(clients, key=_work, default=None)
-    return busiest and {**busiest, "is_busy": _is_busy(busiest)}
+    if busiest is None:
+        return None
+    return {**busiest, "is_busy": _is_busy(busiest)}
 
 
 def _is_busy(client: Row) -> bool:
-    """On an idle server, even a client with a large share is not worth a notice."""
+    """Return whether a client is busy in absolute terms. A large share of an idle server is not worth a notice."""
     return client["kind"] != "others" and (client["requests"] >= _BUSY_REQUESTS or _work(client) >= _BUSY_WORK_MS)
 
 
 def _standout(clients: Sequence[Row], total: Row) -> Row | None:
-    """Return the first of the sorted clients if it is busy, and at most two others come near it."""
+    """Return the busiest of the sorted clients if it stands out.
+
+    It must be busy, cause a twentieth of all work, and cause three times as much as the fourth busiest client.
+    """
     ranked = [client for client in clients if client["kind"] != "others"]
-    least_ms = max([_work(total) / 20, *(3 * _work(fourth) for fourth in ranked[3:4])])
-    return ranked[0] if ranked and _is_busy(ranked[0]) and _work(ranked[0]) >= least_ms else None
+    if not ranked:
+        return None
+
+    least_ms = _work(total) / 20
+    if len(ranked) >= 4:
+        least_ms = max(least_ms, 3 * _work(ranked[3]))
+    busiest = ranked[0]
+    return busiest if _is_busy(busiest) and _work(busiest) >= least_ms else None
 
 
 def _server(name: str, report: Row) -> Row:

@@ -15,7 +15,7 @@ from zkstore.server.config.config import Config
 logger = logging.getLogger("zkstore.server.load_monitor")  # Released configurations name it.
 
 LINE_EVERY_MS: Final = 10_000
-"""The log gets one line for each cause in this time."""
+"""The minimum time between two log lines about slow requests with the same cause."""
 
 
 class LoadMonitor:
@@ -29,7 +29,8 @@ class LoadMonitor:
 
     def tick(self) -> None:
         """Run the periodic work."""
-        replica, before_s = self._replica, self._cpu_s
+        replica = self._replica
+        before_s = self._cpu_s
         self._cpu_s = time.process_time()
         for entry in replica.load.tick(replica.role.outstanding_count, self._cpu_s - before_s):
             if replica.now_ms >= self._quiet_until_ms[entry.cause]:

@@ -1,8 +1,8 @@
 """A server's load and slow log as JSON, for the admin command `top` and the web UI. `manual/load.md` has the fields.
 
-A pattern stands for many znodes, and some of them are long deleted. So no ACL can decide who may see one. Instead, a
-caller sees paths only if it may read every znode that this server has held since it started. The same rule
-applies separately to /zookeeper, so that the servers' own protected znodes hide no other path.
+A path pattern stands for many znodes, some of them long deleted, so no single ACL can decide who may see it. Instead, a
+caller sees paths only if it may read every znode that this server has held since it started. The same rule applies
+separately to /zookeeper, so that the servers' own protected znodes do not hide all other paths.
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str])
     minute = query.get("minute")
     check_minute(minute)
     minute_ms = None if minute is None else int(minute) - int(minute) % MINUTE_MS
-    config, replica = view.config(), view.member.replica
+    config = view.config()
+    replica = view.member.replica
     about_server = {
         "server_id": replica.settings.server_id,
         "mode": view.overview().mode if view.is_serving() else "not serving",
@@ -70,20 +71,27 @@ class _Report:
     def __init__(self, view: ServerView, rights: HttpRights) -> None:
         self._replica = view.member.replica
         load = self._replica.load
-        self._recent, self._minutes, self._latest_slow = load.recent, load.minutes, list(load.slow.latest)
+        self._recent = load.recent
+        self._minutes = load.minutes
+        self._latest_slow = list(load.slow.latest)
         self._refold = load.patterns.refold
         self._shows_paths = rights.could_read_every_znode
         self._shows_reserved = rights.could_read_reserved_znodes
         self._shows_identities = rights.is_trusted
 
     def fields(self, minute_ms: int | None) -> Fields:
-        periods, slow = self._recent, self._latest_slow
+        periods = self._recent
+        slow = self._latest_slow
         if minute_ms is not None:
             chosen = [minute for minute in self._minutes if minute.period.time_ms == minute_ms]
-            periods, slow = tuple(each.period for each in chosen), [one for each in chosen for one in each.slowest]
+            periods = tuple(each.period for each in chosen)
+            slow = [one for each in chosen for one in each.slowest]
+
         whole = Period(0)
         for period in periods:
-            list(whole.merge(period))
+            for _ in whole.merge(period):  # The merge runs in steps, but a thread need not pause between them.
+                pass
+
         rows = _ranked(whole.clients.rows)
         return {
             "duration_ms": whole.duration_ms,
@@ -103,7 +111,8 @@ class _Report:
         return connection is not None and self._replica.limiter.is_delaying(connection, self._replica.now_ms)
 
     def _minute(self, period: Period) -> Fields:
-        named = [row for row in _ranked(period.clients.rows) if row[0].session_id != OTHER_SESSIONS]
+        ranked = _ranked(period.clients.rows)
+        named = [(client, usage) for client, usage in ranked if client.session_id != OTHER_SESSIONS]
         return {
             "time_ms": period.time_ms,
             "duration_ms": period.duration_ms,
@@ -115,15 +124,19 @@ class _Report:
         listed = period.clients.rows.copy()
         targets: defaultdict[Client, list[tuple[Target, Usage]]] = defaultdict(list)
         for (client, target), usage in period.senders.rows.copy().items():
-            # A sample has its session's id, even if the session later turns out to have no row of its own.
+            # A sample names its session, even if that session later gets no row of its own. It then belongs to the row
+            # for the client's short sessions, or else to the row for its address.
             candidates = (client, Client(client.host, client.identity, SHORT_SESSIONS))
-            targets[next(filter(listed.__contains__, candidates), client.at_address())].append((target, usage))
+            owner = next((each for each in candidates if each in listed), client.at_address())
+            targets[owner].append((target, usage))
+
         for client, usage in rows:
-            # Those may also be samples of long sessions that had no room. Then they say nothing of the short ones.
-            if client.session_id == SHORT_SESSIONS and sum(_score(each) for _, each in targets[client]) > 3 * _score(
-                usage
-            ):
-                del targets[client]
+            # If the samples show far more work than the short sessions did, they come from long sessions without a row.
+            if client.session_id == SHORT_SESSIONS:
+                sampled = sum(_score(each) for _, each in targets[client])
+                if sampled > 3 * _score(usage):
+                    del targets[client]
+
         return [
             {**self._client(client), **self._favourite(targets[client]), **per_second(usage, period.duration_ms)}
             for client, usage in rows
@@ -145,11 +158,13 @@ class _Report:
         if not groups:
             return {"operation": None, "path": None}
         pattern = max(groups, key=lambda each: sum(_score(usage) for _, usage in groups[each]))
+
         operations: defaultdict[str, float] = defaultdict(float)
         paths: defaultdict[bytes, float] = defaultdict(float)
         for target, usage in groups[pattern]:
             operations[target.operation] += _score(usage)
             paths[target.path] += _score(usage)
+
         path = _largest(paths)
         is_dominant = bool(path) and paths[path] >= _DOMINANT_SHARE * sum(paths.values())
         return {"operation": _largest(operations) or None, "path": self._path(path if is_dominant else pattern)}
@@ -165,7 +180,10 @@ class _Report:
         for (client, target), usage in period.senders.rows.items():
             if client.host:
                 senders[self._refold(target.pattern)][client] += _score(usage)
-        groups = self._by_pattern(row for row in period.paths.rows.items() if self._shows(row[0].pattern))
+
+        shown = ((target, usage) for target, usage in period.paths.rows.items() if self._shows(target.pattern))
+        groups = self._by_pattern(shown)
+        totals = {pattern: _sum(usage for _, usage in rows) for pattern, rows in groups.items()}
         return [
             {
                 "pattern": self._path(pattern),
@@ -173,7 +191,7 @@ class _Report:
                 "client": _address(_largest(senders[pattern])) if pattern in senders else None,
                 **per_second(usage, period.duration_ms),
             }
-            for pattern, usage in _ranked({key: _sum(usage for _, usage in rows) for key, rows in groups.items()})
+            for pattern, usage in _ranked(totals)
         ]
 
     def _slow(self, entry: SlowRequest) -> Fields:
@@ -210,7 +228,9 @@ def _total(period: Period) -> Fields:
 
 
 def _address(client: Client) -> str | None:
-    return host_and_port(client.host, client.port) if client.port else client.host or None
+    if client.port:
+        return host_and_port(client.host, client.port)
+    return client.host or None
 
 
 def _sum(usages: Iterable[Usage]) -> Usage:
@@ -218,7 +238,7 @@ def _sum(usages: Iterable[Usage]) -> Usage:
 
 
 def _score(usage: Usage) -> float:
-    """Return the work, in which events and watches only break ties."""
+    """Return the number by which rows are ranked: their work. Events and watches only break ties."""
     work_ms, _, _, events, watches = usage
     return work_ms + (events + watches) * 1e-9
 

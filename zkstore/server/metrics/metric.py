@@ -161,14 +161,16 @@ def quotas_in_use(tree: Tree) -> dict[str, QuotaStats]:
     by_name: dict[str, QuotaStats] = {}
     for path in islice(tree.quotas, _QUOTAS_MAX):
         name = path[1:].partition(b"/")[0].decode("utf-8", "replace")
-        most, used = quotas.limits(tree, path), quotas.usage(tree, path) or quotas.Quota()
-        stats = (
-            used.znodes,
-            most.znodes if most.znodes_hard < 0 else most.znodes_hard,
-            used.data_bytes,
-            most.data_bytes if most.data_bytes_hard < 0 else most.data_bytes_hard,
+        limit = quotas.limits(tree, path)
+        used = quotas.usage(tree, path) or quotas.Quota()
+        stats = QuotaStats(
+            znodes=used.znodes,
+            znodes_max=limit.znodes if limit.znodes_hard < 0 else limit.znodes_hard,
+            bytes=used.data_bytes,
+            bytes_max=limit.data_bytes if limit.data_bytes_hard < 0 else limit.data_bytes_hard,
         )
-        by_name[name] = QuotaStats(*map(_add_quotas, stats, by_name.get(name, (-1,) * len(stats))))
+        earlier = by_name.get(name, QuotaStats(-1, -1, -1, -1))
+        by_name[name] = QuotaStats(*map(_add_quotas, stats, earlier))
     return by_name
 
 

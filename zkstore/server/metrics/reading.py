@@ -50,7 +50,7 @@ def for_prometheus(view: ServerView) -> list[Reading]:
 
 
 def for_mntr(view: ServerView) -> dict[str, str | int | float]:
-    """Return all metrics by name, without the `zk_` prefix. Those that name znodes are omitted: mntr is public."""
+    """Return all metrics by name, without the `zk_` prefix. mntr is public, so metrics that name znodes are omitted."""
     server = Scrape(view)
     mode = server.overview.mode
     stats: dict[str, str | int | float] = {"version": ZOOKEEPER_VERSION, "server_state": mode}
@@ -58,6 +58,7 @@ def for_mntr(view: ServerView) -> dict[str, str | int | float]:
         stats["peer_state"] = f"{_PEER_STATES[mode]} - broadcast"
         if mode == "observer":
             stats["observer_master_id"] = server.ensemble.leader_id
+
     for name, number in _placed_lines(server, 1):
         stats.setdefault(name, number)
     for metric, values in measured(server, (metric for metric in _ALL if not metric.names_znodes)):
@@ -106,6 +107,7 @@ def _lines(metric: Metric, values: Mapping[str, Value], now_ms: int) -> Iterator
         if not isinstance(value, Summary):
             yield name, value
             continue
+
         average = value.sum / value.count if value.count else 0.0
         yield f"avg_{name}", round(average / metric.divisor, 4)
         yield f"min_{name}", int(value.min / metric.divisor)

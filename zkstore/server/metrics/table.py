@@ -43,6 +43,11 @@ from zkstore.storage.disk_space import DiskSpace
 
 _DIGEST_MASK: Final = (1 << 48) - 1  # A float represents 48 bits exactly, and that is enough to rule out collisions.
 
+# The positions in `RoleMetrics.proposal_bytes`.
+_LAST, _SMALLEST, _LARGEST = range(3)
+
+# The reasons why some of ZooKeeper's metrics are always 0 here.
+
 _STAGES: Final = "requests do not queue between stages"
 _WATCHERS: Final = "the watches of a closed connection are removed at once"
 _CACHE: Final = "znodes are stored ready to send, so there is no cache"
@@ -149,7 +154,8 @@ def _disks(server: Scrape) -> Mapping[str, DiskSpace]:
     return server.view.warnings.disks.spaces()
 
 
-_OWN_FAULTS: Final = [kind for kind in FaultKind if kind is not FaultKind.ACCESS]  # That takes the other members.
+_OWN_FAULTS: Final = [kind for kind in FaultKind if kind is not FaultKind.ACCESS]
+"""The faults that a server can find alone. For ACCESS, it would have to ask the other members."""
 
 
 def _faults(server: Scrape) -> Mapping[str, Value]:
@@ -588,9 +594,9 @@ MNTR_LINES: Final = (
     _line(53, "history_oldest_time", lambda server: server.history.oldest_ms),
     _line(54, "history_seconds", _history_seconds),
     # An ensemble's leader reports the same sizes as srvr, not those of the rows above.
-    _line(58, "last_proposal_size", _sent_proposal(0)),
-    _line(59, "min_proposal_size", _sent_proposal(1)),
-    _line(60, "max_proposal_size", _sent_proposal(2)),
+    _line(58, "last_proposal_size", _sent_proposal(_LAST)),
+    _line(59, "min_proposal_size", _sent_proposal(_SMALLEST)),
+    _line(60, "max_proposal_size", _sent_proposal(_LARGEST)),
 )
 """Exported only in mntr, the `monitor` command and the web UI."""
 # fmt: on

@@ -56,7 +56,7 @@ def connections_bound() -> int:
 def _http_bounds(limit: int) -> HttpBounds:
     """Return bounds that add up to about an eighth of the limit."""
     most = min(max(limit // 16, _HTTP_CONNECTIONS_MIN), _HTTP_CONNECTIONS_MAX)
-    return HttpBounds(most, most // 2, most // 4)
+    return HttpBounds(admin_connections=most, metrics_connections=most // 2, sessions=most // 4)
 
 
 def _limit() -> int:

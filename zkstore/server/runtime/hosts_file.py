@@ -1,9 +1,10 @@
-"""The file `last-hosts` in a data directory, by which a member that starts without name servers finds the others.
+"""The file `last-hosts` in a data directory. It lets a member find the other members if DNS is down at its start.
 
     zk2.example 10.0.0.2 10.0.0.1
 
-A line has a name, one of its last good addresses, and the address from which this machine reached that. It counts only
-while the latter holds, because a copy of the directory on another machine must not dial the original's peers.
+A line has a host name, one of that host's last good addresses, and the local address from which this machine reached
+it. A line is used only if that local address is still the same, because a copy of the directory on another machine must
+not dial the original's peers.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ NAME: Final = "last-hosts"
 
 
 def load(data_dir: Path) -> None:
-    """Give the stored addresses to the resolver. What cannot be read is skipped."""
+    """Give the stored addresses to the resolver. An unreadable file or line is skipped."""
     answers: dict[str, list[str]] = {}
     with suppress(OSError):
         for line in (data_dir / NAME).read_text(encoding="utf-8", errors="replace").splitlines():
@@ -54,7 +55,7 @@ async def keep_current(data_dir: Path) -> None:
 
 
 def _write(path: Path, answers: Mapping[str, Sequence[str]]) -> None:
-    names = sorted(host for host in answers if host.split() == [host])
+    names = sorted(host for host in answers if host.split() == [host])  # A name with whitespace would break its line.
     lines = [f"{host} {ip} {source}\n" for host in names for ip in answers[host] if (source := _source_for(ip))]
     try:
         replace_file(path, "".join(lines).encode())

@@ -2,7 +2,7 @@
 
 At its start, a server reads the files that it may still need into memory, which takes far less time and memory than
 importing them. A late import of zkstore then opens no file. Libraries still come from the disk, with the descriptors
-that `descriptors` reserves. So does a zkstore that is installed as a zip file, or without its sources.
+that `descriptors` reserves. zkstore itself does too, if it is installed as a zip file or without its sources.
 """
 
 from __future__ import annotations
@@ -48,9 +48,9 @@ def pin_release() -> None:
 
 
 async def load(name: str) -> ModuleType:
-    """Import a module with many imports of its own. A thread does that, so that clients need not wait.
+    """Import a large module in a thread, so that clients need not wait.
 
-    Raises ImportError, also if a library fails in another way because it no longer fits those that are loaded.
+    Any failure becomes an ImportError, since an upgraded library that does not fit the loaded ones can raise anything.
     """
     if name not in _loaded:  # `sys.modules` also lists a module that another thread is still importing.
         try:
@@ -66,7 +66,7 @@ def static_file(name: str) -> bytes:
 
 
 class _PinnedLoader(SourceFileLoader):
-    """Shows Python's own loader the files of one module as they were at the start."""
+    """A loader that serves one module's files from memory, as they were when the server started."""
 
     def __init__(self, name: str, path: str) -> None:
         super().__init__(name, path)
@@ -75,6 +75,7 @@ class _PinnedLoader(SourceFileLoader):
         cache = cache_from_source(path)
         with suppress(OSError):
             self._files[cache] = _read(cache)
+
         current = _PYC_HEADER.pack(MAGIC_NUMBER, int(self._stats["mtime"]) & 0xFFFFFFFF, self._stats["size"])
         if not self._files.get(cache, b"").startswith(current):
             self._files[path] = _read(path)

@@ -29,7 +29,7 @@ _PRIORITIES: Final = {"DEBUG": 7, "INFO": _INFO, "WARNING": 4, "ERROR": 3, "CRIT
 
 
 class Lines(tuple[str, ...]):
-    """Many messages in one record, each of which gets a line of its own. A record for each costs much more."""
+    """Many messages in one log record, each printed on its own line. This is much cheaper than a record for each."""
 
     __slots__ = ()
 
@@ -52,6 +52,7 @@ def configure(stream: TextIO | BackgroundStream, level: str | int, environ: Mapp
         stream.format_notice = lambda text: handler.format(
             logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None)
         )
+
     root = logging.getLogger()
     for earlier in [one for one in root.handlers if one.get_name() == _HANDLER_NAME]:
         root.removeHandler(earlier)
@@ -107,6 +108,8 @@ class JsonFormatter(logging.Formatter):
         if record.exc_info:
             after["exception"] = self.formatException(record.exc_info)
         before |= {name: after.pop(name) for name in before if name in after}
+
+        # Encode the fields around the message only once, because a record may have many messages.
         priority = f"<{_PRIORITIES.get(record.levelname, _INFO)}>" if self._with_priority else ""
         head = priority + json.dumps(before, default=str).removesuffix("}")
         tail = ", " + json.dumps(after, default=str).removeprefix("{") if after else "}"

@@ -135,6 +135,7 @@ class MemoryBudget:
         Writes are rejected at `limit_bytes`, or earlier if the reserve would not fit below `system_bytes`, which the
         process must never exceed.
         """
+        # The reserve is measured in parts of the limit.
         part = min(limit_bytes, system_bytes) // _IN_FLIGHT_DIVISOR
         outstanding_max = min(max(part, limits.FRAME_BYTES_MAX), limits.OUTSTANDING_BYTES_MAX)
         slack = _SLACK_PARTS * part
@@ -142,16 +143,25 @@ class MemoryBudget:
         closing = _CLOSING_BYTES * sum(map(len, tree.ephemerals.values()))
         connections = connection_memory.guaranteed_bytes(min(limit_bytes, system_bytes))
         reserve = _COPIES * outstanding_max + work + slack + connections + max(growth_bytes(tree), closing)
-        mark = max(0, min(limit_bytes, system_bytes - reserve))
+        threshold = max(0, min(limit_bytes, system_bytes - reserve))
+
         credit_max = slack + work // 2  # A checkpoint's lists use that memory, too.
         # Python keeps the memory of small deleted znodes for reuse, so the kernel still counts it as used. New znodes
         # of another size cannot reuse it, so only a little is credited.
         weight = estimate_bytes(tree.data_bytes, len(tree.records))
         self._weight_max = max(self._weight_max, weight)
-        headroom = mark - used_bytes + min(self._weight_max - weight, credit_max)
+        headroom = threshold - used_bytes + min(self._weight_max - weight, credit_max)
+
         # Hysteresis keeps the result from flapping.
-        self._is_tight = headroom < (min(part // 2, _WORK_BYTES) if self._is_tight else 0)
-        return Allowance(self._is_tight, headroom, limit_bytes - mark, outstanding_max, max(headroom // 3, work // 2))
+        headroom_min = min(part // 2, _WORK_BYTES) if self._is_tight else 0
+        self._is_tight = headroom < headroom_min
+        return Allowance(
+            is_tight=self._is_tight,
+            headroom_bytes=headroom,
+            reserved_bytes=limit_bytes - threshold,
+            outstanding_bytes_max=outstanding_max,
+            batch_bytes_max=max(headroom // 3, work // 2),
+        )
 
 
 def estimate_bytes(data_bytes: int, znodes: int) -> int:
@@ -256,11 +266,15 @@ def limited_to(bytes_max: int | None) -> Iterator[None]:
 
 def current_limit() -> MemoryLimit:
     """Return this process's current limit. A container's limit can change while it runs."""
-    machine, cgroup_limit = machine_bytes(), default_limit_bytes()
-    growth = min([int(machine * _SHARE_OF_CGROUP), *_settings, *filter(None, [cgroup_limit])])
-    total = min([machine, *_settings, *([int(cgroup_limit / _SHARE_OF_CGROUP)] if cgroup_limit else [])])
-    own = min([total, *left_by_others_bytes()]) if cgroup_limit else total
-    return MemoryLimit(total, own, growth, total == machine)
+    machine = machine_bytes()
+    cgroup_limit = default_limit_bytes()
+    growth = min([int(machine * _SHARE_OF_CGROUP), *_settings])
+    total = own = min([machine, *_settings])
+    if cgroup_limit:
+        growth = min(growth, cgroup_limit)
+        total = min(total, int(cgroup_limit / _SHARE_OF_CGROUP))
+        own = min([total, *left_by_others_bytes()])
+    return MemoryLimit(total, own, growth, is_unset=total == machine)
 
 
 def machine_bytes() -> int:
@@ -269,7 +283,7 @@ def machine_bytes() -> int:
 
 
 def left_by_others_bytes(process: Path = _PROCESS) -> Iterator[int]:
-    """For each cgroup with a limit, yield that limit minus what is charged to others than this process."""
+    """For each cgroup with a limit, yield that limit minus the memory that the group uses outside this process."""
     for file in _limit_files(process):
         if (limit := _limit(file)) < _UNLIMITED_BYTES:
             with suppress(OSError):
@@ -331,7 +345,7 @@ def default_limit_bytes(process: Path = _PROCESS) -> int | None:
 
 
 def _read(file: Path | str) -> str:
-    """Read one of the kernel's short files. Ticks do that, and a file object costs several times as much."""
+    """Read one of the kernel's short files. This runs on every tick, and a file object would be much slower."""
     descriptor = os.open(file, os.O_RDONLY)
     try:
         return os.read(descriptor, _KERNEL_FILE_BYTES_MAX).decode(errors="replace")
@@ -356,16 +370,19 @@ def _limit_files(process: Path) -> tuple[Path, ...]:
         mounts = [line.partition(" - ") for line in _lines(process / "mountinfo")]
     except OSError:
         return ()
+
     files = []
     for mount, _, filesystem in mounts:
         kind, _, options = filesystem.split(" ", 2)
         if kind == "cgroup2":
-            names, own = _CGROUP_V2_FILES, [group for _, controllers, group in groups if not controllers]
+            names = _CGROUP_V2_FILES
+            own = [group for _, controllers, group in groups if not controllers]
         elif kind == "cgroup" and "memory" in options.split(","):
             names = _CGROUP_V1_FILES
             own = [group for _, controllers, group in groups if "memory" in controllers.split(",")]
         else:
             continue
+
         _, _, _, root, place, *_ = map(_unescaped, mount.split(" "))
         for group in own:
             folders = list(_cgroup_folders(group, root, Path(place)))

@@ -4,7 +4,7 @@ Normally these are the addresses that the host resolves to. The port listens on 
 
     0.0.0.0             the operator asks for it
     an unknown name     a pod's name before the pod is ready, or a name that still points to the server's old machine
-    a loopback address  Debian maps the machine's own name to one; not if all other servers are local too
+    a loopback address  Debian maps the machine's own name to loopback; this does not apply if all servers are local
 """
 
 from __future__ import annotations
@@ -39,11 +39,14 @@ def bind_addresses(places: Iterable[tuple[str, int]], others: Collection[str]) -
         if interfaces.explanation:
             logger.info("%s: port %d is open for other servers at all interfaces", interfaces.explanation, port)
         by_port.setdefault(port, {}).update(dict.fromkeys(interfaces.addresses))
-    return [
-        (address, port)
-        for port, addresses in by_port.items()
-        for address in ([ALL_INTERFACES] if ALL_INTERFACES in addresses else addresses)
-    ]
+
+    bound: list[tuple[str, int]] = []
+    for port, addresses in by_port.items():
+        if ALL_INTERFACES in addresses:
+            bound.append((ALL_INTERFACES, port))
+        else:
+            bound += [(address, port) for address in addresses]
+    return bound
 
 
 def for_clients(host: str, own: Collection[str], others: Collection[str]) -> str:
@@ -66,20 +69,22 @@ def interfaces_for(host: str, others: Iterable[str]) -> Interfaces:
         addresses = RESOLVER.resolve(host, 0)
     except OSError as error:
         return Interfaces((ALL_INTERFACES,), f"{host} is not known here yet ({reason(error)})")
+
     if all(map(_is_loopback, addresses)) and any(map(_is_remote, others)):
         return Interfaces(
-            (ALL_INTERFACES,), f"{host} is {addresses[0][1][0]} here, where servers on other machines cannot call"
+            (ALL_INTERFACES,), f"{host} is {_host_of(addresses[0])} here, where servers on other machines cannot call"
         )
     here = [address for address in addresses if _is_here(address)]
     if not here and is_name(host):
-        return Interfaces((ALL_INTERFACES,), f"{host} is {addresses[0][1][0]}, which is no address of this machine")
+        return Interfaces((ALL_INTERFACES,), f"{host} is {_host_of(addresses[0])}, which is no address of this machine")
     return Interfaces(tuple(map(ip_of, here or addresses)))
 
 
 def are_looked_up(own: Collection[str], others: Collection[str]) -> bool:
-    """Return whether listening on the `own` hosts would not wait for a name server. If it would, start the look-ups."""
+    """Return whether all names are resolved that listening on the `own` hosts needs. If not, start the look-ups."""
     is_local = any(not is_routable(ip) and ip not in WILDCARDS for host in own for ip in RESOLVER.hosts[host].ips)
-    missing = [host for host in (*own, *(others if is_local else ())) if not RESOLVER.has_result(host)]
+    needed = [*own, *others] if is_local else own  # `interfaces_for` resolves the others only for a loopback address.
+    missing = [host for host in needed if not RESOLVER.has_result(host)]
     RESOLVER.look_up(missing)
     return not missing
 
@@ -103,7 +108,12 @@ def _is_remote(host: str) -> bool:
 
 
 def _is_loopback(address: SocketAddress) -> bool:
-    return ip_address(address[1][0].partition("%")[0]).is_loopback
+    return ip_address(_host_of(address).partition("%")[0]).is_loopback
+
+
+def _host_of(address: SocketAddress) -> str:
+    _, (host, *_) = address
+    return str(host)
 
 
 def _is_here(address: SocketAddress) -> bool:

@@ -1,4 +1,4 @@
-"""Keeps stdout and stderr from holding up the server: a pipe that nobody reads, a stopped terminal, a hanging disk.
+"""Keeps stdout and stderr from blocking the server, as an unread pipe, a stopped terminal or a hanging disk would.
 
 Both streams are replaced, because not only the log writes to them. Python does too, for tracebacks and warnings, and
 flushes them at exit. O_NONBLOCK would not do: files ignore it, and other processes share it.
@@ -19,22 +19,22 @@ from queue import SimpleQueue
 from typing import Final, TextIO
 
 _WRITE_WAIT_S: Final = 0.1
-_WAITING_SHARE: Final = 0.05  # of all time, once a first second of waiting is used up
+_WAITING_SHARE: Final = 0.05  # After a first second, callers wait for the output for at most this share of the time.
 _EXIT_WAIT_S: Final = 2.0
 _QUEUED_BYTES_MAX: Final = 8 << 20
-_ENTRY_BYTES: Final = 128  # what a queued text costs beside its characters
+_ENTRY_BYTES: Final = 128  # the memory overhead of a queued text
 _BATCH_MAX: Final = 256
 
 
 class BackgroundStream(io.TextIOBase):
     """Writes to the descriptor of `stream` in a thread.
 
-    The caller waits briefly for its text, so that a crash loses none. While the output is late, text is only queued,
-    or counted if the queue is full.
+    A caller waits briefly until its text is written, so that a crash loses no output. While the thread is behind,
+    callers only queue their text. If the queue is full, their lines are dropped and counted.
 
     Attributes:
-        format_notice: turns the message about lost lines into a line like the others.
-        on_error: called in the thread with an error, and the text that it has cost.
+        format_notice: formats the message about dropped lines like the other lines of the stream.
+        on_error: called in the thread with a write error, and the text that could not be written.
     """
 
     def __init__(self, stream: TextIO) -> None:
@@ -43,8 +43,10 @@ class BackgroundStream(io.TextIOBase):
         self._stream = stream
         self._queue: SimpleQueue[tuple[str, int]] = SimpleQueue()
         self._progress = threading.Condition()  # Its lock is reentrant, as signal handlers write too.
-        self._queued_bytes = self._lost_lines = 0
-        self._patience_s, self._waited_at_s = 1.0, time.monotonic()
+        self._queued_bytes = 0
+        self._lost_lines = 0
+        self._patience_s = 1.0
+        self._waited_at_s = time.monotonic()
         threading.Thread(target=self._run, name="output", daemon=True).start()
 
     def fileno(self) -> int:
@@ -78,7 +80,7 @@ class BackgroundStream(io.TextIOBase):
         self._queue.put((text, size_bytes))
 
     def _wait_briefly(self) -> None:
-        """Wait for the thread. A reader that is slow for every line must not set the server's pace either."""
+        """Wait for the thread, within a budget that refills slowly. So a slow reader cannot slow down the server."""
         now_s = time.monotonic()
         self._patience_s = min(1.0, self._patience_s + (now_s - self._waited_at_s) * _WAITING_SHARE)
         self._waited_at_s = now_s
@@ -90,7 +92,7 @@ class BackgroundStream(io.TextIOBase):
             batch = [self._queue.get()]
             while len(batch) < _BATCH_MAX and not self._queue.empty():
                 batch.append(self._queue.get())
-            with suppress(MemoryError):  # The lines that say so are still to come.
+            with suppress(MemoryError):  # Keep running, to write the later lines that report the lack of memory.
                 self._write_out("".join(text for text, _ in batch))
             with self._progress:
                 self._queued_bytes -= sum(size_bytes for _, size_bytes in batch)
@@ -101,7 +103,7 @@ class BackgroundStream(io.TextIOBase):
                 self._progress.notify_all()
 
     def _write_out(self, text: str) -> None:
-        """Bypass the stream's buffer, whose lock the interpreter needs at exit."""
+        """Write straight to the descriptor. The stream's buffer has a lock, which the interpreter needs at exit."""
         errors = self._stream.errors if self._stream.errors != "strict" else None
         data = memoryview(text.encode(self._stream.encoding, errors or "backslashreplace"))
         while data:
@@ -119,7 +121,7 @@ def move_to_background(on_stdout_error: Callable[[OSError, str], None]) -> None:
     if (sys.stdout, sys.stderr) != (sys.__stdout__, sys.__stderr__):
         return
     atexit.register(drain)
-    with suppress(RuntimeError):  # The system refuses another thread, which the start is about to report.
+    with suppress(RuntimeError):  # The system refuses to create a thread. The server's start will report that.
         sys.stderr = BackgroundStream(sys.stderr)
         sys.stdout = stdout = BackgroundStream(sys.stdout)
         stdout.on_error = on_stdout_error

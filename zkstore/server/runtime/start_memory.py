@@ -1,6 +1,6 @@
-"""Says in time that a start does not fit the memory limit, because the OOM killer leaves no word in the log.
+"""Warns before a starting server exceeds its memory limit, because the OOM killer leaves nothing in the server's log.
 
-The start goes on all the same. The need is an estimate, and only a running server can delete znodes.
+The start continues anyway, since the need is only an estimate, and only a running server can delete znodes.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ _CONSEQUENCE: Final = (
 
 @contextmanager
 def watched(checkpoint: Path, bytes_max: int | None) -> Iterator[None]:
-    """Log an error if the checkpoint will not fit. Otherwise warn if the recovery in the context nears the limit.
+    """Log an error if the checkpoint will not fit. Otherwise, warn if memory nears the limit within the context.
 
-    What the log after the checkpoint adds is not known before its replay.
+    The second check is needed because the memory for the txns after the checkpoint is unknown until they are replayed.
     """
     with memory.limited_to(bytes_max):
         limit_bytes = memory.current_limit().own_bytes
@@ -46,7 +46,7 @@ def watched(checkpoint: Path, bytes_max: int | None) -> Iterator[None]:
 
 
 def _check_checkpoint(path: Path, limit_bytes: int) -> bool:
-    """Return whether it is likely to fit, and log an error if not."""
+    """Return whether the checkpoint is likely to fit into memory, and log an error if not."""
     try:
         file_bytes = (path / "data.mdb").stat().st_size
         if memory.resident_bytes() + _EXPANSION_MAX * file_bytes <= limit_bytes:
@@ -54,12 +54,17 @@ def _check_checkpoint(path: Path, limit_bytes: int) -> bool:
         from zkstore.offline.inspection.stored_image import StoredImage  # Most starts can do without this import.
 
         with closing(StoredImage(path, "checkpoint")) as image:
-            znodes, counts = image.znodes, image.counts
-    except (OSError, StorageError):  # There is none, or recovery reports the damage.
+            znodes = image.znodes
+            counts = image.counts
+    except (OSError, StorageError):  # There is no checkpoint, or it is damaged, which recovery will report.
         return True
-    # A restored or received checkpoint may have no counts, but it has no free pages either.
-    tree_bytes = memory.estimate_bytes(counts.data_bytes if counts else 0, znodes)
-    needed_bytes = memory.resident_bytes() + max(tree_bytes, 0 if counts else file_bytes)
+
+    if counts:
+        tree_bytes = memory.estimate_bytes(counts.data_bytes, znodes)
+    else:
+        # A restored or received checkpoint may have no counts. But it has no free pages, so its size is a good guide.
+        tree_bytes = max(memory.estimate_bytes(0, znodes), file_bytes)
+    needed_bytes = memory.resident_bytes() + tree_bytes
     if needed_bytes > limit_bytes:
         logger.error(
             "memory: loading %d znodes needs about %d MiB, but the limit is %d MiB. %s to at least %d MiB",

@@ -85,7 +85,8 @@ class ServiceManager:
     def _send_loop(self, address: str) -> None:
         """Send queued messages. Errors are only logged: the server keeps serving if its manager does not listen."""
         work = _work_done()
-        is_busy = True  # This follows the messages sent, so that no timeout extension overtakes STOPPING=1.
+        # True during startup and shutdown. It changes as messages are sent, so that no extension overtakes STOPPING=1.
+        is_busy = True
         while True:
             try:
                 lines = self._messages.get(timeout=_EXTEND_EVERY_S)
@@ -96,6 +97,7 @@ class ServiceManager:
                 lines = (f"EXTEND_TIMEOUT_USEC={_EXTENSION_US}",)
             if not lines:
                 return
+
             if lines[0] in (_READY, _STOPPING):
                 is_busy = lines[0] == _STOPPING
             text = "\n".join(" ".join(line.split("\n")) for line in lines)
