@@ -4,7 +4,7 @@ The output matches ZooKeeper's byte for byte, because scripts, dashboards and cl
 is `hash`: it lists zkstore's own digests, taken at segment boundaries, so it can only compare zkstore servers.
 
 A reply that grows with the connections, sessions or watches is produced in pieces, while the server goes on serving.
-So it need not show one moment.
+Its lines may therefore describe different moments.
 
 Source: ZooKeeper administrator's guide, "The Four Letter Words"; compared with a running Apache 3.8.
 """
@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 _TRACE_MASK: Final = struct.Struct(">q")
 _PIECE_BYTES: Final = 32 << 10  # A piece of this size takes about one slice of work (`flow.turns`).
-_LINE_BYTES: Final = 64  # What each line counts as besides its text.
+_LINE_BYTES: Final = 64  # This is added to each line's length, because even an empty line costs work.
 
 
 class FourLetterWords:
@@ -76,7 +76,8 @@ def _pieces(lines: Iterable[str]) -> Iterator[bytes]:
         size += _LINE_BYTES + len(line)
         if size >= _PIECE_BYTES:
             yield "".join(piece).encode("utf-8", "replace")
-            piece, size = [], 0
+            piece = []
+            size = 0
     yield "".join(piece).encode("utf-8", "replace")
 
 
@@ -101,18 +102,21 @@ def _envi(_: ServerView) -> str:
 
 
 def _conf(view: ServerView) -> Iterator[str]:
-    values, sizes = server_info.settings(view), view.directory_sizes()
-    has_size = {"dataDir": ("dataDirSize", sizes.data_bytes), "dataLogDir": ("dataLogSize", sizes.log_bytes)}
+    values = server_info.settings(view)
+    sizes = view.directory_sizes()
     for key, value in values.items():
         yield f"{key}={value}\n"
-        if key in has_size:
-            yield "{}={}\n".format(*has_size[key])
+        if key == "dataDir":
+            yield f"dataDirSize={sizes.data_bytes}\n"
+        elif key == "dataLogDir":
+            yield f"dataLogSize={sizes.log_bytes}\n"
     yield _ensemble_conf(view)
 
 
 def _ensemble_conf(view: ServerView) -> str:
     """Return the ensemble's part of `conf`: its settings and, if there is a leader, its members (no final newline)."""
-    configured, ensemble = view.config().ensemble, view.ensemble()
+    configured = view.config().ensemble
+    ensemble = view.ensemble()
     if configured is None:
         return ""
     me = configured.me if ensemble is None else ensemble.members.by_id.get(ensemble.server_id, configured.me)
@@ -149,7 +153,8 @@ def _version_lines(view: ServerView) -> str:
 
 
 def _overview_lines(view: ServerView) -> str:
-    stats, ensemble = view.overview(), view.ensemble()
+    stats = view.overview()
+    ensemble = view.ensemble()
     average = java_format.double(stats.latency_avg_ms)
     return (
         f"Latency min/avg/max: {stats.latency_min_ms}/{average}/{stats.latency_max_ms}\n"
@@ -211,13 +216,16 @@ def _dump(view: ServerView) -> Iterator[str]:
     for stats in view.connections():
         by_expiry[stats.expires_ms].append(stats)
         yield ""
+
     yield "SessionTracker dump:\n"
     yield from _sessions(view)
+
     ephemerals = list(view.ephemerals().items())
     yield f"ephemeral nodes dump:\nSessions with Ephemerals ({len(ephemerals)}):\n"
     for session_id, paths in ephemerals:
         yield f"{hex_text(session_id)}:\n"
         yield from map(_path_line, list(paths))
+
     yield "Connections dump:\n"
     yield from _expiry_sets("Connections", sorted(by_expiry.items()), _connection_line)
 
@@ -304,7 +312,7 @@ _WHILE_SERVING: Final[dict[bytes, Callable[[ServerView], str]]] = {
     b"wchs": _wchs,
 }
 
-# These are long, or look at the disk. So they run in slices, and take turns with other work.
+# These words have long replies, or read the disk. So they run in slices, and take turns with other work.
 _IN_TURNS: Final[dict[bytes, Callable[[ServerView], Iterator[str]]]] = {
     b"conf": _conf,
     b"cons": _cons,

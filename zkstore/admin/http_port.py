@@ -97,6 +97,7 @@ async def _serving(config: Config, listeners: list[Listener]) -> AsyncIterator[C
     if not listeners:
         yield lambda _: None
         return
+
     port = _LazyPort(config, listeners)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(port.run)
@@ -125,6 +126,7 @@ class _LazyPort:
                 nursery.start_soon(_cancel_after, self._wait_until_serving, nursery.cancel_scope)
                 for listener in self._listeners:
                     nursery.start_soon(_cancel_after, partial(_wait_for_caller, listener), nursery.cancel_scope)
+
             try:
                 http_routes = await late_imports.load(_ROUTES_MODULE)
             except ImportError as error:
@@ -165,6 +167,7 @@ def _listen(config: Config) -> list[Listener]:
     encryption = Encryption.EITHER if config.admin_port_unification else Encryption.NONE
     if config.admin_force_https:
         encryption = Encryption.TLS
+
     where = f"{config.admin_host}:{config.admin_port}"
     try:
         listeners = listen(config.admin_host, config.admin_port, None, encryption)
@@ -175,6 +178,7 @@ def _listen(config: Config) -> list[Listener]:
             error.strerror or error,
         )
         return []
+
     host, port = listeners[0].address
     logger.info("answering over HTTP%s at %s:%d", "S" if config.admin_force_https else "", host, port)
     return listeners

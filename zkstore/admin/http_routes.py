@@ -46,7 +46,7 @@ SOURCES: Final[tuple[Source, ...]] = (probes.routes, commands, scraping.routes, 
 
 
 async def _report_sessions(view: ServerView, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
-    from zkstore.web import session_table  # The web UI that asks may be another server's.
+    from zkstore.web import session_table  # Another server's web UI may ask before this server has loaded its own.
 
     return await session_table.report(view, rights, parameters)
 
@@ -57,7 +57,7 @@ REPORTERS: Final[Mapping[str, Reporter]] = {
     SESSIONS_REPORT: _report_sessions,
     **moves.ORDERS,
 }
-"""The reports that come with the HTTP port."""
+"""The reports that a server offers only if it has an HTTP port."""
 
 
 async def _still_recovering(_: Request) -> Response:
@@ -103,6 +103,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
     if not listeners:
         yield lambda _: None
         return
+
     server = HttpServer(
         _routes(cast(ServerView, Recovering(config)), _RECOVERY_ROUTES),
         names=names(config),
@@ -115,7 +116,8 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
 
         def attach(service: Service) -> None:
             """Switch to the routes of the recovered server."""
-            server.routes, server.token = _routes(service.view), service.token
+            server.routes = _routes(service.view)
+            server.token = service.token
             server.before_routing = partial(_add_web_ui, server, service, nursery)
             server.after_handling = partial(http_logins.review, service.view)
             service.view.reporters |= REPORTERS
@@ -132,7 +134,10 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
 
 
 async def _add_web_ui(server: HttpServer, service: Service, nursery: trio.Nursery, request: Request) -> None:
-    """Add the web UI if this is its first request. It brings history and the client, which probes do not need."""
+    """Add the web UI's routes when they are first requested.
+
+    The web UI is loaded late because it imports history and the client, which probes do not need.
+    """
     if request.path == "/" or request.path.startswith("/api/"):
         try:
             factory = await late_imports.load("zkstore.web.factory")
@@ -164,10 +169,18 @@ def _certificates(config: Config) -> Certificates | None:
             "admin.forceHttps and admin.portUnification need ssl.keyStore.location (--tls-certificate-file): name a PEM"
             " file with the server's certificate and its private key"
         )
+
+    if config.admin_needs_client_auth:
+        client_auth = ClientAuth.NEED
+    elif settings.ca_file is not None:
+        client_auth = ClientAuth.WANT
+    else:
+        client_auth = ClientAuth.NONE
+
     settings = replace(
         settings,
         versions=config.admin_tls_protocols or settings.versions,
         ciphers=config.admin_tls_ciphers or settings.ciphers,
+        client_auth=client_auth,
     )
-    auth = ClientAuth.NONE if settings.ca_file is None else ClientAuth.WANT
-    return Certificates(replace(settings, client_auth=ClientAuth.NEED if config.admin_needs_client_auth else auth))
+    return Certificates(settings)

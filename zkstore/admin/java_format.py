@@ -22,7 +22,9 @@ def double(value: float) -> str:
     number = Decimal(repr(float(rounded)))
     exponent = number.adjusted()
     mantissa = f"{number.scaleb(-exponent).normalize():f}"
-    return f"{mantissa if '.' in mantissa else mantissa + '.0'}E{exponent}"
+    if "." not in mantissa:
+        mantissa += ".0"
+    return f"{mantissa}E{exponent}"
 
 
 def date(time_ms: int) -> str:

@@ -78,10 +78,11 @@ def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetter
             yield from pieces
 
     def handle(word: bytes, connection: ClientConnection, following: bytes) -> bytes | Iterator[bytes] | None:
-        if {"*", word.decode()}.isdisjoint(config.four_letter_words) and following != OPTIONAL.encode():
+        is_listed = "*" in config.four_letter_words or word.decode() in config.four_letter_words
+        if not is_listed and following != OPTIONAL.encode():
             view.member.replica.client_log.on_refused(connection, word.decode(), _NOT_LISTED)
         with guarded(word):
-            from zkstore.admin.four_letter_words import FourLetterWords  # The first word imports them all.
+            from zkstore.admin.four_letter_words import FourLetterWords  # Imported lazily, to keep startup fast.
 
             reply = FourLetterWords(view, config.four_letter_words).run(word, following)
         return guarded_pieces(word, reply) if isinstance(reply, Iterator) else reply

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+from contextlib import AbstractContextManager, asynccontextmanager
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -163,11 +163,13 @@ class WebApp:
             if not request.is_from_owner:
                 raise NoAuthError
             return UserView(self.trees, HistoryAccess((SUPER,)), sees_sessions=True)
+
         rights = self.rights(request)
         is_trusted = rights.is_trusted
         reads_history = request.path in _HISTORY_PATHS or bool(request.query.get("at"))
         if not rights.may_use_znodes or (reads_history and not is_trusted and not self.live.history_enabled):
             raise NoAuthError
+
         settings = self.live.replica.settings
         access = HistoryAccess(rights.identities, settings.skip_acl, settings.sasl_any_user)
         return UserView(self.trees, access, sees_sessions=is_trusted)
@@ -193,8 +195,10 @@ class WebApp:
         Callers without a cookie share a session per address and identities, so that a script does not open one for each
         write.
         """
-        sessions, rights = await self._sessions_for(request), self.rights(request)
-        user, new = self.users.of(request), None
+        sessions = await self._sessions_for(request)
+        rights = self.rights(request)
+        user = self.users.of(request)
+        new = None
         if user is None and sets_cookie and not rights.authenticated:
             user = new = self.users.create()
         elif user is None or (rights.authenticated and not user.identities):
@@ -204,20 +208,24 @@ class WebApp:
     @asynccontextmanager
     async def temporary_client(self, request: Request) -> AsyncIterator[Client]:
         """Yield a client without a login, whose session ends with the block. Raises like `client`."""
-        sessions, user = await self._sessions_for(request), WebUser("", seen_s=trio.current_time())
+        sessions = await self._sessions_for(request)
+        user = WebUser("", seen_s=trio.current_time())
         try:
             yield await sessions.client(user, (request.acl_address, request.port or 1), request.address)
         finally:
             sessions.close(user)
 
     async def _sessions_for(self, request: Request) -> UserSessions:
-        if self.live is None or not (rights := self.rights(request)).may_write:
+        if self.live is None:
+            raise NoAuthError
+        rights = self.rights(request)
+        if not rights.may_write:
             raise NoAuthError
         await rights.check_host_name()
         return self.live.sessions
 
     def entered_acl(self, request: Request, given: Mapping[str, Any], path: str, *, shown_at: bytes) -> tuple[Acl, ...]:
-        """Return the ACL that the caller has entered for `path`, starting from that of the znode `shown_at`."""
+        """Return the ACL that the caller has entered for `path`. The form began with the ACL of `shown_at`."""
         assert self.live is not None, "files cannot be written"
         record = self.trees.current_record(shown_at)
         stored = () if record is None else acl_of(record)
@@ -247,21 +255,25 @@ class WebApp:
             while self._has_read.is_set() or self._scans or self.trees.file_lock.locked():
                 self._has_read = trio.Event()
                 await trio.sleep(_CLOSE_WHEN_IDLE_S)
-            await trio.to_thread.run_sync(self._locked, self.trees.close, True)
+            await trio.to_thread.run_sync(partial(self._locked, self.trees.close, reads_files=True))
 
     async def read_slice(self, work: Callable[[], T], *, is_past: bool) -> T:
         """Like `read`, for one short step of a scan. Scans of the live tree take turns in one thread."""
-        return await (self.read(work, is_past=is_past) if is_past or self.live is None else report_thread.run(work))
+        if is_past or self.live is None:
+            return await self.read(work, is_past=is_past)
+        return await report_thread.run(work)
 
     def _locked(self, work: Callable[[], T], reads_files: bool) -> T:
-        with self.trees.file_lock if reads_files else nullcontext():
-            if reads_files:
-                self.trees.refresh()
+        if not reads_files:
+            return work()
+        with self.trees.file_lock:
+            self.trees.refresh()
             return work()
 
     async def plan_undo(self, request: Request, given: Mapping[str, Any]) -> Undo:
         """Plan the undo that the request's parameters describe."""
-        reader, moment = self.reader(request), parameters.text(given, "at")
+        reader = self.reader(request)
+        moment = parameters.text(given, "at")
         undo = LiveUndo(self.trees, reader.access, parameters.valid_path(parameters.text(given, "path", "/")))
         of_deletion = partial(undo.of_deletion, until=parameters.text(given, "until", ""))
         plans: dict[str, Callable[[str], Undo]] = {"txn": undo.of_txn, "since": undo.since, "gone": of_deletion}
@@ -271,7 +283,7 @@ class WebApp:
     async def iterate_in_thread(self, made: Iterator[T], *, is_past: bool) -> AsyncIterator[T]:
         """Yield an iterator's items, computing each in a thread and then pausing equally long (up to 50 ms)."""
         end = object()
-        self._scans += 1  # Its files must stay open, however slowly the caller takes the items.
+        self._scans += 1  # The history's files must stay open, however slowly the caller takes the items.
         try:
             while True:
                 begin_s = trio.current_time()

@@ -38,8 +38,10 @@ _IDLE_TEXT: Final = re.compile(r"^ *(?://.*|/\*.*\*/)?\n|^ +", re.MULTILINE)
 """Matches indentation, empty lines and lines of comment. No string in the modules spans lines."""
 
 _SCRIPT_PADDING: Final = re.compile(r"""("(?:[^"\\\n]|\\.)*"|['`/].*)| (?=[=?:&|{}(])|(?<=[=?:&|{},;]) """)
-"""Matches a space beside punctuation, or in its group the text to keep: a string, or the rest of a line that may
-hold a template or a regular expression.
+"""Matches a space beside punctuation, which can be dropped.
+
+Its group matches text that must stay as it is: a string, or the rest of a line that may hold a template or a regular
+expression.
 """
 
 _CSS_PADDING: Final = re.compile(r"\s?([{};])\s")
@@ -87,7 +89,8 @@ def routes(preloaded_responses: PreloadedResponses | None = None) -> list[Route]
 
 def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
     """Render `index.html` with these responses embedded."""
-    style, nonce = _read("critical.css"), secrets.token_urlsafe(16)
+    style = _read("critical.css")
+    nonce = secrets.token_urlsafe(16)
     about = json.loads(responses.get("/api/about", b"{}"))
     light = about.get("light")
     children = next((response for address, response in responses.items() if address.startswith(_CHILDREN)), None)
@@ -101,6 +104,7 @@ def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
         "nonce": nonce,
     }
     content = re.sub(r"\{(\w+)\}", lambda found: parts[found[1]], _read("index.html")).encode(errors="replace")
+
     policy = guard.content_policy(style=_digest(style), script=f"'nonce-{nonce}'")
     headers = {
         "Content-Security-Policy": policy,
@@ -125,8 +129,13 @@ def _gzip(content: bytes) -> bytes:
 @cache
 def _code() -> tuple[bytes, bytes]:
     """Return the bundle of all modules and their CSS, both uncompressed and gzipped."""
-    style = json.dumps(_CSS_PADDING.sub(r"\1", _IDLE_TEXT.sub("", "".join(map(_read, _STYLES)))))
-    modules = "".join(filter(None, _SCRIPT_PADDING.split(_IDLE_TEXT.sub("", script("main")))))
+    css = _IDLE_TEXT.sub("", "".join(map(_read, _STYLES)))
+    style = json.dumps(_CSS_PADDING.sub(r"\1", css))
+
+    # Splitting drops the spaces that match, and keeps the text of the pattern's group.
+    pieces = _SCRIPT_PADDING.split(_IDLE_TEXT.sub("", script("main")))
+    modules = "".join(filter(None, pieces))
+
     code = (_read("prelude.js").replace('"{style}"', style) + modules).encode()
     return code, _gzip(code)
 
@@ -134,7 +143,8 @@ def _code() -> tuple[bytes, bytes]:
 @cache
 def _version() -> str:
     """Return a hash of the script for its URL, so that browsers cache it until it changes."""
-    return hashlib.sha256(_code()[0]).hexdigest()[:16]
+    code, _ = _code()
+    return hashlib.sha256(code).hexdigest()[:16]
 
 
 def _as_data(responses: Mapping[str, bytes]) -> str:

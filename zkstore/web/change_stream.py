@@ -65,12 +65,14 @@ class ChangeStream:
         self._turn = turn
         # One component of the tab may have read a change since the last poll. The others must still be notified.
         self._pending = dict(self._changes())
+
         tree = self._reader.trees.current()
         records: dict[bytes, bytes | None] = {}
         size = 0
         for path_, known in list(shown.items())[:WATCHED_MAX]:
             path = path_.encode("utf-8", "replace")
-            if (size := size + len(path)) > _WATCHED_BYTES_MAX:
+            size += len(path)
+            if size > _WATCHED_BYTES_MAX:
                 break
             records[path] = record = tree.get(path)
             if known is not None and not self._may_read(record):  # Comparing would reveal its Stat.
@@ -82,7 +84,8 @@ class ChangeStream:
     async def feed(self, emit: Emit, is_allowed: Callable[[], bool], is_serving: Callable[[], bool]) -> None:
         """Send changes until the user logs out or loses the login, or until cancelled."""
         now = self._reader.trees.current
-        zxid, sent_s = -1, -1
+        zxid = -1
+        sent_s = -1
         while self.user is None or not self.user.has_left:
             events = []
             tree = now()  # fetched each time, because a follower that syncs by snapshot replaces its tree
@@ -90,10 +93,12 @@ class ChangeStream:
                 zxid = tree.zxid
                 for path, what in self._changes():
                     events.append(ServerSentEvent(json.dumps({"path": values.text(path), "what": what}), "change"))
+
             poll = int(trio.current_time() * _POLLS_PER_SECOND)
             if poll // _POLLS_PER_SECOND != sent_s:
                 sent_s = poll // _POLLS_PER_SECOND
                 events.append(ServerSentEvent(self._facts(), "facts"))
+
             if events and not is_allowed():
                 return
             for event in events:
@@ -123,9 +128,13 @@ class ChangeStream:
 
 def _difference(before: KnownStat, after: KnownStat) -> str:
     """Name the kind of change, or return "" if there is none."""
-    if before is None or after is None:
-        return "" if before is after else "created" if before is None else "deleted"
-    if before[0] != after[0]:
-        return "made anew"
-    names = ("", "data", "children", "acl")
-    return next((names[at] for at in (1, 2, 3) if before[at] != after[at]), "")
+    if before is None:
+        return "" if after is None else "created"
+    if after is None:
+        return "deleted"
+
+    kinds = ("made anew", "data", "children", "acl")  # for a new czxid, mzxid, pzxid and ACL version
+    for kind, old, new in zip(kinds, before, after, strict=True):
+        if old != new:
+            return kind
+    return ""

@@ -22,20 +22,24 @@ _TOPS_MAX: Final = 3
 def gone(reader: UserView, below: bytes, before: str) -> dict[str, Any]:
     """Return a batch of the deletions at or below a path that ended before the zxid `before`.
 
-    The newest routine ones are listed apart. Raises NoAuthError unless the reader is super.
+    Routine deletions (see `history.deletes`) get a separate list, which has only the newest of them. Raises
+    NoAuthError unless the reader is super.
     """
     if not reader.access.is_super:
         raise NoAuthError(below)
+
     walk = BackwardScan(reader.trees, before, _SCANNED_MAX)
     until_zxid = walk.last - 1
     walk.skip()
     history = CachedHistory(reader.trees)
     found = deletions.between(history, below, walk.last - 1, until_zxid, history.end_zxid)
+
     unusual = [each for each in found if not each.is_routine and each.last.zxid <= until_zxid]
     page = deletions.page_of(unusual, _FOUND_MAX)
     is_cut = len(page) < len(unusual)
     oldest_zxid = page[-1].last.zxid if is_cut else walk.last
     routine = [each for each in found if each.is_routine and each.last.zxid >= oldest_zxid]
+
     origins = walk.origins({each.last.session_id for each in page + routine[:_ROUTINE_MAX]})
     now = history.view()
 

@@ -1,4 +1,7 @@
-"""Turns an ACL that a user has entered into one to store. A password would match no user, and would be exposed."""
+"""Converts an ACL that a user has entered into the ACL to store, by hashing its passwords.
+
+A password that is stored in place of its hash would match no user, and readers of the ACL could see it.
+"""
 
 from __future__ import annotations
 
@@ -25,14 +28,15 @@ def parse(given: Mapping[str, Any], path: str, shown: tuple[Acl, ...], algorithm
     stored_ids = {shown_id("digest", each): each for each in unedited}
     acl = []
     for entered, fields in zip(parameters.acl_of(given), given["acl"], strict=True):
-        entry = _as_stored(entered, parameters.text(fields, "password"), stored_ids)
-        credential = _credential(path, entry, parameters.text(fields, "password"), unedited, algorithm)
+        password = parameters.text(fields, "password")
+        entry = _as_stored(entered, password, stored_ids)
+        credential = _credential(path, entry, password, unedited, algorithm)
         acl.append(entry._replace(id=acls.digest_id(credential.encode(), algorithm)) if credential else entry)
     return tuple(acl)
 
 
 def _as_stored(entry: Acl, password: str, stored_ids: Mapping[str, str]) -> Acl:
-    """Put back the bare password that the page was not shown. Raises ValueError."""
+    """Restore a stored id that the page was not shown, because it may be a bare password. Raises ValueError."""
     if entry.scheme != "digest" or not entry.id.startswith(NO_USER):
         return entry
     if password or entry.id not in stored_ids:

@@ -48,15 +48,18 @@ class WebUi(NamedTuple):
 
 def for_server(server: Service) -> WebUi:
     """Build the web UI for a running server."""
-    replica, config = server.replica, server.view.config()
+    replica = server.replica
+    config = server.view.config()
     settings = replica.settings
     on_damage = server.view.warnings.scrubs.damage.suspect
     trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard, on_damage)
     server.forget_worker.readers.append(trees.invalidate)
+
     sessions = UserSessions(server.port.adopt, descriptors.http_bounds().sessions)
     live = LiveServer(server.view, replica, sessions, history_enabled=config.history_enabled)
     number = config.client_port or config.secure_client_port
     app = WebApp(f"port {number}", trees, WebUsers(f"zkstore-{number}", settings), live)
+
     read_api = ReadApi(app)
     first = assets.routes(read_api.preloaded_responses)
     changing = [

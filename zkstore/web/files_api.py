@@ -1,4 +1,4 @@
-"""The endpoints that only the web UI on files has: their summary, their sessions, and who wrote most."""
+"""The endpoints that exist only when the web UI shows files: a summary, the sessions, and the heaviest writers."""
 
 from __future__ import annotations
 
@@ -33,7 +33,8 @@ def routes(app: WebApp) -> list[Route]:
     """Return a route for each endpoint. Each takes `at`, the point in time."""
 
     async def handle(work: Callable[[Source, int], Any], request: Request) -> Any:
-        trees, at = app.reader(request).trees, parameters.moment_of(request)
+        trees = app.reader(request).trees
+        at = parameters.moment_of(request)
         return await app.read(lambda: work(trees.source(), trees.resolve(at) if at else trees.end_zxid), is_past=True)
 
     works = {"summary": _summary, "outline": _outline, "writers": _writers, "file-sessions": _sessions}
@@ -83,8 +84,10 @@ def _writers(source: Source, zxid: int) -> dict[str, Any]:
 
 
 def _sessions(source: Source, zxid: int) -> dict[str, Any]:
-    """Return the open sessions that own most, and those that ended last."""
-    origins, tracker, ended_count = OriginNotes(), SessionTracker(), 0
+    """Return the open sessions with the most ephemerals, and the sessions that ended last."""
+    origins = OriginNotes()
+    tracker = SessionTracker()
+    ended_count = 0
     ended: deque[dict[str, Any]] = deque(maxlen=_SESSIONS_MAX)
 
     def row(session_id: int, at: int, paths: list[bytes]) -> dict[str, Any]:
@@ -101,6 +104,7 @@ def _sessions(source: Source, zxid: int) -> dict[str, Any]:
             ending = {"ending": life.ending, "zxid": zxids.text(at), "time_ms": txn.time_ms}
             ended.appendleft(row(life.session_id, at, list(paths_of(txn))) | ending)
             ended_count += 1
+
     view = source.view(zxid)
     owned = ephemerals_by_session(view, lambda _: None)
     timeouts_ms = {number: session.timeout_ms for number, session in without_tombstones(view.sessions).items()}

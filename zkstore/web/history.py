@@ -33,24 +33,29 @@ _PATHS_PER_TXN_MAX: Final = 20
 def reach(reader: UserView) -> dict[str, Any]:
     """Return the retained range of history, with ticks spread evenly over its txns. Dense ticks show a busy period."""
     trees = reader.trees
-    source, end = trees.source(), trees.end_zxid
+    source = trees.source()
+    end = trees.end_zxid
     facts = source.info
     ticks = []
     if facts.has_segments or facts.first_time_ms is not None:  # a backup's log has only a first time
+        # Keep only the cached times of the ticks that are still in use.
         known, trees.times_ms = trees.times_ms, {}
         spread = _spread(source, trees.first_zxid, end)
         for zxid in spread:
             if zxid in (spread[0], spread[-1]):
                 time_ms = _time_ms(source, zxid)
             else:
-                time_ms = trees.times_ms[zxid] = known[zxid] if zxid in known else _tick_ms(source, zxid)
+                time_ms = known[zxid] if zxid in known else _tick_ms(source, zxid)
+                trees.times_ms[zxid] = time_ms
             if time_ms:
                 ticks.append([zxids.text(zxid), time_ms])
+
+    times_ms = [each for _, each in ticks]
     return {
         "first_zxid": zxids.text(trees.first_zxid),
         "end_zxid": zxids.text(end),
-        "first_ms": ticks[0][1] if ticks else None,
-        "last_ms": ticks[-1][1] if ticks else None,
+        "first_ms": times_ms[0] if times_ms else None,
+        "last_ms": times_ms[-1] if times_ms else None,
         "ticks": ticks,
     }
 
@@ -66,7 +71,7 @@ def _spread(source: Source, first_zxid: int, end_zxid: int) -> list[int]:
 
     The inner zxids are multiples of a power of two, so most of them stay the same as history grows.
     """
-    spans: list[tuple[int, int]] = []
+    spans: list[tuple[int, int]] = []  # the range of zxids in each epoch, newest first
     upper = end_zxid
     while upper > first_zxid and len(spans) < _EPOCHS_MAX:
         lower = max(first_zxid, zxids.epoch_of(upper) << 32)
@@ -75,9 +80,13 @@ def _spread(source: Source, first_zxid: int, end_zxid: int) -> list[int]:
         if segment is None:
             break
         upper = min(segment.last_zxid, lower - 1)
+    if not spans:
+        return [end_zxid]
+
     step = 1 << (sum(last - first for first, last in spans) // _TICKS).bit_length()
     inner = (zxid for first, last in spans for zxid in range(first + step - first % step, last, step))
-    return sorted({min(spans[-1][0] + 1, end_zxid), *inner, end_zxid} if spans else {end_zxid})
+    oldest_zxid, _ = spans[-1]
+    return sorted({min(oldest_zxid + 1, end_zxid), *inner, end_zxid})
 
 
 def _time_ms(source: Source, zxid: int) -> int | None:
@@ -96,9 +105,11 @@ def _tick_ms(source: Source, zxid: int) -> int:
 
 def versions(reader: UserView, path: bytes) -> dict[str, Any]:
     """Return a znode's versions, newest first. Raises NoAuthError, or NoNodeError if it has none and does not exist."""
-    trees, access = reader.trees, reader.access
+    trees = reader.trees
+    access = reader.access
     today = trees.current_record(path)
     access.check_readable(path, today)
+
     source = trees.source()
     begin = znode_versions.history_start(source)
     origins = source.origins(up_to_zxid=begin)
@@ -130,8 +141,10 @@ def _version_value(reader: UserView, version: ZnodeVersion, origins: OriginNotes
 
 def who(reader: UserView, zxid: int, session_id: int, origins: OriginNotes) -> dict[str, Any]:
     """Return the session and origin of a txn, as far as the reader may see them."""
-    if not reader.sees_sessions or not session_id:
-        return {"session": "" if session_id else "server"}
+    if not session_id:
+        return {"session": "server"}
+    if not reader.sees_sessions:
+        return {"session": ""}
     origin = values.origin_value(origins.at(session_id, zxid))
     return {"session": hex_text(session_id), "origin": origin}
 
@@ -146,23 +159,27 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
     many changes, because each change needs a permission check.
     """
     back = walk.BackwardScan(reader.trees, before, _TXNS_SCANNED_MAX)
-    until, after_zxid = back.last - 1, reader.trees.resolve(after) if after else 0
-    hearing = None if reader.access.is_super else walk.BackwardEventFilter(reader.access, reader.trees, until)
+    until = back.last - 1
+    after_zxid = reader.trees.resolve(after) if after else 0
+    event_filter = None if reader.access.is_super else walk.BackwardEventFilter(reader.access, reader.trees, until)
+
     found: list[dict[str, Any]] = []
     wanted: list[tuple[int, Txn, list[tuple[Txn, bytes]]]] = []
-    is_all, left = False, _CHANGES_LISTED_MAX
+    is_all = False
+    left = _CHANGES_LISTED_MAX
     for zxid, txn in back:
         if zxid <= after_zxid:
             is_all = True
             break
-        visible = walk.visible_changes(zxid, walk.touched(txn, below), hearing)
-        if hearing is not None:
-            hearing.step_back(txn)
+        visible = walk.visible_changes(zxid, walk.touched(txn, below), event_filter)
+        if event_filter is not None:
+            event_filter.step_back(txn)
         if visible:
             left -= len({path for _, path in visible})
             wanted.append((zxid, txn, visible))
         if len(wanted) >= count or left <= 0:
             break
+
     origins = back.origins({txn.session_id for _, txn, _ in wanted})
     for zxid, txn, changes in wanted:
         found.append(
@@ -190,12 +207,14 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
 
 def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str, Any]:
     """Return the znodes at or below a path that differ between two points in time, found from the txns in between."""
-    trees, access = reader.trees, reader.access
+    trees = reader.trees
+    access = reader.access
     before, after = trees.at(since), trees.at(until)
     if before.zxid > after.zxid:
         before, after = after, before
     if before.zxid < trees.source().info.start.zxid:
         raise StorageError("the log does not reach back that far; choose a later moment")
+
     found: list[dict[str, Any]] = []
     parents: dict[bytes, bool] = {}
     is_cut = False
@@ -214,8 +233,10 @@ def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str,
 
 
 def _difference(old: bytes | None, new: bytes | None) -> str | None:
-    if old is None or new is None:
-        return None if old is new else "created" if old is None else "deleted"
+    if old is None:
+        return None if new is None else "created"
+    if new is None:
+        return "deleted"
     if records_.stat_of(old).czxid != records_.stat_of(new).czxid:
         return "made anew"
     if records_.data_of(old) != records_.data_of(new):

@@ -24,12 +24,14 @@ async def verify(app: WebApp, request: Request, log_in: LogIn) -> Sequence[Ident
     login, and refusing only the wrong passwords would reveal which users exist.
     """
     assert app.live is not None, "files have no login"
-    view, settings = app.live.view, app.live.replica.settings
+    view = app.live.view
+    settings = app.live.replica.settings
     try:
         identities = app.users.authenticate(request, log_in)
     except AuthFailedError as error:
         http_logins.report(view, request, login_failures.of_error(error, BAD_CREDENTIAL))
         raise
+
     failure = await http_logins.digest_failure(view, identities)
     rights = HttpRights(view, request, identities)
     if not rights.may_use_znodes:

@@ -30,7 +30,8 @@ _FLAGS: Final = {"true": True, "1": True, "false": False, "0": False, "": False}
 async def body(request: Request) -> dict[str, Any]:
     """Read the body as a JSON object."""
     sent = await request.read()
-    memory.borrow(_VALUE_BYTES * sum(map(sent.count, b",[{")))
+    values_max = sum(map(sent.count, b",[{"))  # Each item of a list or an object follows one of these characters.
+    memory.borrow(_VALUE_BYTES * values_max)
     try:
         found = json_text.parsed(sent or b"{}")
     except ValueError as error:
@@ -144,7 +145,8 @@ def data_of(given: Mapping[str, Any]) -> bytes | None:
 
 def acl_of(given: Mapping[str, Any]) -> tuple[Acl, ...]:
     """Parse an ACL in the format of `values.acl_value`. The server validates the schemes and ids."""
-    entries, bits = given.get("acl"), dict(PERMISSIONS)
+    entries = given.get("acl")
+    bits = dict(PERMISSIONS)
     fault = f"an ACL is a list of entries, each with scheme, id and may; may is a list of {', '.join(bits)}"
     if not isinstance(entries, list):
         raise ValueError(fault)
@@ -161,12 +163,12 @@ def acl_of(given: Mapping[str, Any]) -> tuple[Acl, ...]:
 def shown_znodes(given: Mapping[str, Any]) -> Mapping[str, KnownStat]:
     """Return the znodes that a tab shows, each with its `values.mark`."""
     shown = given.get("znodes")
-    if not isinstance(shown, dict) or not all(map(_is_mark, shown.values())):
+    if not isinstance(shown, dict) or not all(map(_is_known_stat, shown.values())):
         raise ValueError("znodes has to be an object that gives each path null or [czxid, mzxid, pzxid, acl_version]")
     return shown
 
 
-def _is_mark(value: object) -> bool:
+def _is_known_stat(value: object) -> bool:
     match value:
         case None | [str(), str(), str(), int()]:
             return True

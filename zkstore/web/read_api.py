@@ -46,7 +46,8 @@ class ReadApi:
 
     def __init__(self, app: WebApp) -> None:
         self._app = app
-        self._heartbeat = -1, ""
+        self._heartbeat = ""
+        self._heartbeat_s = -1
 
     def routes(self) -> list[Route]:
         """Return a route for each endpoint."""
@@ -114,21 +115,25 @@ class ReadApi:
 
     # --- reading ----------------------------------------------------------------------------------
 
+    def _reader_and_target(self, request: Request) -> tuple[reading.UserView, bytes, str]:
+        """Return the caller's reader, and the requested path and point in time."""
+        return self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
+
     async def _znode(self, request: Request) -> Any:
-        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        reader, path, at = self._reader_and_target(request)
         value = await self._app.read(lambda: reading.znode(reader, path, at), is_past=bool(at))
         if self._app.live is not None and reader.sees_sessions and not at:
             value["watched_by"] = server_status.watched_by(self._app.live.replica, path)
         return value
 
     async def _data(self, request: Request) -> Response:
-        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        reader, path, at = self._reader_and_target(request)
         data = await self._app.read(lambda: reading.data(reader, path, at), is_past=bool(at))
         headers = {"Content-Disposition": "attachment", "Content-Security-Policy": "sandbox"}
         return Response(content=data, content_type="application/octet-stream", headers=headers)
 
     async def _children(self, request: Request) -> Any:
-        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        reader, path, at = self._reader_and_target(request)
         which = reading.ChildrenQuery(
             request.query.get("name", ""),
             parameters.number(request, "first", 0),
@@ -138,8 +143,9 @@ class ReadApi:
         return await self._app.read(lambda: reading.children(reader, path, at, which), is_past=bool(at))
 
     async def _search(self, request: Request) -> Response:
-        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
-        wanted, in_values = request.query.get("text", ""), request.query.get("values") == "true"
+        reader, path, at = self._reader_and_target(request)
+        wanted = request.query.get("text", "")
+        in_values = request.query.get("values") == "true"
         if not wanted:
             raise ValueError("the text to search for is missing; add text=...")
         found = reading.search(reader, wanted, path, at, in_values=in_values)
@@ -152,7 +158,7 @@ class ReadApi:
                 looked_at = piece["looked_at"]
                 await send(json.dumps(piece).encode() + b"\n")
             async for piece in self._app.iterate_in_thread(found, is_past=bool(at)):
-                # otherwise the number of lines would reveal how many znodes are hidden
+                # Skip a slice without visible znodes, or the number of lines would reveal how many are hidden.
                 if piece["looked_at"] > looked_at:
                     looked_at = piece["looked_at"]
                     await send(json.dumps(piece).encode() + b"\n")
@@ -160,16 +166,16 @@ class ReadApi:
         return Response(content=send_all, content_type="application/x-ndjson")
 
     async def _recipe(self, request: Request) -> Any:
-        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
-        rows, addresses = parameters.number(request, "count", _ROWS), self._addresses()
+        reader, path, at = self._reader_and_target(request)
+        rows = parameters.number(request, "count", _ROWS)
+        addresses = self._addresses()
         return await self._app.read(lambda: recipes.at_znode(reader, path, at, rows, addresses), is_past=bool(at))
 
     async def _recipes(self, request: Request) -> Any:
-        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        reader, path, at = self._reader_and_target(request)
         response: dict[str, Any] = {"zxid": "", "uses": [], "is_cut": False}
-        async for so_far in self._app.iterate_in_thread(
-            recipes.below(reader, path, at, self._addresses()), is_past=bool(at)
-        ):
+        results = recipes.below(reader, path, at, self._addresses())
+        async for so_far in self._app.iterate_in_thread(results, is_past=bool(at)):
             response = so_far
         return response
 
@@ -181,34 +187,41 @@ class ReadApi:
         return await self._app.read(lambda: history.reach(reader), is_past=True)
 
     async def _moment(self, request: Request) -> Any:
-        reader, at = self._app.reader(request), parameters.required(request, "at")
+        reader = self._app.reader(request)
+        at = parameters.required(request, "at")
         return await self._app.read(lambda: history.moment(reader, at), is_past=True)
 
     async def _versions(self, request: Request) -> Any:
-        reader, path = self._app.reader(request), parameters.path_of(request)
+        reader = self._app.reader(request)
+        path = parameters.path_of(request)
         return await self._app.read(lambda: history.versions(reader, path), is_past=True)
 
     async def _txns(self, request: Request) -> Any:
-        reader, path = self._app.reader(request), parameters.path_of(request)
+        reader = self._app.reader(request)
+        path = parameters.path_of(request)
         before, after = request.query.get("before", ""), request.query.get("after", "")
         count = min(parameters.number(request, "count", _TXNS), 500)
         return await self._app.read(lambda: history.txns(reader, path, before, count, after), is_past=True)
 
     async def _changes(self, request: Request) -> Any:
-        reader, path = self._app.reader(request), parameters.path_of(request)
+        reader = self._app.reader(request)
+        path = parameters.path_of(request)
         since, until = parameters.required(request, "since"), request.query.get("until", "")
         return await self._app.read(lambda: history.changes(reader, path, since, until), is_past=True)
 
     async def _gone(self, request: Request) -> Any:
-        reader, path, before = self._app.reader(request), parameters.path_of(request), request.query.get("before", "")
+        reader = self._app.reader(request)
+        path = parameters.path_of(request)
+        before = request.query.get("before", "")
         return await self._app.read(lambda: deleted_znodes.gone(reader, path, before), is_past=True)
 
     async def _export(self, request: Request) -> Response:
-        reader, path, at = self._app.reader(request), parameters.path_of(request), parameters.moment_of(request)
+        reader, path, at = self._reader_and_target(request)
         rows, is_whole, zxid = await self._app.read(
             lambda: reading.subtree(reader, path, at, _EXPORTED_MAX), is_past=bool(at)
         )
         memory.borrow(_ROW_BYTES * len(rows))
+
         rest = ".jsonl" if is_whole else "-without-closed-znodes.jsonl"
         headers = {"Content-Disposition": _attachment(path.rsplit(b"/", 1)[-1].decode() or "root", rest)}
         format_version = await self._app.read(lambda: jsonlines.version_of(rows), is_past=False)
@@ -219,7 +232,8 @@ class ReadApi:
         )
 
     async def _plan(self, request: Request) -> Any:
-        app, access = self._app, self._app.reader(request).access
+        app = self._app
+        access = self._app.reader(request).access
         undo = await app.plan_undo(request, request.query)
         return await app.read(
             lambda: undo_review.value(undo, app.trees.current(), access, app.frame_bytes_max), is_past=False
@@ -252,19 +266,22 @@ class ReadApi:
         """Return the server's status as JSON. It is computed once per second for all tabs."""
         assert self._app.live is not None
         second = int(trio.current_time())
-        if self._heartbeat[0] != second:
-            self._heartbeat = second, json.dumps(server_status.heartbeat(self._app.live.view, self._app.live.replica))
-        return self._heartbeat[1]
+        if self._heartbeat_s != second:
+            self._heartbeat = json.dumps(server_status.heartbeat(self._app.live.view, self._app.live.replica))
+            self._heartbeat_s = second
+        return self._heartbeat
 
     async def _live(self, request: Request) -> Response:
-        app, number = self._app, parameters.required(request, "id")
+        app = self._app
+        number = parameters.required(request, "id")
         assert app.live is not None
         user = app.users.of(request)
         stream = app.streams[number] = ChangeStream(app.status_reader(request), self._facts)
         while len(app.streams) > _STREAMS_MAX:
             del app.streams[next(iter(app.streams))]
 
-        view, identities = app.live.view, app.rights(request).identities
+        view = app.live.view
+        identities = app.rights(request).identities
 
         def is_allowed() -> bool:
             rights = app.rights(request)

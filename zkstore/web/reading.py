@@ -86,11 +86,12 @@ def children(reader: UserView, path: bytes, moment: str, which: ChildrenQuery) -
     """Return a range of children. `index` in the result is the position of `around`, or -1 if it does not exist."""
     wanted, first, most, around = which
     tree = reader.trees.partial_at(moment)
-    names = tree.names(path)  # before the record, so that a past tree finds both in one scan
+    names = tree.names(path)  # Read the names before the record, so that a past tree finds both in one scan.
     record = reader.record(tree, path)
     if not tree.is_now and not reader.access.is_super:
         today = reader.trees.current_record
         names = [name for name in names if reader.access.may_list_child(tree.zxid, today(join(path, name)))]
+
     total = len(names)
     if wanted:
         matches = matcher(wanted)
@@ -98,7 +99,9 @@ def children(reader: UserView, path: bytes, moment: str, which: ChildrenQuery) -
     index = bisect_left(names, around)
     if around:
         first = max(0, index - most // 2)
-        index = index if names[index : index + 1] == [around] else -1
+        if index == len(names) or names[index] != around:
+            index = -1
+
     rows = []
     shown = names[first : first + min(most, ROWS_MAX)]
     tree.prefetch([join(path, name) for name in shown])
@@ -109,6 +112,7 @@ def children(reader: UserView, path: bytes, moment: str, which: ChildrenQuery) -
             rows.append({"name": values.text(name), "kind": "closed", "size": -1, "num_children": 0})
         except NoNodeError:
             continue  # deleted just now
+
     return {
         "zxid": zxids.text(tree.zxid),
         "mark": values.mark(record),
@@ -135,6 +139,7 @@ def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtr
     """Return the visible part of a subtree. Raises StorageError if it has more than `count_max` znodes."""
     tree = reader.trees.at(moment)
     reader.record(tree, path)
+
     found: list[tuple[bytes, bytes]] = []
     is_whole = True
     parents: dict[bytes, bool] = {}
@@ -146,8 +151,8 @@ def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtr
             try:
                 record = reader.record(tree, each)
             except NoNodeError:
-                # in the current tree it was just deleted; in a past tree it is hidden
-                is_whole = is_whole and tree.is_now
+                if not tree.is_now:  # In a past tree the znode is hidden. In the current tree it was just deleted.
+                    is_whole = False
                 continue
             except NoAuthError:
                 is_whole = False
@@ -166,9 +171,13 @@ def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtr
 
 def _redacted(reader: UserView, tree: TreeAt, path: bytes, record: bytes) -> bytes:
     extras = records_.extras_of(record)
-    if extras is None or (acl := reader.acl(tree, path, record)) == extras.acl:
+    if extras is None:
         return record
-    data, stat = records_.data_of(record), records_.stat_of(record)
+    acl = reader.acl(tree, path, record)
+    if acl == extras.acl:
+        return record
+    data = records_.data_of(record)
+    stat = records_.stat_of(record)
     return records_.make(data, stat, acl, extras.owner, has_overflowed=extras.has_overflowed)
 
 
@@ -178,19 +187,25 @@ def search(reader: UserView, wanted: str, below: bytes, moment: str, *, in_value
     If `wanted` contains a slash, it is matched against whole paths. Only znodes that the reader could find by listing
     are searched and counted. Raises NoNodeError or NoAuthError for `below`.
     """
-    tree, access = reader.trees.at(moment), reader.access
+    tree = reader.trees.at(moment)
+    access = reader.access
     reader.record(tree, below)
     matches = matcher(wanted)
-    is_path, sees_all = "/" in wanted, access.is_super
+    is_path = "/" in wanted
+    sees_all = access.is_super
+
     open_parents: dict[bytes, bool] = {}
     looked_at = count = 0
     for rows in tree.slices(below):
-        seen = [
-            row
-            for row in rows
-            if sees_all or access.may_discover(tree, row[0], reader.trees.current_record, open_parents, below)
-        ]
+        seen = rows
+        if not sees_all:
+            seen = [
+                (path, record)
+                for path, record in rows
+                if access.may_discover(tree, path, reader.trees.current_record, open_parents, below)
+            ]
         looked_at += len(seen)
+
         found = []
         for path, record in seen:
             is_named = matches(path if is_path else name_of(path))
@@ -220,7 +235,8 @@ def _found(
         record = reader.record(tree, path)
     except (NoAuthError, NoNodeError):
         return value if is_named else None
-    data = record[4 : 4 + max(0, int.from_bytes(record[:4], signed=True))]
+
+    data = record[4 : 4 + max(0, int.from_bytes(record[:4], signed=True))]  # A record starts with its data's length.
     if not wanted or not matches(data):
         return value if is_named else None
     text = data.decode("utf-8", "replace")

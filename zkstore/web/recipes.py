@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
@@ -49,14 +49,16 @@ class _ReaderView:
         return self._names[path]
 
     def _listed(self, path: bytes) -> list[str]:
-        reader, tree = self._reader, self._tree
+        reader = self._reader
+        tree = self._tree
         if records_.stat_of(reader.record(tree, path)).num_children > _CHILDREN_MAX:
             return []
         names = every = tree.names(path)
         if not tree.is_now:
             today = reader.trees.current_record
             names = [name for name in every if reader.access.may_list_child(tree.zxid, today(join(path, name)))]
-            self.has_gaps |= len(names) < len(every)
+            if len(names) < len(every):
+                self.has_gaps = True
         return [values.text(name) for name in names]
 
     def read(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | None]:
@@ -88,10 +90,10 @@ def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str
     uses: dict[str, dict[str, Any]] = {}
     tried: set[bytes] = set()
     open_parents: dict[bytes, bool] = {}
-    looked_at, is_cut = 0, False
-    for rows in tree.slices(top):
-        is_cut = looked_at >= _SCANNED_MAX
-        for path, record in () if is_cut else rows:
+
+    def search(rows: Iterable[tuple[bytes, bytes]]) -> bool:
+        """Add the recipes that these znodes take part in to `uses`. Return whether there are too many."""
+        for path, record in rows:
             parent = parent_of(path) if path != ROOT else ROOT
             if path == top or parent in tried or not detection.may_be_participant(values.text(path), record):
                 continue
@@ -99,9 +101,16 @@ def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str
             if not reader.access.may_discover(tree, parent, reader.trees.current_record, open_parents, top):
                 continue
             if use := _recipe_at(reader, tree, parent, _ROWS_IN_LIST, addresses):
-                if is_cut := len(uses) == _FOUND_MAX:
-                    break
+                if len(uses) == _FOUND_MAX:
+                    return True
                 uses[use["path"]] = use
+        return False
+
+    looked_at = 0
+    for rows in tree.slices(top):
+        is_cut = looked_at >= _SCANNED_MAX
+        if not is_cut:
+            is_cut = search(rows)
         looked_at += len(rows)
         yield {"zxid": zxids.text(tree.zxid), "uses": [uses[path] for path in sorted(uses)], "is_cut": is_cut}
         if is_cut:
@@ -115,6 +124,7 @@ def _recipe_at(
     use = detection.detect(values.text(path), seen)
     if use is None:
         return None
+
     shown = use.participants[:rows]
     if reader.sees_sessions and not tree.is_now:
         addresses = _past_addresses(reader, shown)
@@ -132,11 +142,15 @@ def _recipe_at(
 
 
 def _past_addresses(reader: UserView, shown: Sequence[Participant]) -> dict[int, str]:
-    """Return the sessions' addresses when they joined, as found in the log shortly before the first and last join."""
+    """Return the address that each participant's session had when it joined.
+
+    Only the log shortly before the first join and before the last join is searched, so some may be missing.
+    """
     joined = {each.stat.ephemeral_owner: each.stat.czxid for each in shown if each.stat and each.stat.ephemeral_owner}
     if not joined:
         return {}
-    source, origins = reader.trees.source(), OriginNotes(joined)
+    source = reader.trees.source()
+    origins = OriginNotes(joined)
     for zxid in sorted({min(joined.values()), max(joined.values())}):
         for segment in reversed(list(islice(source.segments_back(zxid), _SEGMENTS_FOR_ORIGINS))):
             source.follow(origins, segment)

@@ -67,23 +67,36 @@ def _members(ensemble: EnsembleStats, *, is_apaches: bool = False) -> list[dict[
     for member in ensemble.members.members:
         number = member.server_id
         learner = learners.get(number)
-        is_leader, is_this = number == ensemble.leader_id, number == ensemble.server_id
+        is_leader = number == ensemble.leader_id
+        is_this = number == ensemble.server_id
+        peer_address = "" if is_apaches and is_this else _quorum_addresses(member)
+
+        is_in_step: bool | None = None  # Only the leader knows whether the other learners are in step.
+        if is_leader or is_this:
+            is_in_step = True
+        elif leads:
+            is_in_step = learner is not None and learner.is_up_to_date
+
         found.append(
             {
                 "id": str(number),
-                "line": ("" if is_this else _quorum_addresses(member)) if is_apaches else member.spec,
-                "peer_address": "" if is_apaches and is_this else _quorum_addresses(member),
+                "line": peer_address if is_apaches else member.spec,
+                "peer_address": peer_address,
                 "client_address": "" if is_apaches else _client_addresses(member),
                 "is_this": is_this,
-                "role": "leader" if is_leader else "observer" if not member.is_voter else "follower",
+                "role": _role(member, is_leader=is_leader),
                 "lag": None if learner is None else ensemble.lag_of(learner),
-                "is_in_step": is_leader
-                or is_this
-                or (learner is not None and learner.is_up_to_date if leads else None),
+                "is_in_step": is_in_step,
                 "silent_ms": None if learner is None else learner.silent_ms,
             }
         )
     return found
+
+
+def _role(member: ServerLine, *, is_leader: bool) -> str:
+    if is_leader:
+        return "leader"
+    return "follower" if member.is_voter else "observer"
 
 
 def _quorum_addresses(member: ServerLine) -> str:
@@ -92,11 +105,12 @@ def _quorum_addresses(member: ServerLine) -> str:
 
 def _client_addresses(member: ServerLine) -> str:
     """Return where clients reach a member. If it listens on all interfaces, that is at the host that its peers dial."""
-    return ", ".join(
-        host_and_port(member.addresses[0].host if address.host in WILDCARDS else address.host, address.port) + note
-        for address, note in ((member.client, ""), (member.secure_client, " (TLS)"))
-        if address is not None
-    )
+    shown = []
+    for address, note in ((member.client, ""), (member.secure_client, " (TLS)")):
+        if address is not None:
+            host = member.addresses[0].host if address.host in WILDCARDS else address.host
+            shown.append(host_and_port(host, address.port) + note)
+    return ", ".join(shown)
 
 
 def watched_by(replica: Replica, path: bytes) -> dict[str, Any] | None:
@@ -111,26 +125,29 @@ def addresses(replica: Replica) -> dict[int, str]:
 
 
 async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
-    """Return the overview, with the load of the minute that includes a time in ms, or else of the last seconds.
+    """Return the data of the overview page.
 
-    The load is for callers who see sessions, and for those whom the admin command `top` would tell it anyway.
+    If `minute` has a time in ms, the load is that of the minute around it, and otherwise that of the last seconds. The
+    load is included only if the caller may see sessions, or could get it from the admin command `top` anyway.
     """
     replica = view.member.replica
     found = heartbeat(view, replica)
     if not (rights.is_trusted or rights.may_run_commands):
         health = _for_page(judge([view.facts().public()]))
         return found | {"health": health, "warnings": load_report.warnings(view, rights), "load": None}
+
     of_health: list[Fields] = []
 
     async def ask_health() -> None:
         of_health.extend(await health_reports.gather(view, rights))
 
-    load_report.check_minute(minute or None)  # In the nursery, the error would become a group.
+    load_report.check_minute(minute or None)  # Check it here, because a nursery would raise an exception group.
     async with trio.open_nursery() as nursery:  # A silent server then delays the page only once.
         nursery.start_soon(ask_health)
         by_server = await ensemble_reports.gather(
             view, load_report.REPORT, rights, {"minute": minute} if minute else {"events": ""}
         )
+
     own = next(iter(by_server.values()))
     recent = [each | {"server_id": str(each["server_id"])} for each in events.merged(by_server.values())]
     warnings: dict[str, Fields] = {}
@@ -154,13 +171,14 @@ def _states(reports: list[Fields]) -> Fields:
     """Return each member's mode, epoch and lag, by id. A member that has not answered has None."""
     facts = [Facts.decode(each["facts"]) for each in reports if "facts" in each]
     lags = lags_of(reports)
-    return dict.fromkeys(str(each["server_id"]) for each in reports) | {
-        str(each.server_id): {"mode": each.mode, "epoch": each.epoch, "lag": lags.get(each.server_id)} for each in facts
-    }
+    states: Fields = {str(each["server_id"]): None for each in reports}
+    for one in facts:
+        states[str(one.server_id)] = {"mode": one.mode, "epoch": one.epoch, "lag": lags.get(one.server_id)}
+    return states
 
 
 def _for_page(health: Health) -> Fields:
-    """Return the judgement with ids as text, because JavaScript's numbers are too short for some."""
+    """Return the judgement with server ids as text, because JavaScript's numbers cannot represent every id."""
     fields = health.fields()
     for fault in fields["faults"]:
         fault["server_id"] = None if fault["server_id"] is None else str(fault["server_id"])

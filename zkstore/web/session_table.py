@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -22,7 +22,10 @@ from zkstore.web import parameters, values
 
 _ROWS_MAX: Final = 500
 _PATHS_MAX: Final = 50
-_REPORTED_MAX: Final = 15_000  # The busiest connections of one server. Their report has to fit into a reply to a query.
+_REPORTED_MAX: Final = 15_000
+"""A server reports only this many of its busiest connections, so that the report fits into the reply to a query."""
+
+_WORK: Final = USAGE.index("work_ms")
 
 
 class _Session(NamedTuple):
@@ -50,12 +53,82 @@ class _Session(NamedTuple):
 async def table(view: ServerView, rights: HttpRights, request: Request) -> Fields:
     """Return a page of sessions, and the session that the parameter `session` selects. Raises ValueError.
 
-    Only the paths that the caller may see are listed and counted. Those of watches are known for this server's sessions
-    and for the selected one.
+    Only the paths that the caller may see are listed and counted. Watched paths are known only for this server's
+    sessions, and for the selected session.
     """
-    query, replica = request.query, view.member.replica
-    owned, sees = view.ephemerals(), rights.path_filter()
-    keys: dict[str, Callable[[_Session], Any]] = {
+    query = request.query
+    replica = view.member.replica
+    owned = view.ephemerals()
+    sees = rights.path_filter()
+    keys = _sort_keys(owned, sees)
+    key = keys[parameters.choice(query, "sort", keys, "work_ms")]
+    is_descending = parameters.choice(query, "order", ("ascending", "descending"), "descending") == "descending"
+    first = parameters.number(request, "first", 0)
+    count = min(parameters.number(request, "count", _ROWS_MAX), _ROWS_MAX)
+    words = query.get("filter", "").lower().split()
+    selected_id = _selected(query)
+
+    selection = {} if selected_id is None else {"session": hex_text(selected_id)}
+    by_server = await ensemble_reports.gather(view, ensemble_reports.SESSIONS_REPORT, rights, selection)
+
+    def row(each: _Session, timeouts: Mapping[int, int]) -> Fields:
+        paths = sees(list(owned.get(each.session_id, ())))
+        if each.session_id == selected_id and each.server:
+            watches = by_server[each.server]["selected"]
+        else:
+            watches = _watches(replica, each.session_id, sees)
+        return {**_row(each, timeouts.get(each.session_id), paths), **watches}
+
+    def page() -> Fields:
+        timeouts = view.session_timeouts() if view.is_serving() else {}
+        sessions = _all_sessions(timeouts, by_server)
+        matching = sorted_in_steps([each for each in sessions.values() if _matches(each, words)], key=key)
+        if is_descending:
+            matching.reverse()
+        begin = first if first < len(matching) else 0  # Go to the first page if the requested one no longer exists.
+        return {
+            "sessions": [row(each, timeouts) for each in matching[begin : begin + count]],
+            "selected": row(sessions[selected_id], timeouts) if selected_id in sessions else None,
+            "total": len(sessions),
+            "matching": len(matching),
+            "first": begin,
+            "work_ms": sum(each.usage[_WORK] for each in sessions.values() if each.usage),
+            "troubles": [f"Server {name} {each['trouble']}" for name, each in by_server.items() if "trouble" in each],
+        }
+
+    return await report_thread.run(page)
+
+
+def _all_sessions(session_ids: Collection[int], by_server: Mapping[str, Fields]) -> dict[int, _Session]:
+    """Return the sessions that the servers report as connected, and those of `session_ids` without a connection."""
+    sessions = {session_id: _Session(session_id) for session_id in session_ids}
+    for server, each in by_server.items():
+        for fields in each.get("rows", ()):
+            session = _Session(*fields)._replace(server=server)
+            sessions[session.session_id] = session
+    return sessions
+
+
+def _row(session: _Session, timeout_ms: int | None, ephemerals: Collection[bytes]) -> Fields:
+    return {
+        "session": hex_text(session.session_id),
+        "timeout_ms": timeout_ms,
+        "address": session.address or None,
+        "host": session.host or None,
+        "server": session.server or None,
+        "names": session.names,
+        "since_ms": session.since_ms,
+        "latency_ms": session.latency_ms,
+        "is_delayed": session.is_delayed,
+        "load": dict(zip(USAGE, session.usage, strict=False)) or None,
+        "ephemerals": [values.text(path) for path in islice(ephemerals, _PATHS_MAX)],
+        "ephemerals_count": len(ephemerals),
+    }
+
+
+def _sort_keys(owned: Mapping[int, Collection[bytes]], sees: PathFilter) -> dict[str, Callable[[_Session], Any]]:
+    """Return the sort key for each column. `owned` has the ephemerals of each session."""
+    return {
         "address": lambda each: ([part.zfill(4) for part in each.host.split(".")], each.port),
         "user": lambda each: each.names,
         "server": lambda each: int(each.server or -1),
@@ -63,59 +136,6 @@ async def table(view: ServerView, rights: HttpRights, request: Request) -> Field
         "ephemerals": lambda each: len(sees(owned.get(each.session_id, ()))),
         **{name: _by_figure(at) for at, name in enumerate(USAGE)},
     }
-    key = keys[parameters.choice(query, "sort", keys, "work_ms")]
-    is_descending = parameters.choice(query, "order", ("ascending", "descending"), "descending") == "descending"
-    first, count = (
-        parameters.number(request, "first", 0),
-        min(parameters.number(request, "count", _ROWS_MAX), _ROWS_MAX),
-    )
-    words, selected_id = query.get("filter", "").lower().split(), _selected(query)
-    by_server = await ensemble_reports.gather(
-        view,
-        ensemble_reports.SESSIONS_REPORT,
-        rights,
-        {} if selected_id is None else {"session": hex_text(selected_id)},
-    )
-
-    def row(each: _Session, timeouts: Mapping[int, int]) -> Fields:
-        paths = sees(list(owned.get(each.session_id, ())))
-        is_selected = each.session_id == selected_id and each.server
-        return {
-            "session": hex_text(each.session_id),
-            "timeout_ms": timeouts.get(each.session_id),
-            "address": each.address or None,
-            "host": each.host or None,
-            "server": each.server or None,
-            "names": each.names,
-            "since_ms": each.since_ms,
-            "latency_ms": each.latency_ms,
-            "is_delayed": each.is_delayed,
-            "load": dict(zip(USAGE, each.usage, strict=False)) or None,
-            "ephemerals": [values.text(path) for path in islice(paths, _PATHS_MAX)],
-            "ephemerals_count": len(paths),
-            **(by_server[each.server]["selected"] if is_selected else _watches(replica, each.session_id, sees)),
-        }
-
-    def page() -> Fields:
-        timeouts = view.session_timeouts() if view.is_serving() else {}
-        sessions = {session_id: _Session(session_id) for session_id in timeouts}
-        for server, each in by_server.items():
-            sessions |= {fields[0]: _Session(*fields)._replace(server=server) for fields in each.get("rows", ())}
-        matching = sorted_in_steps([each for each in sessions.values() if _matches(each, words)], key=key)
-        if is_descending:
-            matching.reverse()
-        begin = first if first < len(matching) else 0  # The page that the user is on has gone.
-        return {
-            "sessions": [row(each, timeouts) for each in matching[begin : begin + count]],
-            "selected": row(sessions[selected_id], timeouts) if selected_id in sessions else None,
-            "total": len(sessions),
-            "matching": len(matching),
-            "first": begin,
-            "work_ms": sum(each.usage[0] for each in sessions.values() if each.usage),
-            "troubles": [f"Server {name} {each['trouble']}" for name, each in by_server.items() if "trouble" in each],
-        }
-
-    return await report_thread.run(page)
 
 
 def _by_figure(at: int) -> Callable[[_Session], float]:
@@ -147,21 +167,26 @@ async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str])
     def fields() -> Fields:
         rows = []
         for details in view.connections():
-            if (stats := details.session) is not None and (connection := replica.by_session.get(stats.session_id)):
-                rates = replica.load.rates_of(connection)
-                rows.append(
-                    _Session(
-                        stats.session_id,
-                        details.host,
-                        details.port,
-                        tuple(identity_text(each) for each in connection.identities[1:]),
-                        stats.established_ms,
-                        stats.latency_avg_ms,
-                        replica.limiter.is_delaying(connection, replica.now_ms),
-                        tuple(rates[name] for name in USAGE),
-                    )
-                )
-        busiest = sorted_in_steps(rows, key=_by_figure(0))[-_REPORTED_MAX:]
+            stats = details.session
+            if stats is None:
+                continue
+            connection = replica.by_session.get(stats.session_id)
+            if connection is None:
+                continue
+            rates = replica.load.rates_of(connection)
+            session = _Session(
+                stats.session_id,
+                details.host,
+                details.port,
+                names=tuple(identity_text(each) for each in connection.identities[1:]),  # The first is its address.
+                since_ms=stats.established_ms,
+                latency_ms=stats.latency_avg_ms,
+                is_delayed=replica.limiter.is_delaying(connection, replica.now_ms),
+                usage=tuple(rates[name] for name in USAGE),
+            )
+            rows.append(session)
+
+        busiest = sorted_in_steps(rows, key=_by_figure(_WORK))[-_REPORTED_MAX:]
         return {"rows": busiest, "selected": _watches(replica, _selected(query), rights.path_filter())}
 
     return await report_thread.run(fields)

@@ -34,32 +34,37 @@ class StorageApi:
         """Return a route for each HTTP method."""
         return [
             Route("GET", _PATH, json_handler(self._get)),
-            Route("POST", _PATH, json_handler(self._create), self._app.body_bytes_max, True),
-            Route("PUT", _PATH, json_handler(self._set), self._app.body_bytes_max, True),
+            Route("POST", _PATH, json_handler(self._create), self._app.body_bytes_max, changes=True),
+            Route("PUT", _PATH, json_handler(self._set), self._app.body_bytes_max, changes=True),
             Route("DELETE", _PATH, json_handler(self._delete), changes=True),
         ]
 
     async def _get(self, request: Request) -> Any:
-        reader, path = self._app.reader(request), parameters.valid_path(request.rest or "/")
+        reader = self._app.reader(request)
+        path = parameters.valid_path(request.rest or "/")
         if request.query.get("children") != "true":
             data = await self._app.read(lambda: reading.data(reader, path, ""), is_past=False)
             return Response(content=data, content_type="application/octet-stream")
+
         tree = reader.trees.current()
         stat = record.stat_of(reader.record(tree, path))
         names = await self._app.read(lambda: tree.names(path), is_past=False)
-        texts, stat_value = map(values.text, names), _stat_value(stat._asdict())
+        texts = map(values.text, names)
+        stat_value = _stat_value(stat._asdict())
         if len(names) > _BUFFERED_NAMES_MAX:
             return json_text.streamed_response({"child_node_names": texts, "stat": stat_value}, 200, {})
         return {"child_node_names": list(texts), "stat": stat_value}
 
     async def _create(self, request: Request) -> Response:
-        path, data = parameters.valid_path(request.rest).decode(), await request.read()
+        path = parameters.valid_path(request.rest).decode()
+        data = await request.read()
         client, _ = await self._app.client(request, sets_cookie=False)
         await single.create(client, path, data, bytes_max=self._app.frame_bytes_max)
         return Response(content=b"OK\n", status=201)
 
     async def _set(self, request: Request) -> Response:
-        path, data = parameters.valid_path(request.rest).decode(), await request.read()
+        path = parameters.valid_path(request.rest).decode()
+        data = await request.read()
         client, _ = await self._app.client(request, sets_cookie=False)
         version = parameters.version_of(request.query, _ANY)
         await single.set_data(client, path, data, version, bytes_max=self._app.frame_bytes_max)

@@ -1,7 +1,8 @@
 """The POST endpoints that write many znodes.
 
-/api/preview/NAME takes the same request as /api/NAME, and writes nothing. If you pass its `mark` on to /api/NAME, that
-refuses to do anything that the preview did not show. The preview of an undo is GET /api/plan, as files have one too.
+/api/preview/NAME takes the same request as /api/NAME, and writes nothing. Its reply has a `mark`, which identifies the
+changes that it shows. If you pass that `mark` to /api/NAME, the server refuses to do anything that the preview did not
+show. The preview of an undo is GET /api/plan instead, because the read-only web UI for files offers it too.
 """
 
 from __future__ import annotations
@@ -32,12 +33,8 @@ _CHANGED: Final = "somebody has changed these znodes since the preview, so nothi
 def routes(app: WebApp) -> list[Route]:
     """Return a route for each endpoint."""
     handlers = {"/api/count": _Call.count, "/api/take-back": _Call.undo}
-    for name, work in {
-        "delete": _Call.delete,
-        "acl": _Call.set_acl,
-        "copy": _Call.copy,
-        "import": _Call.import_,
-    }.items():
+    with_preview = {"delete": _Call.delete, "acl": _Call.set_acl, "copy": _Call.copy, "import": _Call.import_}
+    for name, work in with_preview.items():
         handlers[f"/api/{name}"] = handlers[_PREVIEW + name] = work
 
     async def handle(path: str, request: Request) -> Response:
@@ -48,7 +45,9 @@ def routes(app: WebApp) -> list[Route]:
     def bytes_max(path: str) -> int:
         return importing.IMPORTED_BYTES_MAX if path.endswith("/import") else app.body_bytes_max
 
-    return [Route("POST", path, json_handler(partial(handle, path)), bytes_max(path), True) for path in handlers]
+    return [
+        Route("POST", path, json_handler(partial(handle, path)), bytes_max(path), changes=True) for path in handlers
+    ]
 
 
 class _Call:
@@ -71,7 +70,8 @@ class _Call:
             path, version = await self._seen_znode(writer)
             action = await whole_subtrees.plan_delete(writer, path, version)
             if not (self._is_preview or self._mark):
-                count, confirmed = len(action.plan.steps), parameters.integer(self._given, "count")
+                count = len(action.plan.steps)
+                confirmed = parameters.integer(self._given, "count")
                 if count != confirmed:
                     raise ConflictError(f"there are {count} znodes at and below {path} now, not {confirmed}")
             return await self._show_or_execute(writer, action, kind="NotEmpty")
@@ -97,7 +97,8 @@ class _Call:
 
     async def import_(self) -> Response:
         parameters.required(self._request, "path")
-        target, file_acls = self._path(), parameters.flag(self._given, "file_acls")
+        target = self._path()
+        file_acls = parameters.flag(self._given, "file_acls")
         async with self._writer(may_get_login=True) as writer:  # Only a permitted user may upload.
             action = await importing.plan(writer, await self._request.read(), target, file_acls=file_acls)
             return await self._show_or_execute(writer, action)
@@ -112,8 +113,13 @@ class _Call:
 
     @asynccontextmanager
     async def _writer(self, *, may_get_login: bool = False) -> AsyncIterator[Writer]:
-        """Yield the caller with a client. The executor's login must not stay on an anonymous user's own session."""
-        app, request = self._app, self._request
+        """Yield a `Writer` with the caller's rights.
+
+        With `may_get_login`, the action may log its client in (see `client.restoring.logins`). An anonymous caller
+        then gets a temporary session, so that it does not keep that login.
+        """
+        app = self._app
+        request = self._request
         assert app.live is not None, "files have no such routes"
         async with AsyncExitStack() as stack:
             if may_get_login and not app.rights(request).authenticated:
@@ -123,7 +129,8 @@ class _Call:
                 self._headers = {} if new_user is None else app.users.headers(request, new_user)
             stack.enter_context(app.keep_session_open(client))
             await client.sync()
-            access, schemes = app.reader(request).access, app.live.replica.settings.acl_schemes
+            access = app.reader(request).access
+            schemes = app.live.replica.settings.acl_schemes
             yield Writer(client, access, app.trees.current(), app.frame_bytes_max, schemes, app.inherits_acl)
 
     def _path(self, name: str = "path") -> str:
@@ -157,9 +164,11 @@ class _Call:
                 action = action._replace(plan=await rate_limits.with_cautions(writer.client, action.plan))
             shown = await report_thread.run(previews.value, action, writer.bytes_max)
             return await report_thread.run(self._reply, shown)
+
         effects = await report_thread.run(preview.of, action.plan, writer.bytes_max)
         if self._mark and not previews.is_covered(await report_thread.run(previews.mark, action, effects), self._mark):
             raise previews.StalePreviewError(f"{_CHANGED}. {if_stale}")
+
         outcome = await action.execute(writer.client)
         value: dict[str, Any] = {"count": outcome.written, **fields}
         unseen = [] if self._mark else [*effects.ephemerals, *action.cautions]
@@ -168,6 +177,7 @@ class _Call:
             value["warnings"] = warnings
         if outcome.omissions:
             value["omitted"] = len(outcome.omissions)
+
         accepted = {omission.path for omission in action.plan.omissions} if self._mark else set()
         if all(omission.path in accepted for omission in outcome.omissions):
             return self._reply(value)

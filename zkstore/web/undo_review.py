@@ -1,4 +1,4 @@
-"""Undo and Bring back in the web UI: the user reviews the writes, and then exactly those are applied."""
+"""The web UI's buttons "Undo" and "Bring back". The user reviews the writes, and exactly those writes are applied."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ def value(undo: Undo, tree: TreeAt, access: HistoryAccess, bytes_max: int) -> di
 
 
 def _writes_of(plan: Plan) -> Iterator[object]:
-    """Yield the writes, and the versions that they replace. Counters are left out, since producers move them."""
+    """Yield the writes, and the versions that they replace.
+
+    Steps that advance a sequence counter are left out, because other clients keep moving the counters.
+    """
     steps = [step for step in plan.steps if step.verb is not StepVerb.ADVANCE]
     yield from steps
     for _, now, _ in plan._replace(steps=steps).written:
@@ -45,7 +48,10 @@ def _writes_of(plan: Plan) -> Iterator[object]:
 
 
 async def carry_out(client: Client, undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> executor.Outcome:
-    """Apply the plan. Unless it merges, raise ChangedSinceError, without writing, if a shown znode has changed."""
+    """Apply the undo's plan.
+
+    Raises ChangedSinceError, before any write, if a znode in the preview has changed and the undo does not merge.
+    """
     plan = undo.plan
     await report_thread.run(executor.check_request_sizes, plan, bytes_max)
     await logins.resume_login(client, (change.then for change in plan.changes if change.then is not None))

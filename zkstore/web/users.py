@@ -36,7 +36,7 @@ class WebUser:
         identities: the authenticated identities, besides the address.
         streams: how many of the user's tabs are receiving live updates.
         has_left: the user has logged out, so the live updates stop.
-        sasl_login: is checked again at each request, because the users file may have changed.
+        sasl_login: the user's SASL login. Each request checks it again, because the users file may have changed.
     """
 
     token: str
@@ -55,10 +55,12 @@ class LogIn(NamedTuple):
     password: str = ""
 
     def unpacked(self) -> LogIn:
-        """Return the login that is meant if the password is a line of an auth file, such as `digest:super:secret`."""
-        scheme, user, password, *_ = *self.password.strip().split(":", 2), "", ""
-        is_line = scheme in ("digest", "sasl") and user and password and self.user in ("", user)
-        return LogIn(scheme, user, password) if is_line and self.scheme != "owner" else self
+        """Return the login in the password, if the user has pasted a line such as `digest:super:secret` there."""
+        scheme, _, credential = self.password.strip().partition(":")
+        user, _, password = credential.partition(":")
+        if self.scheme == "owner" or scheme not in ("digest", "sasl") or not (user and password):
+            return self
+        return LogIn(scheme, user, password) if self.user in ("", user) else self
 
 
 class WebUsers:

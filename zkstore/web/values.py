@@ -49,7 +49,8 @@ def mark(record: bytes | None) -> list[Any] | None:
 
 def kind_value(record: bytes) -> dict[str, Any]:
     """Return the znode's kind, with its TTL or owning session if it has one."""
-    stat, extras = records_.stat_of(record), records_.extras_of(record)
+    stat = records_.stat_of(record)
+    extras = records_.extras_of(record)
     owner = stat.ephemeral_owner if extras is None else extras.owner
     if owner == records_.CONTAINER_OWNER:
         return {"kind": "container"}
@@ -72,13 +73,14 @@ def data_value(data: bytes | None, bytes_max: int = DATA_BYTES_MAX, begin: int =
 def _beginning(data: bytes, bytes_max: int) -> bytes:
     """Truncate data at a UTF-8 character boundary. A partial character would make text look like binary data."""
     end = bytes_max
+    # A character has up to three continuation bytes, which start with the bits 10.
     while bytes_max - end < 3 and end < len(data) and data[end] & 0xC0 == 0x80:
         end -= 1
     return data[:end]
 
 
 def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, Any]]:
-    """Return an ACL as JSON, keeping its order. It has no bare password; `entered_acls` puts that back."""
+    """Return an ACL as JSON, in its order. An id that may be a bare password is hidden; `entered_acls` restores it."""
     return [
         {
             "scheme": entry.scheme,

@@ -41,20 +41,22 @@ class WriteApi:
             "set": self._set,
         }
         return [
-            Route("POST", f"/api/{name}", json_handler(work), self._app.body_bytes_max, True)
+            Route("POST", f"/api/{name}", json_handler(work), self._app.body_bytes_max, changes=True)
             for name, work in handlers.items()
         ]
 
     # --- login and live updates -------------------------------------------------------------------
 
     async def _log_in(self, request: Request) -> Response:
-        app, given = self._app, await parameters.body(request)
+        app = self._app
+        given = await parameters.body(request)
         log_in = LogIn(*(parameters.text(given, name) for name in LogIn._fields)).unpacked()
         try:
             identities = await login_form.verify(app, request, log_in)
         except AuthFailedError:
             await trio.sleep(_WRONG_PASSWORD_S)
             raise
+
         user = app.users.of(request)
         if user is not None:
             app.users.remove(user)
@@ -117,7 +119,9 @@ class WriteApi:
     async def _set(self, request: Request) -> Any:
         given = await parameters.body(request)
         client, user = await self._app.client(request)
-        path, data, version = parameters.text_path(given), parameters.data_of(given), parameters.version_of(given)
+        path = parameters.text_path(given)
+        data = parameters.data_of(given)
+        version = parameters.version_of(given)
         single.check_path_size(path, self._app.frame_bytes_max)
         await single.require_same_znode(client, path, parameters.czxid_of(given))
         stat = await single.set_data(client, path, data, version, bytes_max=self._app.frame_bytes_max)

@@ -39,13 +39,10 @@ def proposal_stats(view: ServerView) -> Mapping[str, object]:
 def observers(view: ServerView, _: object) -> Mapping[str, object]:
     """Return this server's non-voting learners that are in sync."""
     ensemble = view.ensemble()
-    observing = (
-        [] if ensemble is None else [each for each in ensemble.learners if each.is_up_to_date and not each.votes]
-    )
-    return {
-        "synced_observers": len(observing),
-        "observers": [_observer(ensemble, learner) for learner in observing if ensemble is not None],
-    }
+    if ensemble is None:
+        return {"synced_observers": 0, "observers": []}
+    observing = [each for each in ensemble.learners if each.is_up_to_date and not each.votes]
+    return {"synced_observers": len(observing), "observers": [_observer(ensemble, learner) for learner in observing]}
 
 
 def _observer(ensemble: EnsembleStats, learner: LearnerStatus) -> Mapping[str, object]:

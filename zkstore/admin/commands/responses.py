@@ -33,7 +33,11 @@ def command_response(
 
 
 def not_serving(name: str, view: ServerView) -> Response:
-    """Return ZooKeeper's error. It opens its HTTP port only after loading its data, so until then a probe must fail."""
+    """Return ZooKeeper's "not serving" error.
+
+    The status is 503 during recovery. ZooKeeper opens its HTTP port only after it has loaded its data, so probes
+    expect to fail until then.
+    """
     return command_response(name, {}, server_info.NOT_SERVING, 503 if view.is_recovering else 200)
 
 

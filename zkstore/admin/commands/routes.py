@@ -39,6 +39,7 @@ def routes(view: ServerView) -> Iterator[Route]:
         for name in command.names:
             route = Route("GET", f"{url}/{name}", _handler(view, command), changes=command.is_mutating)
             yield route._replace(takes_any_host=command.is_public, is_same_for_all=command.is_public)
+
     reports = {"health": _health, "top": _top, "warnings": _warnings}
     for name, report in reports.items():
         yield Route("GET", f"{url}/{name}", partial(report, view))
@@ -62,7 +63,10 @@ def routes(view: ServerView) -> Iterator[Route]:
 
 
 def _transfer_routes(view: ServerView, url: str) -> Iterator[Route]:
-    """Yield the routes of `transfers`. The first call imports it, and with it the client and Apache's formats."""
+    """Yield the routes of the module `transfers`.
+
+    The module is imported at the first request, because it imports the client and Apache's formats.
+    """
     handlers: dict[str, Handler] = {}
 
     async def handle(name: str, request: Request) -> Response:
@@ -85,6 +89,7 @@ def _handler(view: ServerView, command: AdminCommand) -> Handler:
     async def handle(request: Request) -> Response:
         if command.needs_server and not view.is_serving():
             return not_serving(name, view)
+
         call = CommandCall(request.query)
         if view.is_recovering:  # The tree is not loaded yet, so there is no ACL to check.
             if not (command.is_public or request.is_local):
@@ -96,6 +101,7 @@ def _handler(view: ServerView, command: AdminCommand) -> Handler:
             if command.is_mutating:
                 await rights.check_host_name()
             call = CommandCall(request.query, rights.path_filter())
+
         if command.is_slow:
             return command_response(name, await report_thread.run(command.run, view, call))
         return command_response(name, command.run(view, call))
@@ -107,10 +113,12 @@ async def _health(view: ServerView, request: Request) -> Response:
     """Run `health`, which `zkstore status` calls. It needs no leader."""
     if view.is_recovering:
         return command_response("health", {"is_recovering": True}, server_info.NOT_SERVING)
+
     rights = HttpRights(view, request)
     if PUBLIC in request.query and is_loopback(request.address) and not names_a_proxy(request.headers):
         found = health_reports.public(await health_reports.gather(view, rights))
         return command_response("health", {**judge_reports(found).fields(), "servers": found})
+
     if not rights.may_run_commands:
         return access_denied("health", request, rights)
     probes = PROBE in request.query and rights.is_super
@@ -127,16 +135,15 @@ async def _top(view: ServerView, request: Request) -> Response:
         return access_denied("top", request, rights)
     if request.query.get("servers") == "all":
         minute = {"minute": request.query["minute"]} if "minute" in request.query else {}
-        return command_response(
-            "top", {"servers": await ensemble_reports.listed(view, load_report.REPORT, rights, minute)}
-        )
+        servers = await ensemble_reports.listed(view, load_report.REPORT, rights, minute)
+        return command_response("top", {"servers": servers})
     return command_response("top", await load_report.report(view, rights, request.query))
 
 
 async def _warnings(view: ServerView, request: Request) -> Response:
-    """Run `warnings`. Any caller may, and learns the names of the znodes that it may read.
+    """Run `warnings`. Any caller may run it, but sees only the names of znodes that the caller may read.
 
-    It needs no leader, because an expired certificate may be why there is none.
+    The command needs no leader, because an expired certificate may be why there is none.
     """
     if view.is_recovering:
         return not_serving("warnings", view)

@@ -21,7 +21,19 @@ Fields: TypeAlias = "Mapping[str, object]"
 _DIGEST_VERSION: Final = 0
 """Version 0 marks zkstore's own digest algorithm. Apache's versions start at 1."""
 
-_NO_SESSION: Final = SessionStats(0, "NA", 0, 0, -1, -1, 0, 0, 0, 0, 0)
+_NO_SESSION: Final = SessionStats(
+    session_id=0,
+    last_operation="NA",
+    established_ms=0,
+    timeout_ms=0,
+    last_cxid=-1,
+    last_zxid=-1,
+    last_response_ms=0,
+    last_latency_ms=0,
+    latency_min_ms=0,
+    latency_avg_ms=0,
+    latency_max_ms=0,
+)
 _LONG: Final = re.compile(r"[+-]?[0-9]{1,19}", re.ASCII)
 
 
@@ -66,13 +78,16 @@ def _connections(view: ServerView, _: CommandCall) -> Fields:
 
 
 def _by_port(view: ServerView, to_fields: Callable[[ConnectionStats], Fields]) -> Fields:
+    """Return the plain and the secure connections as two lazy lists. Encoding the first list fills the second."""
     secure: list[ConnectionStats] = []
 
     def plain() -> Iterator[Fields | None]:
         for stats in view.connections():
             if stats.is_secure:
                 secure.append(stats)
-            yield None if stats.is_secure else to_fields(stats)
+                yield None  # This produces no output, but lets the encoder pause.
+            else:
+                yield to_fields(stats)
 
     return {"connections": plain(), "secure_connections": map(to_fields, secure)}
 
@@ -165,7 +180,9 @@ def _monitor(view: ServerView, _: CommandCall) -> Fields:
 
 
 def _server_stats(view: ServerView, _: CommandCall) -> Fields:
-    stats, sizes, metrics = view.overview(), view.directory_sizes(), for_mntr(view)
+    stats = view.overview()
+    sizes = view.directory_sizes()
+    metrics = for_mntr(view)
     responses = {f"{each}_buffer_size": metrics.get(f"{each}_client_response_size", -1) for each in _EXTREMES}
     return {
         "version": ZOOKEEPER_VERSION,

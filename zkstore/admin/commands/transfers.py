@@ -77,10 +77,13 @@ Transfer = Callable[[Request, HttpRights], Awaitable[Response]]
 
 
 def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
+    """Return a handler that checks the caller's rights, runs `transfer`, and updates the audit log and the metrics."""
+
     async def handle(request: Request) -> Response:
         if not view.is_serving():
             return command_response(name, {}, NOT_SERVING, 503)  # With 200, a script would save this as its backup.
-        rights, has_failed = HttpRights(view, request), True
+        rights = HttpRights(view, request)
+        has_failed = True
         try:
             response = await run_if_allowed(request, rights)
             has_failed = response.status != HTTPStatus.OK
@@ -93,13 +96,14 @@ def _guarded(name: str, view: ServerView, transfer: Transfer) -> Handler:
         if not (has_credentials and rights.may_use_znodes and rights.has_all_rights_on_root):
             return access_denied(name, request, rights)
         await rights.check_host_name()
+
         begin_s = trio.current_time()
         try:
             response = await transfer(request, rights)
         except errors.NoAuthError as error:
-            return access_denied(
-                name, request, rights, "; ".join([_NO_ACCESS_ADVICE, *getattr(error, "__notes__", ())])
-            )
+            advice = "; ".join([_NO_ACCESS_ADVICE, *getattr(error, "__notes__", ())])
+            return access_denied(name, request, rights, advice)
+
         if response.status in _METRIC_BY_STATUS:
             view.transfers[f"{name}_{_METRIC_BY_STATUS[response.status]}_count"] += 1
         elif name == "restore":
@@ -141,7 +145,7 @@ class _Snapshots:
     async def handle(self, request: Request, rights: HttpRights) -> Response:
         """Export and send a snapshot. With `streaming=false`, only report its zxid and size.
 
-        It is refused if the export's report has any finding, unless `allow_stale=true`.
+        A snapshot that may lack writes, because it is stale or a file is damaged, needs `allow_stale=true`.
         """
         config = self._view.config()
         if not config.admin_snapshot_enabled:
@@ -151,6 +155,7 @@ class _Snapshots:
         await _require_readable(rights, (acl for _, acl in self._view.acls()))
         if self._export_lock.locked() or not self._limit.allows():
             return command_response("snapshot", {}, RATE_LIMITED, status=429)
+
         async with self._export_lock:
             temp_path = config.data_dir / boot.HTTP_SNAPSHOT
             await self._view.checkpoints.write_for_readers()
@@ -166,6 +171,7 @@ class _Snapshots:
                     self._limit.reset()  # The caller may follow the advice now.
                     advice = "Use another member, or add allow_stale=true to take what this one has"
                     return command_response("snapshot", {}, f"{stale}. {advice}", status=503)
+
                 path = Path(made["out"])
                 # Check again, because an ACL may have been tightened before or after the export read it.
                 acls_now = (acl for _, acl in self._view.acls())
@@ -179,7 +185,10 @@ class _Snapshots:
                 return command_response("snapshot", {}, "the snapshot failed; the server's log says why", status=500)
             finally:
                 await trio.to_thread.run_sync(_remove, temp_path)
-        headers = {"last_zxid": made["zxid"], "snapshot_size": str(size), **({"stale": stale} if stale else {})}
+
+        headers = {"last_zxid": made["zxid"], "snapshot_size": str(size)}
+        if stale:
+            headers["stale"] = stale
         if request.query.get("streaming", "true").lower() != "true":
             await file.aclose()
             return command_response("snapshot", {}, headers=headers)
@@ -240,6 +249,7 @@ def _shed_handler(view: ServerView) -> Transfer:
             return command_response("shed_connections", {}, "Missing required field: percentage", 400)
         if type(percentage) is not int or not 0 <= percentage <= 100:
             return command_response("shed_connections", {}, "Percentage must be between 0 and 100", 400)
+
         shed = view.rebalancing.shed(percentage)
         view.port.settle()
         logger.warning("closed %d connections at the HTTP request of %s", shed, request.address)
@@ -303,6 +313,7 @@ class RestoreCommand:
         await _require_replaceable(rights, self._view.acls())
         if self._restoring.locked() or not self._limit.allows():
             return command_response("restore", {}, RATE_LIMITED, status=429)
+
         async with self._restoring:
             temp_path = config.data_dir / boot.HTTP_RESTORE
             is_unfinished = False
@@ -328,10 +339,14 @@ class RestoreCommand:
                 temp_path.unlink(missing_ok=True)
                 if is_unfinished:
                     self._limit.reset()  # The caller must be able to finish at once.
+
             warnings = [*outcome.messages, *shown.ephemerals]
             for warning in warnings:
                 logger.warning("%s", escape_line(warning))
-            return command_response("restore", {"last_zxid": zxid, **({"warnings": warnings} if warnings else {})})
+            fields: dict[str, object] = {"last_zxid": zxid}
+            if warnings:
+                fields["warnings"] = warnings
+            return command_response("restore", fields)
 
     async def _plan_upload(self, request: Request, rights: HttpRights, temp_path: Path) -> Plan:
         await _receive(request, temp_path)
@@ -345,7 +360,8 @@ class RestoreCommand:
     async def _execute(self, request: Request, rights: HttpRights, plan: Plan) -> tuple[executor.Outcome, int]:
         """Make the writes. Return the outcome, and the zxid after the last of them."""
         logger.warning("%s is restoring a snapshot over HTTP: %d writes", request.address, len(plan.steps))
-        peer, identities = (request.acl_address, request.port or 1), _restore_identities(rights)
+        peer = (request.acl_address, request.port or 1)
+        identities = _restore_identities(rights)
         dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, identities, request.address))
         async with connect(_SERVER, dial=dial) as client:
             outcome = await executor.execute(client, plan, bytes_max=self._view.config().frame_bytes_max, merges=True)
@@ -361,7 +377,8 @@ def _restore_identities(rights: HttpRights) -> tuple[Identity, ...]:
     """
     own = Identity("digest", digest_id(b"restore:" + secrets.token_hex().encode()))
     if rights.is_admin:
-        return (SUPER, *(rights.authenticated or (own,)))  # The audit log takes super without a name for the owner.
+        # Without a second identity, the audit log would name the server's owner as the writer.
+        return (SUPER, *(rights.authenticated or (own,)))
     return (*rights.authenticated, own)
 
 
@@ -389,8 +406,9 @@ def _read(temp_path: Path) -> dict[bytes, bytes]:
     check_memory(2 * temp_path.stat().st_size)
     tree = snapshot_reader.read(temp_path, lambda _: check_memory()).tree
     check_memory(2 * memory.estimate_bytes(temp_path.stat().st_size, len(tree.nodes)))  # for the records and the plan
+
     conversion.clean_up(tree, 0)
-    wanted = subtrees.relocated(conversion.records(tree, lambda _: None), ROOT, ROOT)[0]
+    wanted, _ = subtrees.relocated(conversion.records(tree, lambda _: None), ROOT, ROOT)
     for path in wanted:
         if fault := invalid_reason(path):
             raise errors.DamageError(f"{quoted(text_of(path))} is no path of a znode: {fault}", where=temp_path)
@@ -401,7 +419,8 @@ def _plan(now: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> Plan:
     """Plan the writes that turn `now` into `wanted`."""
     changes = []
     for path in sorted_in_steps(chain(now, (path for path in wanted if path not in now))):
-        record, then = now.get(path), wanted.get(path)
+        record = now.get(path)
+        then = wanted.get(path)
         if record != then and not is_reserved(path):
             changes.append(RecordChange(path, record, then))
     return planner.plan(changes, checks_versions=False)

@@ -31,7 +31,8 @@ class GcStats:
 
     def __init__(self) -> None:
         self.count = 0
-        self.seconds = self._began_s = 0.0
+        self.seconds = 0.0
+        self._began_s = 0.0
 
     def __call__(self, phase: str, _: dict[str, int]) -> None:
         """Record the start or the end of a collection. This is a `gc` callback."""
@@ -73,9 +74,8 @@ class ProcessMetrics:
         yield GaugeMetricFamily("process_resident_memory_bytes", "resident memory", memory.resident_bytes())
         yield GaugeMetricFamily("process_start_time_seconds", "start time, in seconds since 1970", system.started_s())
         yield GaugeMetricFamily("process_open_fds", "open files and sockets", descriptors.open_count())
-        yield GaugeMetricFamily(
-            "process_max_fds", "limit on open files and sockets", resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        )
+        soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        yield GaugeMetricFamily("process_max_fds", "limit on open files and sockets", soft_limit)
 
     def _java(self) -> Iterator[Metric]:
         resident = memory.resident_bytes()
@@ -93,6 +93,7 @@ class ProcessMetrics:
                 pool = GaugeMetricFamily(f"jvm_memory_pool_{end}", meaning, labels=["pool"])
                 pool.add_metric(["heap"], heap)
                 yield from (areas, pool)
+
         threads = threading.active_count()
         self._threads_peak = max(self._threads_peak, threads)
         daemons = sum(thread.daemon for thread in threading.enumerate())
@@ -103,8 +104,10 @@ class ProcessMetrics:
         states.add_metric(["RUNNABLE"], threads)
         yield states
         yield GaugeMetricFamily("jvm_threads_deadlocked", "always 0: no thread waits for two locks", 0)
+
         for name in ("jvm_classes_loaded", "jvm_classes_currently_loaded"):
             yield GaugeMetricFamily(name, "loaded Python modules", len(sys.modules))
+
         collections = SummaryMetricFamily("jvm_gc_collection_seconds", "collections of cyclic garbage", labels=["gc"])
         collections.add_metric(["python"], GC_STATS.count, GC_STATS.seconds)
         yield collections

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
@@ -31,6 +31,13 @@ async def still_recovering(_: Request) -> Response:
     raise HttpError(503, "the server is still recovering its data; try again when that is done")
 
 
+class _Rendered(NamedTuple):
+    """A response to `/metrics`. `number` says how many renderings had begun, including this one."""
+
+    number: int
+    response: Response
+
+
 class _ScrapeHandler:
     def __init__(self, view: ServerView, *, is_for_scraping: bool) -> None:
         self._view = view
@@ -38,22 +45,22 @@ class _ScrapeHandler:
         self._process: ProcessMetrics | None = None
         self._render_lock = trio.Lock()
         self._count = 0
-        self._newest: dict[bool, tuple[int, Response]] = {}
+        self._newest: dict[bool, _Rendered] = {}  # The key says whether the response has the names of znodes.
 
     async def handle(self, request: Request) -> Response:
         if self._view.is_recovering:
             return await still_recovering(request)
         has_names = self._is_for_scraping or HttpRights(self._view, request).is_local
+
+        # Callers that wait together share one response, so a burst renders at most twice.
         count_at_arrival = self._count
-        async with (
-            self._render_lock
-        ):  # Callers that wait together share one response, so a burst renders at most twice.
-            if has_names not in self._newest or self._newest[has_names][0] <= count_at_arrival:
+        async with self._render_lock:
+            if has_names not in self._newest or self._newest[has_names].number <= count_at_arrival:
                 self._count += 1
                 readings = [each for each in for_prometheus(self._view) if has_names or not each.metric.names_znodes]
                 content, content_type = await trio.to_thread.run_sync(self._text, readings)
-                self._newest[has_names] = self._count, Response(content=content, content_type=content_type)
-            return self._newest[has_names][1]
+                self._newest[has_names] = _Rendered(self._count, Response(content=content, content_type=content_type))
+            return self._newest[has_names].response
 
     def _text(self, readings: Sequence[Reading]) -> tuple[bytes, str]:
         # The first scrape imports the Prometheus library, to keep startup fast.
