@@ -56,10 +56,12 @@ def explain(error: BaseException) -> str | None:
             f"this needs the module {module}, which {sys.executable} lacks. Use another Python, or build this one"
             f" again with that library's headers (Debian: apt install {_OPTIONAL_MODULES[module]})"
         )
+
     is_absent = isinstance(error, ImportError) and error.name == "lmdb"
     frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
     if not is_absent and not any(frame.f_locals.get("__name__") == "lmdb" for frame in frames):
         return None
+
     cure = f"{_LMDB_ADVICE}\nThen run `{reinstall_command(LMDB)}`"
     return f"the Python package lmdb is missing, or its C module cannot be loaded ({error}).\n{cure}"
 
@@ -68,7 +70,7 @@ def reinstall_command(*arguments: str) -> str:
     """Return the command that installs one package again. With its cache, an installer would reuse a faulty build."""
     if _recorded("INSTALLER").strip() == "uv":
         install = ["uv", "pip", "install", "--python", sys.executable]
-    elif util.find_spec("pip"):  # pipx lends one to its environments.
+    elif util.find_spec("pip"):  # An environment of pipx finds a shared pip.
         install = [sys.executable, "-m", "pip", "install"]
     else:  # If this environment is activated, `python3` has no pip either.
         install = [getattr(sys, "_base_executable", "python3"), "-m", "pip", "--python", sys.executable, "install"]
@@ -76,16 +78,24 @@ def reinstall_command(*arguments: str) -> str:
 
 
 def rebuild_advice() -> str:
-    """Return how to build zkstore from where it came. In a package index, its name may be somebody else's."""
+    """Return advice on how to build zkstore again, from the source that it was installed from.
+
+    The advice never uses a package index, where the name zkstore may belong to another project.
+    """
     origin: dict[str, Any] = {}
     with suppress(OSError, ValueError):  # A missing or damaged record must not keep a server from starting.
         origin = json.loads(_recorded("direct_url.json"))
-    if not (url := origin.get("url")) or url.endswith(".whl"):
+    url = origin.get("url")
+    if not url or url.endswith(".whl"):
         return "build a new wheel in a clone, with `python3 -m pip wheel -w wheels .`, and install that"
+
     if vcs := origin.get("vcs_info"):
         url = f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
-    url += f"#subdirectory={origin['subdirectory']}" if "subdirectory" in origin else ""
-    return f"run `{reinstall_command(*['-e'] * origin.get('dir_info', {}).get('editable', False), url)}`"
+    if "subdirectory" in origin:
+        url += f"#subdirectory={origin['subdirectory']}"
+    is_editable = origin.get("dir_info", {}).get("editable", False)
+    arguments = ["-e", url] if is_editable else [url]
+    return f"run `{reinstall_command(*arguments)}`"
 
 
 def _recorded(name: str) -> str:
@@ -96,11 +106,16 @@ def _recorded(name: str) -> str:
 
 def check_lmdb_can_be_installed() -> None:
     """Exit with advice if pip would have to compile lmdb and cannot. pip's own error does not say what to install."""
-    is_musl = "musl" in (sysconfig.get_config_var("HOST_GNU_TYPE") or "")
-    kind = " with musl" if is_musl else " without the GIL" if "t" in getattr(sys, "abiflags", "") else ""
+    if "musl" in (sysconfig.get_config_var("HOST_GNU_TYPE") or ""):
+        kind = " with musl"
+    elif "t" in getattr(sys, "abiflags", ""):
+        kind = " without the GIL"
+    else:
+        kind = ""
     has_wheel = sys.version_info[:2] <= _NEWEST_WITH_WHEEL and not kind
     if has_wheel or os.environ.get(_SKIP) or Path(sysconfig.get_path("platlib"), "lmdb").is_dir():
         return
+
     missing = _missing(_compiler()[0], "patch")
     if missing:
         python = f"Python {sys.version_info[0]}.{sys.version_info[1]}{kind}"
@@ -114,7 +129,8 @@ def check_lmdb_can_be_installed() -> None:
 def _compiler() -> list[str]:
     """Return the compiler command: CC if set, else the one that built Python, else a common one that is installed."""
     usual = [shlex.split(sysconfig.get_config_var("CC") or "cc"), ["cc"], ["gcc"], ["clang"]]
-    return shlex.split(os.environ.get("CC", "")) or next((each for each in usual if shutil.which(each[0])), usual[0])
+    installed = (command for command in usual if shutil.which(command[0]))
+    return shlex.split(os.environ.get("CC", "")) or next(installed, usual[0])
 
 
 def _missing(*programs: str) -> list[str]:
@@ -150,13 +166,28 @@ def _obstacle() -> str | None:
 def _describe(error: subprocess.CalledProcessError) -> str:
     program = "Cython" if error.cmd[0] == sys.executable else error.cmd[0]
     lines = error.stdout.strip().splitlines() or [f"exit code {error.returncode}"]
-    return f"{program} failed ({next((line for line in lines if re.search(_ERROR_LINE, line)), lines[-1])})"
+    error_lines = (line for line in lines if re.search(_ERROR_LINE, line))
+    return f"{program} failed ({next(error_lines, lines[-1])})"
 
 
 def _is_supported(cython_version: str) -> bool:
     """Return whether this version satisfies `_CYTHON`. In a build without isolation, the installer has not checked."""
-    found, oldest = ([int(number) for number in re.findall(r"\d+", text)[:3]] for text in (cython_version, _CYTHON))
+    found = _version_numbers(cython_version)
+    oldest = _version_numbers(_CYTHON)
     return found[:2] == oldest[:2] and found >= oldest
+
+
+def _version_numbers(text: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", text)[:3]]
+
+
+def _why_cython_is_unfit() -> str | None:
+    """Return why the installed Cython cannot build the extension, or None if it can."""
+    version = build.cython_version()
+    if _is_supported(version):
+        return None
+    installed = f"version {version}" if version else "none"
+    return f"it needs {_CYTHON}, but {installed} is installed"
 
 
 def compile_extension(directory: Path, target: Path) -> bool:
@@ -164,18 +195,21 @@ def compile_extension(directory: Path, target: Path) -> bool:
     failure_file = target.with_name(native.FAILURE_FILE)
     failure_file.unlink(missing_ok=True)
     target.unlink(missing_ok=True)  # Never overwrite in place: that would crash a server that has the file mapped.
-    if (why := _why_skipped()) is None:
-        state, why = native.ExtensionState.NOT_BUILT, _obstacle()
-        if why is None and not _is_supported(found := build.cython_version()):
-            why = f"it needs {_CYTHON}, but {f'version {found}' if found else 'none'} is installed"
+
+    why = _why_skipped()
+    if why is None:
+        state = native.ExtensionState.NOT_BUILT
+        why = _obstacle() or _why_cython_is_unfit()
         if why is None:
-            if (why := _try_build(directory, target)) is None:
+            why = _try_build(directory, target)
+            if why is None:
                 return True
             if not re.search(_OUT_OF_RESOURCES, why):
                 state = native.ExtensionState.BUILD_FAILED
         with suppress(OSError):
             failure_file.parent.mkdir(parents=True, exist_ok=True)
             failure_file.write_text(f"{state}\n{why[:_ERROR_CHARS_MAX]}\n", "utf-8", "replace")
+
     sys.stderr.write(f"zkstore will run in pure Python, without its C extension: {why}\n")
     return False
 
@@ -244,7 +278,7 @@ def _wheel_command() -> type:
 
 
 def __getattr__(hook: str) -> Any:
-    """Return a hook of setuptools, which serves wherever this module has none.
+    """Return setuptools' implementation of a hook that this module does not define.
 
     An installer requests the metadata before it installs dependencies, so that hook runs the lmdb check.
     """

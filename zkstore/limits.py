@@ -18,7 +18,7 @@ MULTI_READ_BYTES_MAX: Final = 256 << 20
 """The largest multiRead in Keeper's form, unless `jute.maxbuffer` is higher: two million of ClickHouse's paths."""
 
 LONG_REPLY_BYTES_MAX: Final = (1 << 31) - 32
-"""The largest response to one of Keeper's reads. With its header, it is all that a frame's length can express."""
+"""The largest response to one of Keeper's reads. With its header, it has the largest length that a frame can have."""
 
 LONG_REPLY_BUFFER_BYTES: Final = 512 << 10
 """How much of such a response is in memory at a time. A longer one is encoded as the client reads it."""
@@ -26,7 +26,7 @@ LONG_REPLY_BUFFER_BYTES: Final = 512 << 10
 ONE_STEP_ZNODES_MAX: Final = 1_000_000
 """The number of znodes after which one of Keeper's reads fails with SystemError, if it has to be served in one step.
 
-That is so only if it was short when it was queued between a client's requests, and the tree has grown since.
+That happens only if the read was short when it was queued between a client's requests, and the tree has grown since.
 """
 
 UNSENT_BYTES_MAX: Final = 2 * REPLY_BYTES_MAX
@@ -39,7 +39,7 @@ the znodes that it requested.
 DEFERRED_BYTES_MAX: Final = UNSENT_BYTES_MAX // 4
 """The replies to one client's reads that are queued behind its own writes. At this limit, its later requests wait.
 
-This goes by a forecast. It matters for the reads between two writes, which are all served in one commit.
+Their size is estimated in advance. The limit matters because all reads between two writes are served in one commit.
 """
 
 LONG_REQUESTS_BYTES_MAX: Final = 128 << 20
@@ -64,7 +64,10 @@ READ_AHEAD_BYTES_MAX: Final = 16 << 20
 """The waiting requests that are read from one socket. It is more than TCP buffers, so a client's silence is noticed."""
 
 UNBLOCKING_BYTES_MAX: Final = 256 << 20
-"""The same while replies wait for the client. kazoo does not read while it sends, and would otherwise be deadlocked."""
+"""The read-ahead limit while replies wait for the client.
+
+kazoo does not read while it sends, so it would be deadlocked if the server stopped reading too.
+"""
 
 RECEIVE_BYTES: Final = 1 << 16
 """The bytes read from one socket per turn.
@@ -84,7 +87,7 @@ CONNECTIONS_PARTS_MIN: Final = 3
 CONNECTIONS_PARTS_MAX: Final = 16
 """All connections together may use a third of the memory limit, shrinking to a sixteenth as the tree fills it.
 
-The watches that clients bring from another server may take a second third, as far as the tree leaves room.
+Watches that clients bring from another server may use another third, if the tree leaves room for them.
 """
 
 CONNECTION_BYTES: Final = 4 << 10
@@ -140,7 +143,7 @@ If a session has more, they are deleted in slices first.
 """
 
 CLOSE_SESSION_BYTES_MAX: Final = 32 << 20
-"""The same for the total size of their paths, because a txn could grow too large to read (ZOOKEEPER-4306).
+"""The total size of the paths in one closeSession. A txn could otherwise grow too large to read (ZOOKEEPER-4306).
 
 Servers hold several copies of a txn. So a leader with little memory allows less, down to `SEGMENT_BYTES_MAX`.
 """
@@ -164,18 +167,21 @@ TURN_NS: Final = 3_000_000
 """The work that a server does for heavy clients and jobs before it looks for input again."""
 
 SLICE_NS: Final = 1_000_000
-"""The work that a connection may do when the queue comes to it, and the most for a job between two yields."""
+"""How long one connection may work when its turn comes, and how long a job may work between two yields."""
 
 WINDOW_NS: Final = 3 * TURN_NS
-"""The work of the writes in flight while commits are quick. The next ones are prepared while these are synced."""
+"""How much work the writes in flight may add up to, while commits are quick.
+
+The server prepares the next writes while the earlier ones are synced.
+"""
 
 WINDOW_SHARES: Final = 5
-"""Beside light writers, a connection that pipelines may take one part in this many of that work."""
+"""While light writers are active, a connection that pipelines may use only 1/`WINDOW_SHARES` of the window."""
 
 DICT_PATHS_MAX: Final = 340_000
 """The size from which a table of the tree uses many dicts (`model.large_table`). It just fits into 2**19 slots."""
 ORDERED_DICT_PATHS_MAX: Final = DICT_PATHS_MAX // 2
-"""The same for a table that keeps its order, such as a znode's children. It is also the size of each of its dicts."""
+"""Like `DICT_PATHS_MAX`, for an ordered table such as a znode's children. It is also the size of each dict."""
 
 CROWD_WATCHERS_MIN: Final = 32
 """From this many persistent or recursive watchers of one path on, it is cheaper to send a segment's events together."""
@@ -184,7 +190,7 @@ OUTSTANDING_REQUESTS_MAX: Final = 20_000
 """The most writes that one server's clients may have in flight."""
 
 OUTSTANDING_BYTES_MAX: Final = 64 << 20
-"""The same limit for the total size of those writes: eight full segments, which is little memory."""
+"""The total size of the writes in flight: eight full segments, which is little memory."""
 
 SNAPSHOT_EVERY_S: Final = 60.0
 """The minimum interval between snapshots, unless the log grows fast. Each snapshot copies the whole tree."""
@@ -207,7 +213,7 @@ Only an authenticated member may send more.
 """
 
 PEER_HOST_BYTES_MAX: Final = 255
-"""The longest host in that frame: the maximum length of a DNS name."""
+"""The longest host name in a handshake frame: the maximum length of a DNS name."""
 
 EPOCH_STARTS_MAX: Final = 256
 """How many epochs with txns a log's lineage reaches back. Each takes up to 25 bytes in a vote."""
@@ -222,7 +228,7 @@ PEER_QUERY_BYTES_MAX: Final = (1 << 10) - 32
 """The largest body of a query to another server. Release 0.4.0 takes 1 KiB for the whole message."""
 
 PEER_QUERY_REPLY_BYTES_MAX: Final = 1 << 20
-"""The largest body of its reply. A vote may have to wait behind it."""
+"""The largest body of a reply to a query. A vote may have to wait behind such a reply."""
 
 PEER_UNSENT_BYTES_MAX: Final = 128 << 20
 """The unsent bytes for one peer, not counting the longest message, at which the link is closed.
@@ -239,7 +245,7 @@ PEER_HANDSHAKE_TIMEOUT_MS: Final = 5_000
 PEER_PENDING_HANDSHAKES_MAX: Final = 64
 """The most connections to the peer port that have not completed their handshake.
 
-Beyond it, the oldest one from the address with the most is closed. Real members finish within a millisecond.
+Beyond this limit, the address with the most connections loses its oldest one. Real members finish within a millisecond.
 """
 
 PEER_VOTES_PER_SECOND_MAX: Final = 1_000
@@ -262,8 +268,8 @@ Segments beyond the window are read from the log later.
 CATCH_UP_TXNS_MAX: Final = 200_000
 """A learner that lacks at most this many txns always gets them as txns, and so keeps its own history.
 
-Applying them takes about two seconds. A learner that also lacks two more txns per znode gets a snapshot, which is
-faster.
+Applying that many takes about two seconds. A learner gets a snapshot, which is faster, if it lacks this many txns
+plus two for each znode.
 """
 
 FORWARDED_BYTES_MAX: Final = PEER_UNSENT_BYTES_MAX // 4
@@ -314,10 +320,10 @@ LISTINGS_BYTES_MAX: Final = 128 << 20
 """The cache of encoded getChildren responses: about two million children. The largest listing does not count."""
 
 NEW_NAMES_AT_ONCE: Final = 10_000
-"""A listing that lacks more children than this is encoded in slices."""
+"""If a cached listing lacks more children than this, their names are encoded in slices."""
 
 LISTINGS_PARTS: Final = 32
-"""The cache of listings also keeps to this share of the memory limit."""
+"""The cache of listings may also use no more than 1/`LISTINGS_PARTS` of the memory limit."""
 
 # --- the client library ---------------------------------------------------------------------------
 

@@ -77,7 +77,7 @@ PARTS: Final = {
 TOPICS: Final = {topic: summary for pages in PARTS.values() for topic, summary in pages.items()}
 
 INDEX: Final = "README"
-"""The page that lists the others. Under this name, a repository's host shows it with the folder."""
+"""The page that lists the other pages. Sites such as GitHub show a file of this name together with its folder."""
 
 KEYWORDS: Final = {
     "concepts": "znode session ephemeral zxid tutorial",
@@ -153,9 +153,10 @@ def search(words: list[str]) -> list[Hit]:
                 hits.append(Hit(topic, heading, " ".join(excerpt.removeprefix("- ").split()).strip("| ")))
 
     def score(hit: Hit) -> int:
-        """Among similar hits, those that show how to do something come before those on the internals."""
+        """Return a hit's rank. Among similar hits, guides come before explanations and reference pages."""
         is_guide = hit.topic not in {*PARTS["Explanations"], *PARTS["Reference"]}
-        return 2 * matches(hit.heading) + matches(hit.excerpt) + matches(TOPICS[hit.topic]) + 2 * is_guide
+        guide_bonus = 2 if is_guide else 0
+        return 2 * matches(hit.heading) + matches(hit.excerpt) + matches(TOPICS[hit.topic]) + guide_bonus
 
     return sorted(hits, key=score, reverse=True)
 
