@@ -66,25 +66,36 @@ def find(own: Lineage, other: Lineage) -> Fork | None:
         is_foreign = _is_foreign(own, other) if own.is_outsider else _is_foreign(other, own)
         return Fork(ForkKind.RESTORED, is_here=own.is_outsider) if is_foreign else None
 
-    # If both sides have forced new members, the later change counts. An omitted server can simply follow the forced
-    # side, unless it has txns, a leader or an epoch of its own.
+    # If both sides have forced new members, the later change counts.
     ours, theirs = forced_start(own, other), forced_start(other, own)
     if ours is not None or theirs is not None:
         start = max(each for each in (ours, theirs) if each is not None)
         forced, omitted = (own, other) if start is ours else (other, own)
-        has_more = omitted.last_zxid > start.prev_zxid or lineage.has_commits_of(forced, omitted) is False
-        has_gone_on = omitted.has_leader or omitted.promised_epoch > forced.promised_epoch
-        return Fork(ForkKind.FORCED, is_here=forced is own) if has_more or has_gone_on else None
+        return None if _can_follow(omitted, forced, start) else Fork(ForkKind.FORCED, is_here=forced is own)
 
-    # A disk that returns from a copy has committed the copy's addresses, but its `server.N` lines name the original's.
     newer, older = (own, other) if own.config_version > other.config_version else (other, own)
-    is_pointed_back = newer.is_moving and not older.is_moving and newer.members_crc == older.members_crc != 0
-    if is_pointed_back and newer.config_version > older.config_version > 0:
+    if _has_returned_from_copy(newer, older):
         return Fork(ForkKind.COPIED, is_here=newer is own)
 
     if lineage.has_skipped_commits_of(own, other) or lineage.has_skipped_commits_of(other, own):
         return Fork(ForkKind.DIVERGED)
     return None
+
+
+def _can_follow(omitted: Lineage, forced: Lineage, start: EpochStart) -> bool:
+    """Return whether an omitted server can simply follow the side that has forced new members at `start`.
+
+    It cannot if it has txns, a leader or an epoch of its own.
+    """
+    has_more = omitted.last_zxid > start.prev_zxid or lineage.has_commits_of(forced, omitted) is False
+    has_gone_on = omitted.has_leader or omitted.promised_epoch > forced.promised_epoch
+    return not (has_more or has_gone_on)
+
+
+def _has_returned_from_copy(newer: Lineage, older: Lineage) -> bool:
+    """Return whether `newer` has committed a copy's addresses, while its `server.N` lines name `older`'s members."""
+    is_pointed_back = newer.is_moving and not older.is_moving and newer.members_crc == older.members_crc != 0
+    return is_pointed_back and newer.config_version > older.config_version > 0
 
 
 def _is_foreign(outsider: Lineage, member: Lineage) -> bool:
