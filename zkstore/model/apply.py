@@ -84,12 +84,12 @@ def _tracks_usage(tree: Tree) -> bool:
 
 def set_acl(tree: Tree, txn: SetAclTxn) -> bytes:
     """Set a znode's ACL and aversion, and return the new record. mzxid and mtime do not change."""
-    path = txn.path
+    _kind, _session_id, _cxid, _time_ms, path, acl, aversion = txn
     tree.flush_writes()
     before = tree.records[path]
-    stat = records_.stat_of(before)._replace(aversion=txn.aversion)
+    stat = records_.stat_of(before)._replace(aversion=aversion)
     owner = tree.stored_owner(path)
-    entries = tuple(Acl(*entry) for entry in txn.acl)
+    entries = tuple(Acl(*entry) for entry in acl)
     after = records_.make(records_.data_of(before), stat, entries, owner, has_overflowed=path in tree.overflowed)
     tree.put(path, after)
     tree.reindex_extras(path, after)
