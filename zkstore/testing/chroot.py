@@ -1,4 +1,4 @@
-"""A chroot on running servers of the user's, which stands in for a new, empty test server."""
+"""A temporary chroot on the user's own running servers, which a test can use in place of a new, empty server."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ class Chroot:
     """
 
     def __init__(self, servers: str, *, auth: Iterable[tuple[str, bytes | None]] = ()) -> None:
-        self._servers, self._auth = servers, list(auth)
+        self._servers = servers
+        self._auth = list(auth)
         self._path = f"/zkstore-test-{uuid.uuid4().hex[:12]}"
         parsed = connect_string.parse(servers)
         self.address = str(parsed._replace(chroot=parsed.chroot + self._path))

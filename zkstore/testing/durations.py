@@ -22,7 +22,7 @@ def percentile(counts: Mapping[_Number, int], fraction: float) -> _Number:
 
 
 class Times:
-    """A histogram of durations, to three digits."""
+    """A histogram of durations, rounded to three significant digits."""
 
     def __init__(self) -> None:
         self._counts: Counter[float] = Counter()
@@ -32,5 +32,7 @@ class Times:
 
     def in_ms(self) -> dict[str, float]:
         """Return the median, the 99th percentile and the maximum, or nothing if there is no duration."""
-        fractions = {"median": 0.5, "p99": 0.99, "max": 1} if self._counts else {}
+        if not self._counts:
+            return {}
+        fractions = {"median": 0.5, "p99": 0.99, "max": 1}
         return {name: percentile(self._counts, fraction) for name, fraction in fractions.items()}

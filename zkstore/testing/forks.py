@@ -31,6 +31,7 @@ running: Final[dict[object, Owned]] = {}
 
 _forking: Final = threading.RLock()
 _pipe: Final[list[int]] = []
+"""The read end and the write end of a pipe that exists during a fork. The parent waits until the child closes it."""
 
 
 def _is_owned(descriptor: int, owned: Owned) -> bool:
@@ -40,8 +41,13 @@ def _is_owned(descriptor: int, owned: Owned) -> bool:
     # With this flag, Python leaves the blocking mode alone, which the parent shares.
     view = _socket.socket(type=_socket.SOCK_STREAM | NONBLOCKING_SOCKET, fileno=descriptor)
     try:
-        is_tcp = view.family in (_socket.AF_INET, _socket.AF_INET6)
-        return is_tcp and (view.getsockname()[1] in owned.ports or view.getpeername()[1] in owned.peer_ports)
+        if view.family not in (_socket.AF_INET, _socket.AF_INET6):
+            return False
+        _, own_port, *_ = view.getsockname()
+        if own_port in owned.ports:
+            return True
+        _, peer_port, *_ = view.getpeername()
+        return peer_port in owned.peer_ports
     finally:
         view.detach()
 
@@ -58,7 +64,9 @@ def _after(*, is_child: bool) -> None:
             for descriptor in map(int, posix.listdir("/dev/fd")):
                 for owned in running.values():
                     with suppress(OSError):
-                        if _is_owned(descriptor, owned):  # Its object may still close it, so the number stays in use.
+                        if _is_owned(descriptor, owned):
+                            # Replace the descriptor instead of closing it. Its Python object may still close that
+                            # number, so no other file must get it.
                             posix.dup2(_pipe[0], descriptor, inheritable=False)
             running.clear()
     finally:

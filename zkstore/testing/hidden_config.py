@@ -41,7 +41,8 @@ def _responses(opcode: int, request: Reader, reply: Reader) -> list[tuple[bytes 
     if opcode == Opcode.LIST_WITH_STAT_AND_DATA:
         return [(request.buffer(), ListWithDataResponse.decode(reply))]
     if opcode == Opcode.MULTI_READ:
-        ops, results = decode_ops(request, is_read=True, as_keeper=True), MultiResponse.decode(reply).results
+        ops = decode_ops(request, is_read=True, as_keeper=True)
+        results = MultiResponse.decode(reply).results
         return [(op.request.path, result.response) for op, result in zip(ops, results, strict=False)]
     return []
 

@@ -1,7 +1,8 @@
 """Carries out the fault of a request, from the moment that the proxy holds the request until the fault is healed.
 
-The proxy only plays an outage, and keeps the sessions alive meanwhile, as a stopped server does. It also enforces the
-short timeouts itself. So lasting faults work with any server, and a test's direct connections do not feel them.
+The proxy only simulates an outage. Meanwhile it keeps the sessions alive, because a stopped server expires none either.
+It also enforces the shortened session timeouts itself. So lasting faults work with any server, and do not affect a
+test's direct connections.
 """
 
 from __future__ import annotations
@@ -17,10 +18,14 @@ from zkstore.testing.relay import Relay, renew_session
 from zkstore.testing.requests import IDLE_FAULTS, LASTING_FAULTS, Fault, Note, Request
 from zkstore.testing.sessions import Session, Sessions
 
-_LASTS: Final = 1.5  # session timeouts
+_FAULT_LENGTH_TIMEOUTS: Final = 1.5
+"""How long a lasting fault goes on, in session timeouts."""
 _POLL_S: Final = 0.02
 _NEXT_REQUEST_S: Final = 0.1
-"""A client that does not wait after a reply loses its next request. Chance must not decide whether it has sent it."""
+"""How long a fault that follows a reply waits for the client's next request, which is then lost.
+
+Without this wait, chance would decide whether the client sends that request before its connection breaks.
+"""
 
 
 class Program(Protocol):
@@ -60,28 +65,30 @@ class Injector:
         self.lock = threading.Lock()
         self.unhealed: set[Relay] = set()
         self.failures: list[str] = []
-        self._sessions, self._relays, self._closed = sessions, relays, closed
+        self._sessions = sessions
+        self._relays = relays
+        self._closed = closed
         self._blockades: list[_Blockade] = []
 
     def admit(self, relay: Relay) -> None:
-        """Hold a new connection while a fault lasts, or refuse it by OSError."""
-        session_id, is_late = relay.asked.session_id, False
+        """Make a new connection wait while a fault lasts, or raise OSError to refuse it."""
+        session_id = relay.asked.session_id
+        has_waited = False
         while found := [each for each in self._blockades if not session_id or each.session_id in (0, session_id)]:
-            is_refused = any(
-                not each.session_id and (not session_id or clock_s() < each.refuses_until_s) for each in found
-            )
+            outages = [each for each in found if not each.session_id]
+            is_refused = any(not session_id or clock_s() < each.refuses_until_s for each in outages)
             if is_refused or self._closed.wait(_POLL_S):
                 relay.cut()
                 raise ConnectionRefusedError
-            is_late = True
-        if is_late and relay.has_client_left():
+            has_waited = True
+        if has_waited and relay.has_client_left():
             raise ConnectionResetError
 
     def fire(self, relay: Relay, request: Request, send: Callable[[], None]) -> None:
         """Inject the request's fault, and return when it is healed. `send` passes the request on."""
         try:
             relay.wait_for_replies()  # Otherwise chance would decide which earlier replies are lost too.
-            absent = self._strike(self._sessions.of(relay), relay, request, send)
+            absent = self._inject(self._sessions.of(relay), relay, request, send)
             relay.cut()
             self._wait_for_return(absent, expires=request.fault in LASTING_FAULTS or self.program is not None)
         except _ClosedError:
@@ -92,10 +99,10 @@ class Injector:
             relay.cut()
             self.unhealed.discard(relay)
 
-    def _strike(
+    def _inject(
         self, session: Session, relay: Relay, request: Request, send: Callable[[], None]
     ) -> dict[Session, Relay]:
-        """Return the sessions that have lost their connections, each with that connection."""
+        """Carry out the fault. Return the sessions that have lost their connections, each with that connection."""
         fault = request.fault
         with self.lock:
             if fault not in (Fault.REQUEST_LOST, Fault.EXPIRED_BEFORE):
@@ -107,6 +114,7 @@ class Injector:
             elif fault is Fault.SERVER_CRASH and (server := session.upstream.server) is not None:
                 server.crash()
                 server.start()
+
         if fault is Fault.OUTAGE:
             return self._outage(relay, request)
         if fault is Fault.CLIENT_KILLED:
@@ -121,9 +129,10 @@ class Injector:
 
     def _outage(self, relay: Relay, request: Request) -> dict[Session, Relay]:
         absent = self._cut_off_all()
-        length_s = _LASTS * max((each.timeout_s for each in absent), default=0)
+        length_s = _FAULT_LENGTH_TIMEOUTS * max((each.timeout_s for each in absent), default=0)
         end_s = clock_s() + length_s
-        # In its second half a session waits, as at a server that loads its data. A client's back-off then stays short.
+        # In the second half of the outage, a client that reconnects is kept waiting, as by a server that loads its
+        # data. More refusals would make the client's back-off long.
         with self._blocked(_Blockade(0, end_s - length_s / 2), "", f"an outage of {length_s:g} s"):
             for other in self._relays.copy() - {relay}:
                 other.cut()
@@ -139,7 +148,7 @@ class Injector:
 
     def _silence(self, session: Session, relay: Relay, request: Request) -> None:
         self._sessions.has_expired = session.is_cut_off = True
-        length_s = _LASTS * session.timeout_s
+        length_s = _FAULT_LENGTH_TIMEOUTS * session.timeout_s
         with self._blocked(_Blockade(session.granted.session_id), session.client, f"a silence of {length_s:g} s"):
             if request.relies_on_session:
                 _reply(relay)
@@ -157,10 +166,10 @@ class Injector:
 
     def _pause(self, session: Session, relay: Relay) -> None:
         assert self.program is not None
-        length_s = _LASTS * session.timeout_s
+        length_s = _FAULT_LENGTH_TIMEOUTS * session.timeout_s
         with self.program.paused(*relay.ports):
             self._sessions.note(Note(session.client, f"its process is paused for {length_s:g} s"))
-            relay.pass_withheld()  # It reads this reply when it is long out of date.
+            relay.pass_withheld()  # The paused client will read this reply only when it is long out of date.
             self._sleep((length_s + session.timeout_s) / 2)
             with self.lock:
                 for each in self._sessions:  # The process may have other sessions.
@@ -177,6 +186,7 @@ class Injector:
         return absent
 
     def _wait_for_return(self, absent: dict[Session, Relay], *, expires: bool) -> None:
+        """Wait until each session has reconnected, ended or timed out. With `expires`, a timeout also expires it."""
         began_s = clock_s()
         while absent := {each: relay for each, relay in absent.items() if each.relay is relay and not each.has_ended}:
             for session in [each for each in absent if clock_s() - began_s > each.timeout_s]:

@@ -40,7 +40,8 @@ class ChildServer:
 
     def __init__(self, arguments: Sequence[str], log_path: Path, *, environ: Mapping[str, str] | None = None) -> None:
         self.log_path = log_path
-        self.pid = self.starts = 0
+        self.pid = 0
+        self.starts = 0
         self.is_armed = False
         self._arguments = arguments
         self._environ = environ

@@ -59,7 +59,7 @@ class FaultNotFiredError(ZkStoreError, AssertionError):
 
 
 @dataclass(eq=False)
-class _Order:
+class _ScheduledFault:
     fault: Fault
     text: str
     matches: Callable[[Request], bool]
@@ -106,7 +106,7 @@ class Proxy:
         self.is_down = False
         self.session_timeout_s: float | None = None
         self._shortens_sessions = False
-        self._orders: list[_Order] = []
+        self._scheduled: list[_ScheduledFault] = []
         self._counts: Counter[str] = Counter()
         self._relays: set[Relay] = set()
         self._threads: list[threading.Thread] = []
@@ -156,37 +156,40 @@ class Proxy:
 
     def lose_request(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
         """Break the connection before this request reaches the server. The session survives."""
-        self._order(Fault.REQUEST_LOST, kind, path, nth)
+        self._schedule(Fault.REQUEST_LOST, kind, path, nth)
 
     def lose_reply(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
         """Let the server commit this request, and break the connection before the reply. The session survives."""
-        self._order(Fault.REPLY_LOST, kind, path, nth)
+        self._schedule(Fault.REPLY_LOST, kind, path, nth)
 
     def expire_at(self, kind: str = "*", path: str = "*", *, nth: int = 1, after: bool = False) -> None:
         """Expire the session before the server sees this request, or `after` its commit. No reply arrives."""
-        self._order(Fault.EXPIRED_AFTER if after else Fault.EXPIRED_BEFORE, kind, path, nth)
+        self._schedule(Fault.EXPIRED_AFTER if after else Fault.EXPIRED_BEFORE, kind, path, nth)
 
     def crash_at(self, kind: str = "*", path: str = "*", *, nth: int = 1) -> None:
         """Crash the client's server between this request's commit and its reply, and start it again."""
-        self._order(Fault.SERVER_CRASH, kind, path, nth)
+        self._schedule(Fault.SERVER_CRASH, kind, path, nth)
 
     def inject(self, fault: Fault | str, point: str, *, is_required: bool = True) -> None:
         """Schedule a fault by its name in a sweep's report: `proxy.inject("reply-lost", "set /visits #1")`.
 
         With `is_required=False`, the fault need not fire, and does not count as pending.
         """
-        pattern, nth = split_point(point) if RANDOM in point else ("", 1)
+        pattern = ""
+        nth = 1
+        if RANDOM in point:
+            pattern, nth = split_point(point)
 
         def matches(request: Request) -> bool:
             return has_pattern(request, pattern) if pattern else request.point == point
 
-        self._add(_Order(Fault(fault), point, matches, nth, is_required))
+        self._add(_ScheduledFault(Fault(fault), point, matches, nth, is_required))
 
     @property
     def has_fired(self) -> bool:
         """Whether all faults that were scheduled have fired, including those with `is_required=False`."""
         with self._lock:
-            return not self._orders
+            return not self._scheduled
 
     @property
     def is_healed(self) -> bool:
@@ -211,7 +214,7 @@ class Proxy:
     def pending(self) -> list[str]:
         """The scheduled faults that have not fired yet."""
         with self._lock:
-            return [f"{order.fault} at {order.text}" for order in self._orders if order.is_required]
+            return [f"{scheduled.fault} at {scheduled.text}" for scheduled in self._scheduled if scheduled.is_required]
 
     def check(self) -> None:
         """Raise FaultNotFiredError unless all faults have fired, except those with `is_required=False`."""
@@ -222,7 +225,7 @@ class Proxy:
             seen = f"the last requests were:{last}" if last else "no request came; connect to the proxy's `address`"
             raise FaultNotFiredError("; ".join([*problems, seen]))
 
-    def _order(self, fault: Fault, kind: str, path: str, nth: int) -> None:
+    def _schedule(self, fault: Fault, kind: str, path: str, nth: int) -> None:
         kind = kind if kind == "*" else kind_named(kind)
         if not path.startswith(("/", "*")):
             raise ValueError(f"the path {path!r} can match no request; begin it with / or *")
@@ -232,16 +235,16 @@ class Proxy:
         def matches(request: Request) -> bool:
             return kind in ("*", request.kind) and any(fnmatchcase(each, path) for each in request.paths or [""])
 
-        self._add(_Order(fault, f"{kind} {path} #{nth}", matches, nth))
+        self._add(_ScheduledFault(fault, f"{kind} {path} #{nth}", matches, nth))
 
-    def _add(self, order: _Order) -> None:
-        if order.fault is Fault.SERVER_CRASH and self._upstreams[0].server is None:
+    def _add(self, scheduled: _ScheduledFault) -> None:
+        if scheduled.fault is Fault.SERVER_CRASH and self._upstreams[0].server is None:
             raise ValueError("a proxy cannot crash a server by its address; give it a Server or an Ensemble")
-        if order.fault in PROGRAM_FAULTS and self._injector.program is None:
-            raise ValueError(f"{order.fault} needs a program in a process of its own; use `zkstore sweep`")
+        if scheduled.fault in PROGRAM_FAULTS and self._injector.program is None:
+            raise ValueError(f"{scheduled.fault} needs a program in a process of its own; use `zkstore sweep`")
         with self._lock:
-            self._shortens_sessions |= order.fault in LASTING_FAULTS
-            self._orders.append(order)
+            self._shortens_sessions |= scheduled.fault in LASTING_FAULTS
+            self._scheduled.append(scheduled)
 
     # --- faults now -------------------------------------------------------------------------------
 
@@ -256,16 +259,19 @@ class Proxy:
         with self._injector.lock:
             chosen = [each for each in self._sessions if session_id in (None, each.granted.session_id)]
             if not chosen:
-                raise KeyError(
-                    f"no session {'' if session_id is None else hex_text(session_id) + ' '}has used the proxy"
-                )
+                which = "session" if session_id is None else f"session {hex_text(session_id)}"
+                raise KeyError(f"no {which} has used the proxy")
             for session in chosen:
                 self._sessions.expire(session)
 
     @contextmanager
     def silent(self, *, requests: bool = True, replies: bool = True) -> Iterator[None]:
         """Within the block, hold all traffic back, as a dead network does. Connections stay open."""
-        directions = [REQUESTS] * requests + [REPLIES] * replies
+        directions = []
+        if requests:
+            directions.append(REQUESTS)
+        if replies:
+            directions.append(REPLIES)
         self._silenced += directions
         try:
             yield
@@ -293,7 +299,8 @@ class Proxy:
                     return
                 listener, upstream = key.data
                 with suppress(OSError):
-                    thread = _start_thread(partial(self._serve, listener.accept()[0], upstream))
+                    client, _ = listener.accept()
+                    thread = _start_thread(partial(self._serve, client, upstream))
                     self._threads = [*filter(threading.Thread.is_alive, self._threads), thread]
 
     def _serve(self, client: socket.socket, upstream: Upstream) -> None:
@@ -332,12 +339,15 @@ class Proxy:
             # A client that chooses a short timeout has fitted its other timers to it.
             asked_ms = relay.asked.timeout_ms
             usual_ms = max(asked_ms, _SHORT_MS) if asked_ms <= _KEPT_MS_MAX else _SHORT_MS
-            timeout_ms = min(timeout_ms, math.ceil((self.session_timeout_s or 0) * 1000) or usual_ms)
+            limit_ms = math.ceil((self.session_timeout_s or 0) * 1000)
+            timeout_ms = min(timeout_ms, limit_ms or usual_ms)
         self._sessions.on_connect(upstream, relay, granted, timeout_ms / 1000)
         return timeout_ms
 
     def _on_event(self, relay: Relay, event: Reader) -> None:
-        kind, _, path = event.int32(), event.int32(), path_text(event.buffer(), self._chroot)
+        kind = event.int32()
+        event.int32()  # the session's state
+        path = path_text(event.buffer(), self._chroot)
         with self._lock:
             self.events += 1
             self.timeline.append(Note(self._sessions.of(relay).client, f"event: {_EVENTS.get(kind, kind)} {path}"))
@@ -347,7 +357,9 @@ class Proxy:
             relay.wait_for_replies()
         if relay.session is None or not relay.session.session_id or relay.is_broken:
             raise ConnectionResetError  # No server will read this request, so it must not use up a fault.
-        kind, operations = kind_of(opcode), Operations(opcode, body, self._chroot)
+
+        kind = kind_of(opcode)
+        operations = Operations(opcode, body, self._chroot)
         if self._chroot and operations.stray_write:
             refusal = f"the proxy refused to {kind} {operations.stray_write}: the client ignores the address's chroot"
             self._injector.failures[:] = [refusal]
@@ -360,15 +372,18 @@ class Proxy:
             self._sessions.of(relay).on_request(request)
             self.requests.append(request)
             self.timeline.append(request)
-            for order in [
-                order for order in self._orders if order.matches(request) and relay not in self._injector.unhealed
-            ]:
-                order.matches_left -= 1
-                if order.matches_left <= 0 and request.fault is None:
-                    request.fault = order.fault
-                    self._injector.unhealed.add(relay)
-                    self._orders.remove(order)
+            self._assign_fault(relay, request)
         return request, operations
+
+    def _assign_fault(self, relay: Relay, request: Request) -> None:
+        """Count the request for each fault that it matches, and give it the first fault that is due."""
+        matching = [each for each in self._scheduled if each.matches(request) and relay not in self._injector.unhealed]
+        for scheduled in matching:
+            scheduled.matches_left -= 1
+            if scheduled.matches_left <= 0 and request.fault is None:
+                request.fault = scheduled.fault
+                self._injector.unhealed.add(relay)
+                self._scheduled.remove(scheduled)
 
 
 def _start_thread(function: Callable[[], None]) -> threading.Thread:

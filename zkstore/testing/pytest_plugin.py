@@ -6,7 +6,8 @@
         client = KazooClient(zk_server.address)
 
 The server's code is imported only when a test uses a fixture, so other tests do not start more slowly.
-Every pytest beside zkstore loads this module, so only the sweep may use what pytest 6.2 and pluggy 0.13 lack.
+pytest loads this module wherever zkstore is installed, so it must work with pytest 6.2 and pluggy 0.13. Only the sweep
+may need newer versions.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """pytest would rewrite the asserts of each module that ships with a plugin, which takes seconds in a new venv."""
+    """Keep pytest from rewriting the asserts in all of zkstore's modules, which takes seconds in a new venv."""
     marked: set[str] = getattr(early_config.pluginmanager.rewrite_hook, "_must_rewrite", set())
     marked -= {name for name in marked if name.partition(".")[0] == "zkstore"}
 
@@ -120,7 +121,7 @@ if _CAN_SWEEP:
 
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
-    """Fail a test that has passed without its faults. In the fixture's teardown, that would count as an error."""
+    """Fail a test whose faults have not fired. In the fixture's teardown, pytest would report an error instead."""
     if (proxy := _proxies.get(item)) is not None:
         try:
             proxy.check()

@@ -27,7 +27,7 @@ REPLY_S_MAX: Final = 30.0
 
 
 class _Input:
-    """Reads a socket, and calls `on_chunk` before it hands out what has arrived. Raises OSError, also at the end."""
+    """Reads a socket, and calls `on_chunk` whenever bytes arrive. Raises OSError, also at the end of the stream."""
 
     def __init__(self, source: socket.socket, on_chunk: Callable[[], None] = lambda: None) -> None:
         self._source = source
@@ -62,7 +62,7 @@ class _Input:
 
 
 class Hooks(NamedTuple):
-    """What a relay tells its proxy. Each may wait, or raise OSError to end the connection.
+    """The proxy's callbacks for a relay. Each may block, or raise OSError to end the connection.
 
     Attributes:
         on_chunk: bytes have arrived in this direction.
@@ -80,26 +80,30 @@ class Hooks(NamedTuple):
 
 
 class Relay:
-    """A client's connection, and the one to the server that continues it. Each direction needs a thread.
+    """A client's connection to the proxy, and the matching connection to the server. Each direction needs a thread.
 
     Attributes:
         asked: the client's handshake, once there is one.
         session: the server's reply to it.
         is_detached: whether the client hears nothing more until `cut`, not even that the server has closed.
-        heard_s: when the server was last sent something of the client's.
+        heard_s: when a frame from the client was last forwarded to the server.
     """
 
     def __init__(self, client: socket.socket, server: socket.socket, hooks: Hooks) -> None:
         self.asked = ConnectRequest(0, 0, 0, 0, None, None)
         self.session: ConnectResponse | None = None
-        self.is_broken = self.is_detached = False
+        self.is_broken = False
+        self.is_detached = False
         self.heard_s = clock_s()
         self.ports: tuple[int, int] = client.getpeername()[1], client.getsockname()[1]
-        self._client, self._server, self._hooks = client, server, hooks
+        self._client = client
+        self._server = server
+        self._hooks = hooks
         self._requests = _Input(client, lambda: hooks.on_chunk(self, REQUESTS))
         self._replies = _Input(server, lambda: hooks.on_chunk(self, REPLIES))
-        self._xid_end = 8
-        self._is_opaque = self._has_server_left = False
+        self._xid_end = 8  # the offset in a frame after its length and its xid; Keeper's clients may use a longer xid
+        self._is_opaque = False  # whether bytes are copied without being parsed
+        self._has_server_left = False
         self._longest_silence_s = 0.0
         self._withheld = b""
         self._outstanding: dict[bytes, deque[tuple[Request, Operations]]] = {}  # by xid, which auth requests share
@@ -119,6 +123,7 @@ class Relay:
             self._is_opaque = True
             self._hooks.on_handshake(self, b"")
             self._requests.copy_to(self._server)
+
         handshake = self._requests.frame()
         options = keeper_handshake.options_of(handshake)
         self._xid_end = 4 + options.xid_bytes
@@ -127,9 +132,11 @@ class Relay:
             self.asked = ConnectRequest.decode(Reader(options.record_of(handshake)))
         self._server.sendall(self._hooks.on_handshake(self, handshake))
         self.heard_s = clock_s()
+
         while True:
             frame = self._requests.frame()
-            self._longest_silence_s, self.heard_s = self.longest_silence_s, clock_s()
+            self._longest_silence_s = self.longest_silence_s
+            self.heard_s = clock_s()
             opcode, body = self._split(frame)
             if opcode == Opcode.PING or (opcode == Opcode.MULTI and body == PROBE_BODY):  # Timers send these.
                 self._server.sendall(frame)
@@ -155,7 +162,7 @@ class Relay:
             )
 
     def pass_replies(self) -> None:
-        """Forward all until the connection ends, or until the reply to a request with a fault."""
+        """Forward the server's frames until the connection ends, or until the reply to a request with a fault."""
         with suppress(OSError, ProtocolError):
             self._replies.peek(1)
             if self._is_opaque:
@@ -166,6 +173,7 @@ class Relay:
             with self._changed:
                 self.session = session
                 self._changed.notify_all()
+            # The timeout follows the frame's length and the protocol version.
             self._client.sendall(frame[:8] + jute.int32(timeout_ms) + frame[12:])
             while True:
                 self._pass_reply(self._replies.frame())
@@ -177,15 +185,20 @@ class Relay:
 
     def _pass_reply(self, frame: bytes) -> None:
         xid = frame[4 : self._xid_end]
+        code_start = self._xid_end + 8  # after the zxid
+        body_start = code_start + 4
         if int.from_bytes(xid, signed=True) == XID_NOTIFICATION and not self.is_detached:
-            self._hooks.on_event(self, Reader(frame[self._xid_end + 12 :]))
+            self._hooks.on_event(self, Reader(frame[body_start:]))
+
         if waiting := self._outstanding.get(xid):
             request, operations = waiting[0]
-            operations.note_reply(request, Reader(frame[self._xid_end + 8 :]))
-            header, body = frame[4 : self._xid_end + 12], frame[self._xid_end + 12 :]
+            operations.note_reply(request, Reader(frame[code_start:]))
+            header, body = frame[4:body_start], frame[body_start:]
             frame = jute.buffer(header + hide_config(request.opcode, operations.body, body))
             if request.fault is not None:
-                self.is_detached, self._withheld = True, frame
+                self.is_detached = True
+                self._withheld = frame
+
         if not self.is_detached:
             self._client.sendall(frame)
         if waiting:
@@ -205,7 +218,8 @@ class Relay:
         with suppress(OSError):
             if self._requests.is_readable(timeout_s) and not self._has_server_left:
                 frame = self._requests.frame()
-                if (opcode := self._split(frame)[0]) == Opcode.CLOSE_SESSION:
+                opcode, _ = self._split(frame)
+                if opcode == Opcode.CLOSE_SESSION:
                     self.is_detached = False
                     self._send(*self._hooks.on_request(self, opcode, b""), frame)
                     self.wait_for_replies()
@@ -217,7 +231,7 @@ class Relay:
         return False
 
     def close_session(self) -> bool:
-        """Close the session behind a detached client's back, with that client's login. Return whether it worked."""
+        """Close a detached client's session on its own connection, which has its login. Return whether that worked."""
         close = Request(0, Opcode.CLOSE_SESSION, "close", (), "")
         if self.is_detached and not self.is_broken and not self._has_server_left:
             with suppress(OSError):

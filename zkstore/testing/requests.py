@@ -35,7 +35,11 @@ _SPELLINGS: Final = {
 }
 _WITHOUT_PATH: Final = WITHOUT_PATH | {MIRROR, HISTORY}
 _GENERATED: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8,}|[0-9]{4,}|;", re.IGNORECASE)
-"""GUIDs, sequence numbers, pids and ports differ between runs. A semicolon separates the faults of a case."""
+"""The parts of a path that a point has `*` for.
+
+GUIDs, sequence numbers, pids and ports differ between runs. A semicolon would be mistaken for the separator between the
+faults of a case.
+"""
 
 RANDOM: Final = "<random>"
 """Stands for any one name in the path of a point."""
@@ -62,7 +66,7 @@ class Fault(StrEnum):
 IDLE_FAULTS: Final = (Fault.DISCONNECTED_IDLE, Fault.EXPIRED_IDLE)
 PROGRAM_FAULTS: Final = (Fault.CLIENT_KILLED, Fault.CLIENT_PAUSED)
 LASTING_FAULTS: Final = (Fault.OUTAGE, Fault.SILENCE, *PROGRAM_FAULTS)
-"""These are over only after a session's timeout."""
+"""The faults that last for at least a session timeout."""
 
 
 class Created(NamedTuple):
@@ -115,8 +119,11 @@ class Request:
     relies_on_session: bool = False
 
     def __str__(self) -> str:
-        reply = "no reply" if self.code is None else "ok"
-        if self.code:
+        if self.code is None:
+            reply = "no reply"
+        elif self.code == 0:
+            reply = "ok"
+        else:
             reply = getattr(RequestError.by_code.get(self.code), "__name__", str(self.code)).removesuffix("Error")
         return f"{self.point}: {reply}" + (f"   <-- {self.fault}" if self.fault else "")
 
@@ -133,11 +140,11 @@ def kind_named(name: str) -> str:
 
 
 class Operations:
-    """What a request's body asks for. A malformed one asks for nothing, and is left for the server to refuse.
+    """The operations in a request's body. A malformed request has none, and is left for the server to refuse.
 
     Attributes:
-        paths: its paths, without `chroot`.
-        stray_write: a path outside of `chroot` that it would change, or "".
+        paths: the request's paths, without `chroot`.
+        stray_write: a path outside of `chroot` that the request would change, or "".
     """
 
     def __init__(self, opcode: int, body: bytes, chroot: str = "") -> None:
@@ -145,7 +152,8 @@ class Operations:
         self._chroot = chroot
         self._steps: list[tuple[str, bytes | None, object]] = []
         self._sets_watch = opcode in (Opcode.ADD_WATCH, Opcode.SET_WATCHES, Opcode.SET_WATCHES2, MIRROR)
-        kind, reader = kind_of(opcode), Reader(body)
+        kind = kind_of(opcode)
+        reader = Reader(body)
         with suppress(ProtocolError, RequestError):
             if opcode in (Opcode.MULTI, Opcode.MULTI_READ):
                 ops = MultiRequest.decode(reader, opcode).ops
@@ -157,6 +165,7 @@ class Operations:
                 self._steps = [(kind, reader.buffer(), None)]
                 if kind in ("get", "exists", "children", "filtered_list", "list_with_stat_and_data"):
                     self._sets_watch = reader.boolean()
+
         self.paths = tuple(path_text(path, chroot) for _, path, _ in self._steps if path)
         written = [path_text(path) for kind, path, _ in self._steps if kind in WRITE_KINDS]
         if opcode == Opcode.RECONFIG:  # It names no path, so no chroot confines it.
@@ -164,7 +173,7 @@ class Operations:
         self.stray_write = next((path for path in written if not f"{path}/".startswith(f"{chroot}/")), "")
 
     def note_reply(self, request: Request, reply: Reader) -> None:
-        """Fill in what the request has done, from its reply's error code on. Raises ProtocolError."""
+        """Record in `request` what it has done. `reply` must start at the reply's error code. Raises ProtocolError."""
         code = reply.int32()
         names: list[bytes | None] = [None] * len(self._steps)
         if not code and request.opcode == Opcode.MULTI:
@@ -173,16 +182,25 @@ class Operations:
             names = [getattr(result.response, "path", None) for result in results]
         elif not code and request.kind == "create":
             names = [reply.buffer()]
-        for (kind, path, create), name in zip(() if code else self._steps, names, strict=False):
-            if isinstance(create, CreateRequest | CreateTtlRequest):
-                modes = create.flags in EPHEMERAL_MODES, create.flags in SEQUENTIAL_MODES
-                crc = zlib.crc32(create.data or b"")
-                request.created.append(Created(path_text(name or path, self._chroot), *modes, crc))
-            elif kind in ("delete", "try_remove"):
-                request.deleted.append(path_text(path, self._chroot))
+        if not code:
+            self._note_changes(request, names)
+
         has_watch = self._sets_watch and (not code or (request.kind, code) == ("exists", NoNodeError.code))
         request.relies_on_session |= has_watch or any(each.is_ephemeral for each in request.created)
         request.code = code
+
+    def _note_changes(self, request: Request, created_paths: list[bytes | None]) -> None:
+        for (kind, path, create), created_path in zip(self._steps, created_paths, strict=False):
+            if isinstance(create, CreateRequest | CreateTtlRequest):
+                znode = Created(
+                    path=path_text(created_path or path, self._chroot),
+                    is_ephemeral=create.flags in EPHEMERAL_MODES,
+                    is_sequential=create.flags in SEQUENTIAL_MODES,
+                    data_crc=zlib.crc32(create.data or b""),
+                )
+                request.created.append(znode)
+            elif kind in ("delete", "try_remove"):
+                request.deleted.append(path_text(path, self._chroot))
 
 
 def _kind_in_multi(op: Op) -> str:
@@ -192,11 +210,16 @@ def _kind_in_multi(op: Op) -> str:
 def path_text(path: bytes | None, chroot: str = "") -> str:
     """Return a path as the client below `chroot` knows it."""
     text = (path or b"").decode("utf-8", "replace")
-    return (text.removeprefix(chroot) or "/") if f"{text}/".startswith(f"{chroot}/") else text
+    if not f"{text}/".startswith(f"{chroot}/"):
+        return text
+    return text.removeprefix(chroot) or "/"
 
 
 def pattern_of(kind: str, paths: tuple[str, ...]) -> str:
-    """Return a name that the request has in every run. A multi goes by its last path, since guards come first."""
+    """Return a name for a request that is the same in every run.
+
+    A multi is named by its last path, because its first operations are often only checks.
+    """
     return f"{kind} {_GENERATED.sub('*', paths[-1])}" if paths else kind
 
 
@@ -208,7 +231,9 @@ def split_point(point: str) -> tuple[str, int]:
 
 def has_pattern(request: Request, pattern: str) -> bool:
     """Return whether the request has this pattern, in which RANDOM matches any name."""
-    names, wanted = split_point(request.point)[0].split("/"), pattern.split("/")
+    own_pattern, _ = split_point(request.point)
+    names = own_pattern.split("/")
+    wanted = pattern.split("/")
     return len(names) == len(wanted) and all(
         each == name or (each == RANDOM and name != "") for name, each in zip(names, wanted, strict=True)
     )

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Upstream(NamedTuple):
-    """A server behind the proxy. Only a test server has more than an address."""
+    """A server behind the proxy. `server` and `expire` are set only for a test server in this process."""
 
     address: tuple[str, int]
     server: Server | None = None
@@ -35,7 +35,7 @@ class Session:
         timeout_s: the timeout that its client was told. If the server has granted more, the proxy enforces this one.
         is_cut_off: whether it has expired, or its client may have given it up.
         is_given_up: whether its client has shown that it knows of the loss, and so will come with a new session.
-        is_barred: whether it was to expire, but the server has refused to close it.
+        is_barred: whether the proxy keeps it from reconnecting, because the server has refused to close it.
     """
 
     client: str
@@ -48,7 +48,7 @@ class Session:
     is_given_up: bool = False
     is_barred: bool = False
     _last: Request | None = None
-    _parents: set[str] = field(default_factory=set)  # of its ephemerals
+    _parents: set[str] = field(default_factory=set)  # the parents of the session's ephemerals
 
     @property
     def is_overdue(self) -> bool:
@@ -68,7 +68,8 @@ class Session:
         request.client = self.client
         request.relies_on_session = request.kind == "children" and not self._parents.isdisjoint(request.paths)
         if request.kind == "close":
-            self.has_ended, self.is_given_up = True, self.is_cut_off
+            self.has_ended = True
+            self.is_given_up = self.is_cut_off
 
 
 class Sessions:
@@ -78,7 +79,7 @@ class Sessions:
         self.note = note
         self.has_expired = False
         self._by_id: dict[int, Session] = {}
-        self._by_client: dict[str, Session] = {}  # each client's latest
+        self._by_client: dict[str, Session] = {}  # each client's latest session
         self._lock = threading.Lock()
 
     def __iter__(self) -> Iterator[Session]:
@@ -92,13 +93,15 @@ class Sessions:
         return self.has_expired or any(each.is_overdue for each in self)
 
     def checked_handshake(self, relay: Relay, handshake: bytes) -> bytes:
-        """Spoil the password of a barred session, so that the server calls it expired and lets it time out."""
-        session, password = self._by_id.get(relay.asked.session_id), relay.asked.password
-        return (
-            handshake.replace(password, bytes(len(password)))
-            if session and session.is_barred and password
-            else handshake
-        )
+        """Return the handshake to forward.
+
+        A barred session gets a wrong password, so that the server reports it as expired and lets it time out.
+        """
+        session = self._by_id.get(relay.asked.session_id)
+        password = relay.asked.password
+        if session and session.is_barred and password:
+            return handshake.replace(password, bytes(len(password)))
+        return handshake
 
     def on_connect(self, upstream: Upstream, relay: Relay, granted: ConnectResponse, timeout_s: float) -> None:
         with self._lock:
@@ -108,7 +111,9 @@ class Sessions:
                 self.note(Note(session.client, "learns that its session has expired"))
             elif session is not None:
                 self.has_expired |= session.is_overdue
-                session.upstream, session.granted, session.timeout_s = upstream, granted, timeout_s
+                session.upstream = upstream
+                session.granted = granted
+                session.timeout_s = timeout_s
                 session.relay = relay
                 self.note(Note(session.client, "reconnects"))
             if granted.session_id and granted.session_id not in self._by_id:
@@ -118,10 +123,16 @@ class Sessions:
                 self._by_id[granted.session_id] = self._by_client[client] = session
 
     def _client_without_session(self) -> str:
-        """A new session does not say whose it is. If just one client has given its own up, take it for that one's."""
+        """Return the name of the client that has opened a new session: A to Z, then A1 to Z1, and so on.
+
+        A handshake does not identify its client. If exactly one client has given up its session, this assumes that it
+        has come back. Otherwise the session gets a new name.
+        """
         lost = [each.client for each in self._by_client.values() if each.is_given_up]
+        if len(lost) == 1:
+            return lost[0]
         rounds, letter = divmod(len(self._by_client), len(string.ascii_uppercase))
-        return lost[0] if len(lost) == 1 else f"{string.ascii_uppercase[letter]}{rounds or ''}"
+        return f"{string.ascii_uppercase[letter]}{rounds or ''}"
 
     def expire(self, session: Session) -> None:
         """End a session at its server. Raises OSError."""

@@ -54,7 +54,7 @@ def trouble(folder: Path, server_log: bytes) -> str:
 
 
 async def unless_it_hangs(work: Callable[[], object], what: str) -> None:
-    """Run `work`, which waits for the disk, in a thread. Raises OSError, also if it has to be left behind."""
+    """Run `work`, which waits for the disk, in a thread. Raises OSError if it fails or exceeds `HANG_S_MAX`."""
     with trio.move_on_after(HANG_S_MAX) as limit:
         await trio.to_thread.run_sync(work, abandon_on_cancel=True)
     if limit.cancelled_caught:
@@ -62,14 +62,15 @@ async def unless_it_hangs(work: Callable[[], object], what: str) -> None:
 
 
 def time_syncs(folder: Path, times: Times, count: int = _SYNCS) -> None:
-    """Overwrite a page and sync it, as the journal does. A killed server takes its own figures with it.
+    """Measure how long it takes to overwrite a page and sync it, as the journal does. Raises OSError.
 
-    Raises OSError.
+    The server's own measurements cannot be used, because they are lost when it is killed.
     """
     end_s = time.monotonic() + _SYNCS_S_MAX
     with tempfile.TemporaryFile(dir=folder) as file:
         for _ in range(count):
-            page, began_s = os.urandom(4096), time.monotonic()
+            page = os.urandom(4096)
+            began_s = time.monotonic()
             os.pwrite(file.fileno(), page, 0)
             system.sync_data(file.fileno())
             times.add_since(began_s)

@@ -33,9 +33,9 @@ class Findings:
 
     Attributes:
         unchecked: the acknowledged writes since the last comparison with the tree.
-        crashes: their number by cause: "kill -9", a failpoint, or "outage" for a server of the operator's.
+        crashes: the number of crashes by cause: "kill -9", a failpoint, or "outage" if the operator runs the servers.
         disk_problem: why the disk has ended the test, if it has.
-        epochs: those in which writes were acknowledged. A client may stay connected through an election.
+        epochs: the epochs in which writes were acknowledged. They show elections that broke no connection.
     """
 
     acknowledged: int = 0
@@ -97,14 +97,17 @@ class Ledger:
         if path not in self.durable:
             await client.ensure_path(path)
             self.durable[path] = 0
-        number, began_s = self.durable[path] + 1, time.monotonic()
+        number = self.durable[path] + 1
+        began_s = time.monotonic()
         multi = client.transaction().set(path, b"%d" % number, version=number - 1)
         multi.create(f"{path}/{number}", _data_of(path, number))
         if number > _CHILDREN_KEPT:
             multi.delete(f"{path}/{number - _CHILDREN_KEPT}")
         stat, *_ = await multi.commit()
         assert isinstance(stat, Stat)
-        self.durable[path], self.acknowledged_s = number, time.monotonic()
+
+        self.durable[path] = number
+        self.acknowledged_s = time.monotonic()
         self.findings.acknowledged += 1
         self.findings.unchecked += 1
         self.findings.epochs.add(epoch_of(stat.mzxid))

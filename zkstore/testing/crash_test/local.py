@@ -43,7 +43,7 @@ HITS_MAX: Final = {
     "checkpoints.written": 3,
     "store.recover.after": 1,
 }
-"""The failpoints to crash at, in turn, and the last hit that may be drawn for the crash."""
+"""The failpoints to crash at, in turn. The crash comes at a random hit of the failpoint, up to this number."""
 
 _KILL_AFTER_S: Final = (0.1, 1.5)
 _FAILPOINT_S_MAX: Final = 4.0
@@ -63,13 +63,15 @@ async def run(ledger: Ledger, folder: Path, duration_s: float, progress: Callabl
 
 
 async def _crash_until(ledger: Ledger, folder: Path, duration_s: float, progress: Callable[[str], None]) -> None:
-    findings, began_s = ledger.findings, time.monotonic()
+    findings = ledger.findings
+    began_s = time.monotonic()
     if (free_bytes := disk.free_bytes(folder)) < disk.NEEDED_BYTES:
         findings.disk_problem = (
             f"{disk.FULL}: {free_bytes >> 20} MiB are free, of {disk.NEEDED_BYTES >> 20} that it needs"
         )
         return
     await disk.unless_it_hangs(partial(disk.time_syncs, folder, findings.syncs), "a sync")
+
     (port,) = free_ports(1)
     history = f"--history-bytes-max={min(_HISTORY_BYTES_MAX, free_bytes // 8)}"
     server = ChildServer(
@@ -78,14 +80,14 @@ async def _crash_until(ledger: Ledger, folder: Path, duration_s: float, progress
         environ=child_python.environment(environment.for_servers()),
     )
     for cause in _causes():
-        await _Life(ledger, server, port, cause).run()
+        await _ServerRun(ledger, server, port, cause).run()
         if findings.problems or findings.disk_problem:
             return
         if (took_s := time.monotonic() - began_s) >= duration_s:
             break
         counts = f"{findings.crashes.total():,} crashes, {findings.acknowledged:,} writes"
         progress(f"{counts}, {took_s:,.0f} of {duration_s:,.0f} s")
-    await _Life(ledger, server, port, None).run()
+    await _ServerRun(ledger, server, port, None).run()
 
 
 def _causes() -> Iterator[str]:
@@ -93,8 +95,8 @@ def _causes() -> Iterator[str]:
         yield from (KILL, name)
 
 
-class _Life:
-    """A server from its start to its crash by `cause`. Without a cause, it ends after the check."""
+class _ServerRun:
+    """One run of the server, from its start until `cause` crashes it. Without a cause, it only checks the ledger."""
 
     def __init__(self, ledger: Ledger, server: ChildServer, port: int, cause: str | None) -> None:
         self._ledger = ledger
@@ -106,7 +108,9 @@ class _Life:
         self._due_s = math.inf  # when a server that has recovered should have taken a write
 
     async def run(self) -> None:
-        server, findings, cause = self._server, self._ledger.findings, self._cause or ""
+        server = self._server
+        findings = self._ledger.findings
+        cause = self._cause or ""
         try:
             server.start(f"{cause}=crash@{random.randint(1, HITS_MAX[cause])}" if cause in HITS_MAX else "")
             async with trio.open_nursery() as nursery:
@@ -119,17 +123,22 @@ class _Life:
             server.send(signal.SIGKILL)
             with trio.CancelScope(shield=True):  # A process that waits for the disk outlives even this signal.
                 await disk.unless_it_hangs(server.wait, "a killed server")
+
         if code is not None and not (server.is_armed and code == -signal.SIGKILL):
             problem = f"the server ended by itself, with code {code}"
-        if problem := problem or self._refusal:
+        problem = problem or self._refusal
+        if problem:
             await self._blame(problem)
         elif cause and not findings.problems and not findings.disk_problem:
             findings.crashes[KILL if code is None else cause] += 1
 
     async def _wait_for_end(self, load: trio.Nursery) -> str:
         """Wait until the server has crashed or is to be killed. Return the problem if it makes no progress."""
-        findings, began_s = self._ledger.findings, time.monotonic()
-        acknowledged, look_s, probe_s = findings.acknowledged, began_s, began_s + disk.HANG_S_MAX
+        findings = self._ledger.findings
+        began_s = time.monotonic()
+        acknowledged = findings.acknowledged
+        next_disk_check_s = began_s
+        next_probe_s = began_s + disk.HANG_S_MAX
         while self._server.is_running and load.child_tasks and not findings.disk_problem:
             now_s = time.monotonic()
             if now_s > self._kill_at_s and findings.acknowledged > acknowledged:
@@ -140,10 +149,12 @@ class _Life:
                 break
             if now_s > began_s + START_S_MAX:
                 return f"the server took no write in {START_S_MAX:g} s"
-            if now_s > probe_s:
-                findings.disk_problem, probe_s = await self._probe(), now_s + disk.HANG_S_MAX
-            elif now_s > look_s:
-                findings.disk_problem, look_s = self._trouble(), now_s + _DISK_POLL_S
+            if now_s > next_probe_s:
+                findings.disk_problem = await self._probe()
+                next_probe_s = now_s + disk.HANG_S_MAX
+            elif now_s > next_disk_check_s:
+                findings.disk_problem = self._trouble()
+                next_disk_check_s = now_s + _DISK_POLL_S
             await trio.sleep(_POLL_S)
         return ""
 
@@ -162,7 +173,8 @@ class _Life:
 
     async def _blame(self, problem: str) -> None:
         """Record a problem as the disk's if there is a sign of that, and else as the server's. Raises OSError."""
-        server, findings = self._server, self._ledger.findings
+        server = self._server
+        findings = self._ledger.findings
         findings.disk_problem = findings.disk_problem or self._trouble() or await self._probe()
         if findings.disk_problem:
             return
@@ -173,7 +185,8 @@ class _Life:
             findings.problems.append("\n".join([f"{problem}:", *said]))
 
     async def _use(self) -> None:
-        ledger, began_s = self._ledger, time.monotonic()
+        ledger = self._ledger
+        began_s = time.monotonic()
         while not self._server.is_ready:
             await trio.sleep(_POLL_S)
         self._due_s = time.monotonic()  # A new session is a write too.

@@ -33,7 +33,8 @@ async def run(ledger: Ledger, connect: Callable[[], Client], duration_s: float, 
 
 
 async def _write_through_outages(ledger: Ledger, connect: Callable[[], Client], tell: Callable[[str], None]) -> None:
-    findings, is_down = ledger.findings, False
+    findings = ledger.findings
+    is_down = False
     while not findings.problems:
         try:
             # Always a new session: a server that has lost writes turns away a client that has seen them.

@@ -35,11 +35,12 @@ class Ensemble:
         numbers = range(1, count + 1)
         self._held_ports = [HeldPort() for _ in range(3 * count)]
         ports = [port.number for port in self._held_ports]
+        quorum_ports, election_ports, client_ports = ports[0::3], ports[1::3], ports[2::3]
         lines = ["initLimit=25", "syncLimit=10"]  # Generous, because a test machine may be busy.
-        lines += [f"server.{n}={HOST}:{ports[3 * n - 3]}:{ports[3 * n - 2]}" for n in numbers]
+        lines += [f"server.{n}={HOST}:{quorum_ports[n - 1]}:{election_ports[n - 1]}" for n in numbers]
         self.servers = {
             n: Server(
-                root / str(n), server_id=n, lines=lines, client_port=ports[3 * n - 1], tick_ms=tick_ms, **settings
+                root / str(n), server_id=n, lines=lines, client_port=client_ports[n - 1], tick_ms=tick_ms, **settings
             )
             for n in numbers
         }
@@ -120,7 +121,8 @@ class Ensemble:
                 service.view.port.settle()
 
         def leads() -> bool:
-            if (leader := self._leader()) is None or not all(each.is_serving for each in leader._reached()):
+            leader = self._leader()
+            if leader is None or not all(each.is_serving for each in leader._reached()):
                 return False
             if leader is not wanted:
                 leader.run(offer)

@@ -139,11 +139,13 @@ class Server:
         self._runner = _ServerThread(config, self._shunned, self._failpoints)
         peer_ports = [int(port) for line in self._lines for ports in _PEER_PORTS.findall(line) for port in ports]
         ports = [self._port, config.secure_client_port, config.metrics_port, config.metrics_secure_port, *peer_ports]
-        ports += [config.admin_port] * config.admin_enabled
+        if config.admin_enabled:
+            ports.append(config.admin_port)
         forks.running[self] = forks.Owned(ports, peer_ports, self.data_dir / "lock")
+
         try:
             self._runner.start()
-            self._port = self._runner.service.address[1]  # This is the TLS port if there is no plain one.
+            _, self._port = self._runner.service.address  # This is the TLS port if there is no plain one.
             if is_waiting and self._reaches_quorum():
                 self.wait_until_serving()
         except BaseException:
@@ -247,7 +249,8 @@ class Server:
         `@2` means the second time that the server reaches the failpoint after this call, even across restarts. The
         action `crash` ends this server, and not your process.
         """
-        # This comes first, as it also waits out a commit whose reply the caller already has. Its hits must not count.
+        # Do this before arming. It also waits for the end of a commit whose reply the caller already has, and the
+        # failpoints that this commit reaches must not count.
         self._holds(_reply_after_commit)
         return self._failpoints.arm(text)
 
@@ -290,7 +293,7 @@ class Server:
         return False
 
     def _reached(self) -> list[Server]:
-        """Return the running members that no partition separates from this one, which is among them."""
+        """Return the running members that no partition separates from this server, including the server itself."""
         return [
             other
             for other in self._members
@@ -347,7 +350,7 @@ class Server:
 
 
 class _RealClock(trio.abc.Clock):
-    """A clock for the server's timers that a test does not freeze or mock, as it may trio's own."""
+    """The clock for the server's timers. It keeps running when a test freezes or mocks the time."""
 
     def start_clock(self) -> None:
         pass
@@ -438,7 +441,8 @@ class _ServerThread:
         failure: BaseException | None = self._failure
         while isinstance(failure, BaseExceptionGroup):
             failure = failure.exceptions[0]
-        reason = f"it crashed at the failpoint {name}" if (name := self._failpoints.crashed_at) else failure
+        failpoint = self._failpoints.crashed_at
+        reason = f"it crashed at the failpoint {failpoint}" if failpoint else failure
         return ServerFailedError(f"the server with its data in {self._config.data_dir}: {what}: {reason}")
 
     def _run(self) -> None:
@@ -505,7 +509,7 @@ def _expire(service: Service, session_id: int) -> None:
 
 
 def _reply_after_commit(service: Service) -> None:
-    """Do as a server that starts with failpoints: they rely on no reply being sent during a commit."""
+    """Send no reply during a commit, because failpoints rely on that. A server started with failpoints sends none."""
     service.replica.send_early = None
 
 
@@ -513,7 +517,8 @@ def _disconnect(service: Service, session_id: int | None) -> None:
     attached = service.replica.by_session
     if session_id is not None and session_id not in attached:
         raise KeyError(f"session {hex_text(session_id)} is not connected to this server")
-    for connection in list(attached.values()) if session_id is None else [attached[session_id]]:
+    connections = list(attached.values()) if session_id is None else [attached[session_id]]
+    for connection in connections:
         connection.end(None)
     service.port.settle()
 

@@ -26,10 +26,10 @@ Case = tuple[tuple[Fault, str], ...]
 """The faults of one run, each with its `Request.point`."""
 
 _ONLY_FOR_WRITES: Final = (Fault.REPLY_LOST, Fault.EXPIRED_AFTER)
-"""A client cannot tell whether a read without a reply has reached the server."""
+"""Reads do not get these faults: a client cannot tell whether a read without a reply has reached the server."""
 
 DEFAULT_FAULTS: Final = tuple(fault for fault in Fault if fault not in (Fault.SERVER_CRASH, *PROGRAM_FAULTS))
-"""A client cannot tell a server's crash from a lost reply."""
+"""A server's crash is not among the defaults, because a client cannot tell it from a lost reply."""
 
 
 class Run(NamedTuple):
@@ -57,35 +57,55 @@ class RandomNames:
     """The places in the tree where two runs without a fault have used different names."""
 
     def __init__(self, first: Sequence[Request] = (), second: Sequence[Request] = ()) -> None:
-        self._fixed: dict[tuple[str, ...], set[str]] = {}  # by such a parent, the names that both runs have
-        paths = [{tuple(split_point(each.point)[0].split("/")[1:]) for each in run} for run in (first, second)]
-        for depth in range(max(map(len, paths[0]), default=0)):
-            children: dict[tuple[str, ...], tuple[set[str], set[str]]] = defaultdict(lambda: (set(), set()))
-            for run in (0, 1):
-                for path in (path for path in paths[run] if len(path) > depth):
-                    children[self._masked(path[:depth])][run].add(path[depth])
-            self._fixed |= {parent: one & two for parent, (one, two) in children.items() if one - two and two - one}
+        # For each parent that has random names below it, the names there that both runs have used.
+        self._fixed: dict[tuple[str, ...], set[str]] = {}
+        first_paths = {_kind_and_path(each)[1:] for each in first}
+        second_paths = {_kind_and_path(each)[1:] for each in second}
+        for depth in range(max(map(len, first_paths), default=0)):
+            in_first = self._names_by_parent(first_paths, depth)
+            in_second = self._names_by_parent(second_paths, depth)
+            for parent, names in in_first.items():
+                other_names = in_second.get(parent, set())
+                if names - other_names and other_names - names:
+                    self._fixed[parent] = names & other_names
+
+    def _names_by_parent(self, paths: Iterable[tuple[str, ...]], depth: int) -> dict[tuple[str, ...], set[str]]:
+        names = defaultdict(set)
+        for path in paths:
+            if len(path) > depth:
+                names[self._masked(path[:depth])].add(path[depth])
+        return names
 
     def points_of(self, requests: Sequence[Request]) -> list[str]:
         """Return the point by which another run finds each of these requests."""
         points = []
         counted: dict[str, tuple[int, int]] = {}  # by pattern, how many requests were looked at, and how many have it
         for at, request in enumerate(requests):
-            kind, *path = split_point(request.point)[0].split("/")
-            if RANDOM not in (masked := self._masked(path)):
+            kind, *path = _kind_and_path(request)
+            masked = self._masked(path)
+            if RANDOM not in masked:
                 points.append(request.point)
                 continue
             pattern = "/".join([kind, *masked])
             seen, count = counted.get(pattern, (0, 0))
-            counted[pattern] = at + 1, count + sum(has_pattern(each, pattern) for each in requests[seen : at + 1])
-            points.append(f"{pattern} #{counted[pattern][1]}")
+            count += sum(has_pattern(each, pattern) for each in requests[seen : at + 1])
+            counted[pattern] = at + 1, count
+            points.append(f"{pattern} #{count}")
         return points
 
     def _masked(self, path: Sequence[str]) -> tuple[str, ...]:
+        """Return the path with RANDOM in place of each name that differs between runs."""
         masked: tuple[str, ...] = ()
         for name in path:
-            masked += (name if name in self._fixed.get(masked, (name,)) else RANDOM,)
+            is_random = masked in self._fixed and name not in self._fixed[masked]
+            masked += (RANDOM if is_random else name,)
         return masked
+
+
+def _kind_and_path(request: Request) -> tuple[str, ...]:
+    """Split a request's pattern into its kind, followed by the names in its path."""
+    pattern, _ = split_point(request.point)
+    return tuple(pattern.split("/"))
 
 
 @dataclass(frozen=True)
@@ -93,7 +113,7 @@ class Plan:
     """What to sweep. The manual's page on crash testing explains the fields. Raises ConfigError.
 
     Attributes:
-        overlaps_waits: whether further runs may begin while some sit out a lasting fault.
+        overlaps_waits: whether further runs may begin while other runs only wait for a lasting fault to end.
     """
 
     faults: tuple[Fault, ...] = DEFAULT_FAULTS
@@ -109,10 +129,12 @@ class Plan:
 
     def __post_init__(self) -> None:
         for name in ("depth", "window", "jobs"):
-            if not isinstance(value := getattr(self, name), int) or value < 1:
+            value = getattr(self, name)
+            if not isinstance(value, int) or value < 1:
                 raise ConfigError(f"{name} is a whole number from 1 on, not {value!r}")
         for name in ("timeout_s", "duration_s", "session_timeout_s"):
-            if (value := getattr(self, name)) is not None and not (isinstance(value, int | float) and value > 0):
+            value = getattr(self, name)
+            if value is not None and not (isinstance(value, int | float) and value > 0):
                 raise ConfigError(f"{name} is a number of seconds above 0, not {value!r}")
         if not isinstance(self.allow_unreached, bool):
             raise ConfigError(f"allow_unreached is True or False, not {self.allow_unreached!r}")
@@ -121,12 +143,15 @@ class Plan:
         """Return the cases that add one fault to a run that has passed."""
         if self.only is not None or run.failure or run.skip_reason or not run.is_reached or len(run.case) >= self.depth:
             return []
+
         named = zip(run.requests, (names or RandomNames()).points_of(run.requests), strict=True)
         requests = [(each, point) for each, point in named if each.fault or each.opcode != Opcode.CLOSE_SESSION]
         if run.case:
             last = max((at for at, (each, _) in enumerate(requests) if each.fault), default=-1)
             requests = requests[last + 1 : last + 1 + self.window]
-        cases, seen = [], set()
+
+        cases = []
+        seen = set()
         for request, point in requests:
             likeness = request.client, re.sub("[0-9]+", "", point), request.relies_on_session
             faults = [fault for fault in self.faults if _applies(fault, request, is_repeat=likeness in seen)]
@@ -141,7 +166,7 @@ def _applies(fault: Fault, request: Request, *, is_repeat: bool) -> bool:
     if fault in IDLE_FAULTS:
         return request.relies_on_session
     if fault in LASTING_FAULTS and fault is not Fault.CLIENT_KILLED:
-        return not is_repeat  # They take seconds, and the turns of a loop run the same code.
+        return not is_repeat  # These faults take seconds, and each iteration of a loop runs the same code.
     return request.opcode in WRITES or fault not in _ONLY_FOR_WRITES
 
 
@@ -155,8 +180,10 @@ def name_of(case: Case) -> str:
 
 def parse_case(text: str) -> Case:
     """The inverse of `name_of`. Raises ConfigError."""
+    if text == name_of(()):
+        return ()
     case = []
-    for step in [] if text == name_of(()) else text.split(";"):
+    for step in text.split(";"):
         if not (match := re.fullmatch(r"(\S+) at (.+ #[1-9][0-9]*)", step.strip())):
             raise ConfigError(f"{text!r} is no case; copy one from a report, like 'reply-lost at set /visits #1'")
         case.append((_fault_named(match[1]), match[2]))

@@ -35,7 +35,7 @@ _STOP_S_MAX: Final = 1.0
 
 
 class _Program:
-    """The command under test, and its check. They are all the processes below this one."""
+    """The command under test, and its check. Every descendant of this process belongs to one of the two."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self.name = command[0]
@@ -83,7 +83,8 @@ class _Program:
         """Give a service a moment to save its coverage and to clean up. The run's end kills what is left."""
         with self._lock:
             self._process = None
-        processes, give_up_s = Descendants(), time.monotonic() + _STOP_S_MAX
+        processes = Descendants()
+        give_up_s = time.monotonic() + _STOP_S_MAX
         processes.signal(signal.SIGTERM)
         while processes.find() and time.monotonic() < give_up_s:
             time.sleep(5 * _POLL_S)
@@ -93,7 +94,7 @@ class _Program:
 
 
 def run(command: Sequence[str], check: str | None, servers: Servers, trial: Trial) -> None:
-    """Run the command until it exits or, if there is a `check`, until that line of shell holds after the faults."""
+    """Run the command until it exits. With a `check`, run it until that shell command succeeds after the faults."""
     logging.disable()  # The output is the program's alone.
     trial.shows_stack = False
     program = _Program(command)
@@ -113,29 +114,37 @@ def run(command: Sequence[str], check: str | None, servers: Servers, trial: Tria
 
 
 def _check_service(program: _Program, check: str, proxy: Proxy, trial: Trial) -> None:
-    """Repeat the check until it holds with the faults healed and the service at rest, or until the service fails.
+    """Repeat the check until it succeeds while the faults are over and the service is idle, or the service fails.
 
-    It also runs before a fault, because it may be what makes the service send its requests.
+    The check also runs before a fault, because it may be what makes the service send its requests.
     """
-    output, pause_s, held_s = trial.folder / "check", 10 * _POLL_S, None
+    output = trial.folder / "check"
+    pause_s = 10 * _POLL_S
+    held_s = None  # when the check first succeeded
     while not program.exit_code:
         is_fault_due = held_s is None or time.monotonic() - held_s < _FAULT_WAIT_S + trial.usual_s
-        is_last = proxy.has_fired if trial.has_faults else held_s is not None
-        if is_last := is_last or not is_fault_due:
+        is_done = proxy.has_fired if trial.has_faults else held_s is not None
+        is_last = is_done or not is_fault_due
+        if is_last:
             proxy.wait_until_healed()
             _wait_for_quiet(proxy)
-        has_fired, trial.overdue = proxy.has_fired, trial.overdue or ("the check has not ended", "")
+
+        has_fired = proxy.has_fired
+        if trial.overdue is None:
+            trial.overdue = "the check has not ended", ""
         if code := program.check(check, _environ(proxy.direct, proxy.direct), output):
             said = end_of(output)
             failure = _with_last_line(f"the check does not hold: it {exit_text(code)}", said)
-            trial.overdue = failure, said and f"the check's last output:\n{said}"
+            details = f"the check's last output:\n{said}" if said else ""
+            trial.overdue = failure, details
             pause_s = min(1.5 * pause_s, _PAUSE_S_MAX)
         elif not proxy.requests:
             trial.overdue = "the check holds, but the service has sent no request to ZK_ADDRESS", ""
         elif is_last and has_fired == proxy.has_fired and proxy.is_healed:
             return
         else:
-            held_s, trial.overdue = held_s or time.monotonic(), None
+            held_s = held_s or time.monotonic()
+            trial.overdue = None
         time.sleep(pause_s)
 
 
@@ -144,7 +153,9 @@ def _wait_for_quiet(proxy: Proxy) -> None:
     began_s = changed_s = time.monotonic()
     count = len(proxy.timeline)
     while (now_s := time.monotonic()) < min(changed_s + _QUIET_S, began_s + _QUIET_WAIT_S_MAX):
-        if count != (count := len(proxy.timeline)):
+        new_count = len(proxy.timeline)
+        if new_count != count:
+            count = new_count
             changed_s = now_s
         time.sleep(5 * _POLL_S)
 

@@ -1,4 +1,7 @@
-"""Finds the two commonest traces of a lost reply in a run's requests, so that a test needs no assertion for them."""
+"""Finds znodes that a run has created twice, and locks that it has left behind.
+
+These are the two commonest results of a lost reply. A sweep warns of them, so that a test needs no assertion.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +12,13 @@ from zkstore.client.chroot import parent_of
 from zkstore.testing.requests import Created, Request, pattern_of
 
 _Remaining = list[tuple[Request, Created]]
+"""Znodes that still exist at the end of a run, each with the request that created it."""
 
 
 def warnings_of(requests: Sequence[Request], cut_off: Collection[int], clean: Sequence[Request] | None) -> list[str]:
-    """Return what a run with faults has left. The sessions in `cut_off` are lost, and their ephemerals with them.
+    """Return the warnings for a run with faults. The sessions in `cut_off` are lost, and their ephemerals with them.
 
-    `clean` are the requests of a run without a fault. What that leaves too is the program's intent.
+    `clean` has the requests of a run without a fault. Whatever that run also leaves behind counts as intended.
     """
     remaining = _remaining(requests, cut_off)
     doubled = [*_doubled(requests, remaining)]
@@ -23,14 +27,18 @@ def warnings_of(requests: Sequence[Request], cut_off: Collection[int], clean: Se
     warnings = [
         f"a sequential create of {request.client} ran twice: {first} and {second}" for request, first, second in doubled
     ]
+
     held = _locks(remaining)
     if clean is None:
         deletes = {path for request in requests if request.kind == "delete" for path in request.paths}
-        left = [(request, znode) for request, znode in held if znode.path in deletes | {each[1] for each in doubled}]
+        suspects = deletes | {first for _, first, _ in doubled}
+        left = [(request, znode) for request, znode in held if znode.path in suspects]
     else:
         usual = [znode for _, znode in _locks(_remaining(clean, ()))]
-        surplus = Counter(_place(znode) for _, znode in held) - Counter(map(_place, usual))
-        left = [each for each in held if _place(each[1]) in surplus] if len(held) > len(usual) else []
+        surplus = Counter(_parent_pattern(znode) for _, znode in held) - Counter(map(_parent_pattern, usual))
+        left = []
+        if len(held) > len(usual):
+            left = [(request, znode) for request, znode in held if _parent_pattern(znode) in surplus]
     return warnings + [
         f"{request.client} left the ephemeral znode {znode.path} behind, where it holds or blocks a lock"
         " until the session ends"
@@ -44,13 +52,22 @@ def _remaining(requests: Sequence[Request], cut_off: Collection[int]) -> _Remain
         znodes.update((znode.path, (request, znode)) for znode in request.created)
         # A delete that was on its way when the run ended has no reply yet.
         is_unanswered = request.kind == "delete" and request.code is None and request.fault is None
-        for path in request.paths if is_unanswered else request.deleted:
+        deleted = request.paths if is_unanswered else request.deleted
+        for path in deleted:
             znodes.pop(path, None)
-    return [each for each in znodes.values() if not (each[1].is_ephemeral and each[0].session_id in cut_off)]
+    return [
+        (request, znode)
+        for request, znode in znodes.values()
+        if not (znode.is_ephemeral and request.session_id in cut_off)
+    ]
 
 
 def _locks(znodes: _Remaining) -> _Remaining:
-    """A plain ephemeral in a multi is more often the ticket by which a client learns of its commit."""
+    """Return the ephemerals that look like locks.
+
+    An ephemeral that a multi creates without a sequence number is left out. It is more often a marker from which the
+    client learns whether the multi was committed.
+    """
     return [
         (request, znode)
         for request, znode in znodes
@@ -59,12 +76,14 @@ def _locks(znodes: _Remaining) -> _Remaining:
 
 
 def _doubled(requests: Sequence[Request], remaining: _Remaining) -> Iterator[tuple[Request, str, str]]:
-    """Yield the sequential znodes that a request with a fault has created, and a later request again."""
+    """Yield each request with a fault whose sequential znode was created again later, and the paths of both znodes."""
     for request, first in remaining:
         if request.fault and first.is_sequential:
-            later = requests[next(at for at, each in enumerate(requests) if each is request) + 1 :]
+            index = next(at for at, each in enumerate(requests) if each is request)
+            later = requests[index + 1 :]
             for second in (znode for each in later if each.client == request.client for znode in each.created):
-                if second[1:] == first[1:] and parent_of(second.path) == parent_of(first.path):
+                differs_only_in_path = second._replace(path=first.path) == first
+                if differs_only_in_path and parent_of(second.path) == parent_of(first.path):
                     yield request, first.path, second.path
                     break
 
@@ -73,5 +92,5 @@ def _count_sequential(requests: Sequence[Request]) -> int:
     return sum(znode.is_sequential for request in requests for znode in request.created)
 
 
-def _place(znode: Created) -> str:
+def _parent_pattern(znode: Created) -> str:
     return pattern_of("", (parent_of(znode.path),))

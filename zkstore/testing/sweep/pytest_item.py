@@ -1,9 +1,12 @@
 """Sweeps a pytest item.
 
-For pytest and its plugins it stays one test. Its setup makes only the fixtures that it shares with other tests. The
-sweep comes before its call. Each forked run goes through pytest's own setup, call and teardown with all their hooks,
-and fails if any report of theirs does. If one has failed, the call only raises that verdict. Shared fixtures have seen
-none of the forked runs, so a test that has any runs once more in this process. That must not spoil the later tests.
+For pytest and its plugins, the item remains a single test. Its setup creates only the fixtures that it shares with
+other tests, and the sweep runs before its call phase. Each forked run goes through pytest's own setup, call and
+teardown with all their hooks, and fails if any of these phases fails. If a run has failed, the item's call only reports
+that.
+
+A shared fixture may check something at its teardown, but it has seen none of the forked runs. So a test with shared
+fixtures runs once more in this process. That run must not affect later tests.
 """
 
 from __future__ import annotations
@@ -44,9 +47,9 @@ _JOBS: Final = 6  # A run mostly waits for its client to reconnect.
 _ATTACH: Final = pytest.StashKey[Callable[[Proxy], None]]()
 _PLAN: Final = pytest.StashKey[Plan]()
 _PORTS: Final = pytest.StashKey[list[int]]()
-_IS_JUDGED: Final = pytest.StashKey[bool]()
+_HAS_SHARED_FIXTURES: Final = pytest.StashKey[bool]()
 _RUNNERS: Final = ("_pytest.tmpdir", "_pytest.cacheprovider", "_pytest.fixtures", "anyio", "pytest_asyncio", "xdist")
-"""The shared fixtures of these modules judge nothing."""
+"""The shared fixtures of these modules check nothing, so they need no run in this process."""
 _ENDING_S: Final = 1.0
 _DEPTH_MAX: Final = 8
 _WORDING: Final = report.Wording(
@@ -88,7 +91,7 @@ def sweep_before_call(item: pytest.Function) -> None:
         raise KeyboardInterrupt
     remark = f"; its shared fixtures saw no run, because it leaves {left} running" if left else ""
     verdict = _verdict(item, plan, results, remark)
-    if verdict or plan.only is not None or left or _IS_JUDGED not in item.stash:
+    if verdict or plan.only is not None or left or _HAS_SHARED_FIXTURES not in item.stash:
         vars(item).update(runtest=verdict or (lambda: None))
         return
     _restore_methods(item)
@@ -104,20 +107,33 @@ def _forget_modules(item: pytest.Function, before: set[str]) -> None:
     new = {
         name: vars(module)
         for name, module in sys.modules.copy().items()
-        if name not in before and name.partition(".")[0] not in {"zkstore", *sys.stdlib_module_names}
-        if "-packages" not in (getattr(module, "__dict__", {}).get("__file__") or "-packages")
+        if name not in before and _is_users_module(name, module)
     }
-    found: list[object] = [each for names in new.values() for key, each in names.items() if key != "__builtins__"]
-    ports = item.stash.get(_PORTS, [])
+    values = [each for names in new.values() for key, each in names.items() if key != "__builtins__"]
+    if _refers_to_port(values, item.stash.get(_PORTS, [])):
+        sys.meta_path.insert(0, _Forgotten({name: sys.modules.pop(name) for name in new}))
+        for name in new:
+            parent, _, child = name.rpartition(".")
+            getattr(sys.modules.get(parent), "__dict__", {}).pop(child, None)
+
+
+def _is_users_module(name: str, module: ModuleType) -> bool:
+    """Return whether a module has a file, and is not part of zkstore, the standard library or an installed package."""
+    package, _, _ = name.partition(".")
+    if package == "zkstore" or package in sys.stdlib_module_names:
+        return False
+    file = getattr(module, "__dict__", {}).get("__file__")
+    return bool(file and "-packages" not in file)
+
+
+def _refers_to_port(values: list[object], ports: list[int]) -> bool:
+    """Search `values`, and the objects that they refer to, for a number or a string that contains one of the ports."""
     for _ in range(_DEPTH_MAX):
-        if any(type(each) in (int, str) and str(port) in str(each) for each in found for port in ports):
-            sys.meta_path.insert(0, _Forgotten({name: sys.modules.pop(name) for name in new}))
-            for name in new:
-                parent, _, child = name.rpartition(".")
-                getattr(sys.modules.get(parent), "__dict__", {}).pop(child, None)
-            return
-        inner = [each for each in found if not issubclass(type(each), ModuleType | FunctionType | logging.Logger)]
-        found = list({id(each): each for each in gc.get_referents(*inner)}.values())
+        if any(type(each) in (int, str) and str(port) in str(each) for each in values for port in ports):
+            return True
+        inner = [each for each in values if not issubclass(type(each), ModuleType | FunctionType | logging.Logger)]
+        values = list({id(each): each for each in gc.get_referents(*inner)}.values())
+    return False
 
 
 class _Forgotten(Loader):
@@ -127,13 +143,15 @@ class _Forgotten(Loader):
         self._modules = modules
 
     def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
-        if (spec := copy(getattr(self._modules.get(name), "__spec__", None))) is not None:
+        spec = copy(getattr(self._modules.get(name), "__spec__", None))
+        if spec is not None:
             spec.loader = copy(spec.loader)  # runpy and pkgutil need its other methods.
             vars(spec.loader).update(create_module=self.create_module, exec_module=self.exec_module)
         return spec
 
     def exec_module(self, module: ModuleType) -> None:
-        former = self._modules.pop(name := module.__name__)
+        name = module.__name__
+        former = self._modules.pop(name)
         del sys.modules[name]
         try:
             import_module(name)
@@ -143,7 +161,7 @@ class _Forgotten(Loader):
 
 
 def attach(item: pytest.Item, proxy: Proxy) -> None:
-    """Order the faults of the current run."""
+    """Schedule the faults of the current run at the proxy."""
     if _ATTACH in item.stash:
         item.stash[_ATTACH](proxy)
     else:
@@ -178,12 +196,15 @@ def _plan_of(item: pytest.Function, marker: pytest.Mark) -> Plan:
 
 
 def _set_up_shared(item: pytest.Function) -> None:
-    # zk_proxy asks for its server only when it runs, so pytest does not list that one, nor what it needs.
-    names = [*item.fixturenames, *([] if "zk_ensemble" in item.fixturenames else ["zk_server"])]
+    names = list(item.fixturenames)
+    if "zk_ensemble" not in names:
+        # zk_proxy requests zk_server only when it runs, so pytest lists neither that fixture nor its dependencies.
+        names.append("zk_server")
     node: Any = item if pytest.version_tuple[:2] != (8, 0) else item.nodeid
     for name in names:
         known = item._fixtureinfo.name2fixturedefs.get(name)  # This has the parameters, too.
-        if not (definitions := known or item.session._fixturemanager.getfixturedefs(name, node)):
+        definitions = known or item.session._fixturemanager.getfixturedefs(name, node)
+        if not definitions:
             continue
         if definitions[-1].scope == "function":
             names += [each for each in definitions[-1].argnames if each not in names]
@@ -192,7 +213,7 @@ def _set_up_shared(item: pytest.Function) -> None:
         else:
             item._request.getfixturevalue(name)
             if not definitions[-1].func.__module__.startswith(_RUNNERS):
-                item.stash[_IS_JUDGED] = True
+                item.stash[_HAS_SHARED_FIXTURES] = True
 
 
 def _verdict(item: pytest.Function, plan: Plan, results: Results, remark: str) -> Callable[[], object] | None:
@@ -221,18 +242,22 @@ def _run(item: pytest.Function, coverage: _Coverage, leftover: Path, trial: Tria
     for finalizers, _ in state.stack.values():
         finalizers.clear()  # The parent tears its own fixtures down.
     item._initrequest()
+
     config.option.tbstyle = "short"
     config.option.runxfail = True  # An xfail mark is about the whole sweep.
     if (capture := config.pluginmanager.getplugin("capturemanager")) is not None:
-        # All runs would share its files. The run has its own, which can still be read after a hang.
-        _kept_open, capture._global_capturing, capture._method = capture._global_capturing, None, "no"
+        # All runs would share pytest's capture files. Each run has its own output file, which is readable after a hang.
+        _kept_open = capture._global_capturing
+        capture._global_capturing = None
+        capture._method = "no"
         capture.start_global_capturing()
     for hook in (config.hook.pytest_runtest_logreport, config.hook.pytest_exception_interact):
         hook._hookimpls.clear()  # The terminal, xdist and the debugger belong to the parent.
     config.pluginmanager.register(_Reports(trial))
+
     runtestprotocol(item, nextitem=item.parent)  # type: ignore[arg-type]
     state.teardown_exact(None)  # fixtures of a wider scope that only this run has asked for
-    if not trial.has_faults and _IS_JUDGED in item.stash and (left := _left_running()):
+    if not trial.has_faults and _HAS_SHARED_FIXTURES in item.stash and (left := _left_running()):
         leftover.write_text(left)
 
 
@@ -277,7 +302,8 @@ class _Coverage:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._module: Any = sys.modules.get("coverage")
-        current = (kind := getattr(self._module, "Coverage", None)) and kind.current()
+        coverage_class = getattr(self._module, "Coverage", None)
+        current = coverage_class.current() if coverage_class else None
         self._collector: Any = getattr(current, "_collector", None)
 
     def divert(self, trial: Trial) -> None:

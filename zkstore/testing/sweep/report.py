@@ -19,7 +19,7 @@ _NOT_IN_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\
 
 
 class Wording(NamedTuple):
-    """How pytest or the command spells what a report advises."""
+    """The options and names in a report's advice, which differ between pytest and `zkstore sweep`."""
 
     only: str
     address: str
@@ -30,7 +30,8 @@ class Wording(NamedTuple):
 def summary(results: Results) -> str:
     """Return one line of counts, the cases that were not reached, and the warnings."""
     missed = results.not_reached
-    counts = [f"{len(results.runs):,} run{'s' * (len(results.runs) != 1)}", f"{len(results.failed):,} failed"]
+    noun = "run" if len(results.runs) == 1 else "runs"
+    counts = [f"{len(results.runs):,} {noun}", f"{len(results.failed):,} failed"]
     others = {
         "with a warning": sum(bool(run.warnings) for run in results.runs),
         "not reached": len(missed),
@@ -67,16 +68,20 @@ def why_void(results: Results, plan: Plan, wording: Wording) -> str:
 
 
 def failures(results: Results, wording: Wording) -> str:
-    """Return the first run of each kind of failure in full, and a line for each other."""
+    """Describe the first run with each kind of failure in full, and every other failed run in one line."""
     in_full: dict[str, str] = {}
     others = []
     for run in results.failed:
-        kind = _NUMBERS.sub("", run.failure + run.details.rpartition("\n")[2])
+        _, _, last_line = run.details.rpartition("\n")
+        kind = _NUMBERS.sub("", run.failure + last_line)
         if kind in in_full or len(in_full) == _IN_FULL_MAX:
             others.append(f"  {wording.only} {shlex.quote(name_of(run.case))}: {run.failure}")
         else:
             in_full[kind] = _in_full(run, wording)
-    return "\n\n".join([*in_full.values(), *(["\n".join(["also failed:", *_limited(others)])] if others else [])])
+    paragraphs = list(in_full.values())
+    if others:
+        paragraphs.append("\n".join(["also failed:", *_limited(others)]))
+    return "\n\n".join(paragraphs)
 
 
 def junit_xml(results: Results, name: str, wording: Wording, error: str) -> bytes:
@@ -110,7 +115,8 @@ def _in_full(run: Run, wording: Wording) -> str:
         lines.append("  the requests around the fault:" if run.is_reached else "  it failed before the fault, after:")
     lines += [f"    {each.client:<2} {each}" for each in run.timeline]
     lines += [f"  warning: {text}" for text in run.warnings]
-    if wording.wait and run.is_reached and run.case[-1][0] in (*IDLE_FAULTS, *LASTING_FAULTS):
+    last_fault, _ = run.case[-1]
+    if wording.wait and run.is_reached and last_fault in (*IDLE_FAULTS, *LASTING_FAULTS):
         lines.append(f"  if the program only needs time to recover, {wording.wait}")
     lines += [f"  repeat it with {wording.only} {shlex.quote(name_of(run.case))}", textwrap.indent(run.details, "  ")]
     return "\n".join(lines).rstrip()

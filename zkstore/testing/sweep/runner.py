@@ -29,7 +29,7 @@ from zkstore.testing.requests import WRITE_KINDS, Request, split_point
 from zkstore.testing.sweep import leftovers
 from zkstore.testing.sweep.cases import Case, Plan, RandomNames, Run, lasts
 
-_STARTED: Final = "started"  # A file, because gevent delays the closing of a pipe.
+_STARTED: Final = "started"  # This file tells a run to begin. A pipe would not do, because gevent delays closing it.
 _FIRST_TIMEOUT_S: Final = 120.0
 _RECOVERY_S: Final = 15.0
 _SLOWDOWN_MAX: Final = 5
@@ -63,9 +63,15 @@ class Results(NamedTuple):
     @property
     def missed_writes(self) -> list[str]:
         """The patterns of the writes that no fault has hit, because they did not come again."""
-        hit = {split_point(run.case[0][1])[0] for run in self.runs if run.case and run.is_reached}
-        missed = [split_point(run.case[0][1])[0] for run in self.not_reached if not run.skip_reason]
+        hit = {_first_pattern(run.case) for run in self.runs if run.case and run.is_reached}
+        missed = [_first_pattern(run.case) for run in self.not_reached if not run.skip_reason]
         return [each for each in dict.fromkeys(missed) if each not in hit and each.split()[0] in WRITE_KINDS]
+
+
+def _first_pattern(case: Case) -> str:
+    _, point = case[0]
+    pattern, _ = split_point(point)
+    return pattern
 
 
 class _Limits(NamedTuple):
@@ -82,7 +88,7 @@ class Trial:
         output: the file that gets its output.
         usual_s: how long the run without a fault has taken.
         shows_stack: whether this process's stack can explain a hang.
-        overdue: the failure and its details if the time is up now, in place of a hang.
+        overdue: the failure and its details to report if the time runs out now. With None, a hang is reported.
         at_exit: is called at the end, also after a hang.
     """
 
@@ -100,7 +106,7 @@ class Trial:
         self._reporting = threading.Lock()
 
     def attach(self, proxy: Proxy) -> None:
-        """Order this run's faults at the proxy, and report its requests."""
+        """Schedule this run's faults at the proxy. The proxy's requests become part of the run's result."""
         proxy.session_timeout_s = self._limits.session_timeout_s
         for fault, point in self._run.case:
             proxy.inject(fault, point, is_required=False)
@@ -184,13 +190,14 @@ class _Child:
         self._began_s = clock_s()
         parent = os.getpid()
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore", DeprecationWarning)  # of other threads, which every xdist worker has
+            # Python warns of a fork while other threads run, and every xdist worker has such threads.
+            warnings.simplefilter("ignore", DeprecationWarning)
             self._pid = os.fork()
         if not self._pid:
             Trial(case, self._folder, limits)._main(body, parent)
 
     def start(self) -> None:
-        """Let the run begin. Otherwise Ctrl-C just after the fork would leave one that the sweep does not know of."""
+        """Let the run begin. It waits for this, or a Ctrl-C just after the fork could leave an untracked run behind."""
         (self._folder / _STARTED).touch()
 
     @property
@@ -217,7 +224,8 @@ class _Child:
 
     def kill(self) -> None:
         with suppress(ChildProcessError):
-            if not os.waitpid(self._pid, os.WNOHANG)[0]:
+            has_ended, _ = os.waitpid(self._pid, os.WNOHANG)
+            if not has_ended:
                 os.kill(self._pid, signal.SIGSTOP)  # While it lives, it adopts the orphans below it.
                 Descendants(self._pid).kill()
                 os.kill(self._pid, signal.SIGKILL)  # It may not have its group yet.
@@ -246,14 +254,16 @@ class _Sweep:
 
     def add(self, run: Run, limits: _Limits) -> None:
         if run.failure and not run.is_reached and run.was_rushed and limits.session_timeout_s is None:
-            # The fault has not come yet, so this failure is the short timeout's, and no fault of the program's.
+            # The run has failed before its fault, so the shortened session timeout is to blame. Try a longer one.
             self.waiting.append((run.case, limits._replace(session_timeout_s=_PATIENT_SESSION_S)))
             return
         if run.case:
             clean = self._clean and self._clean.requests
             run = run._replace(warnings=leftovers.warnings_of(run.requests, run.cut_off, clean))
         self.runs[run.case] = _shortened(run)
-        self.failures += bool(run.failure)
+        if run.failure:
+            self.failures += 1
+
         if run.case:
             self._follow(run)
         elif self._clean is not None:
@@ -272,8 +282,16 @@ class _Sweep:
         cases = self._plan.cases_after(run, self._names)
         self.cases += cases
         if self._plan.overlaps_waits:
-            cases.sort(key=lasts, reverse=True)  # The others run while these wait.
+            cases.sort(key=lasts, reverse=True)  # Start lasting faults first, so that other runs overlap their waits.
         self.waiting += [(case, self._limits) for case in cases]
+
+    def cases_left(self, running: list[_Child]) -> list[Case]:
+        """Return the cases that have no result, because the sweep was stopped."""
+        first_run = self.runs.get(self.cases[0])
+        if len(self.cases) == 1 and first_run is not None and (running or self.waiting):
+            # The second run without a fault has not finished, so the other cases are not listed yet.
+            return self._plan.cases_after(first_run)
+        return [case for case in self.cases if case not in self.runs]
 
 
 def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], None] = lambda _: None) -> Results:
@@ -283,7 +301,9 @@ def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], N
         handlers.close()
         body(trial)
 
-    began_s, state, handlers = clock_s(), _Sweep(plan), ExitStack()
+    began_s = clock_s()
+    state = _Sweep(plan)
+    handlers = ExitStack()
     running: list[_Child] = []
     with handlers, tempfile.TemporaryDirectory(prefix="zkstore-sweep-", ignore_cleanup_errors=True) as root:
         interrupts = _collect_interrupts(handlers)
@@ -305,9 +325,7 @@ def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], N
             for child in running:
                 child.kill()
     runs = [state.runs[case] for case in state.cases if case in state.runs]
-    is_second_left = len(state.cases) == 1 and runs and (running or state.waiting)
-    left = plan.cases_after(runs[0]) if is_second_left else [case for case in state.cases if case not in state.runs]
-    return Results(runs, left, clock_s() - began_s, bool(interrupts))
+    return Results(runs, state.cases_left(running), clock_s() - began_s, is_interrupted=bool(interrupts))
 
 
 def _collect_interrupts(handlers: ExitStack) -> list[int]:
@@ -322,7 +340,10 @@ def _collect_interrupts(handlers: ExitStack) -> list[int]:
 
 
 def _asks_for_root(request: Request) -> bool:
-    """kazoo's start asks so, without a retry, if it has a chroot. The program would fail only for the sweep's own."""
+    """Return whether this is the `exists /` that kazoo sends at its start if it has a chroot.
+
+    kazoo does not retry that request. A fault there would fail the program only because the sweep has added a chroot.
+    """
     return (request.kind, request.paths) == ("exists", ("/",)) and not request.relies_on_session and not request.fault
 
 
