@@ -20,7 +20,6 @@ from zkstore.client.operations import Operations, ignore_body
 from zkstore.client.retrying import TRANSIENT_ERRORS, TRIES_MAX, Retries
 from zkstore.client.session import sasl_login
 from zkstore.client.session.connection import StreamDialler, dial_tcp
-from zkstore.client.session.deadline import SessionLifetime
 from zkstore.client.session.session import Session
 from zkstore.client.session.state import SessionState
 from zkstore.client.session_lease import SessionLease
@@ -83,7 +82,7 @@ class Client(AsyncOnly, Operations):
         self._servers = servers
         self._session = session
         self._connect_timeout_ms = connect_timeout_ms
-        self._lease: tuple[SessionLifetime, SessionLease] | None = None
+        self._lease: SessionLease | None = None
         self._is_awaited = False  # `async with await connect(...)` must not open it twice.
 
     def __repr__(self) -> str:
@@ -108,8 +107,11 @@ class Client(AsyncOnly, Operations):
         await self._session.shut_down()
 
     async def __aenter__(self) -> Self:
-        is_awaited, self._is_awaited = self._is_awaited, False
-        return self if is_awaited and not self._session.has_ended else await self.open()
+        is_awaited = self._is_awaited
+        self._is_awaited = False
+        if is_awaited and not self._session.has_ended:
+            return self
+        return await self.open()
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
@@ -138,9 +140,9 @@ class Client(AsyncOnly, Operations):
         `wait=False` raises ConnectionLossError once it has had no session for `connect_timeout_ms`.
         """
         life = await self._session.wait_for_session(is_patient=is_patient)
-        if self._lease is None or self._lease[0] is not life:
-            self._lease = life, SessionLease(self._session, life, self._chroot, self._acl)
-        return self._lease[1]
+        if self._lease is None or self._lease._life is not life:
+            self._lease = SessionLease(self._session, life, self._chroot, self._acl)
+        return self._lease
 
     async def term(self, *, is_patient: bool = True) -> SessionLease:
         """An alias of `session_lease`.
@@ -554,18 +556,21 @@ class Client(AsyncOnly, Operations):
         subtree, read it again after each CONNECTED in `states()`. The watch is active again by then.
         """
         mode = arguments.member_of(AddWatchMode, mode)
-        is_new, watch = watch is None, watch or Watch()
+        is_new = watch is None
+        watch = watch or Watch()
         server_path = self._chroot.to_server(path)
         register_watch = self._watch_on_success(_ADD_WATCH_KINDS[mode], server_path, watch)
 
-        def note(code: int) -> None:
+        def on_reply(code: int) -> None:
             if register_watch is not None:
                 register_watch(code)
             elif code == 0:
                 self.in_background(partial(self._remove_unwanted, server_path))
 
         try:
-            await self._request(Opcode.ADD_WATCH, AddWatchRequest(server_path, mode).encode(), path, ignore_body, note)
+            await self._request(
+                Opcode.ADD_WATCH, AddWatchRequest(server_path, mode).encode(), path, ignore_body, on_reply
+            )
         except anyio.get_cancelled_exc_class():
             register_watch = None
             if is_new:  # The reply may have arrived just as the call was cancelled.
@@ -594,7 +599,8 @@ class Client(AsyncOnly, Operations):
 
         With `local`, they are removed even if no server is connected.
         """
-        kind, server_path = arguments.member_of(WatchKind, kind), self._chroot.to_server(path)
+        kind = arguments.member_of(WatchKind, kind)
+        server_path = self._chroot.to_server(path)
         had_watches = False
 
         def forget(code: int) -> None:
@@ -618,7 +624,8 @@ class Client(AsyncOnly, Operations):
 
 
 def _warn_if_open(reference: weakref.ref[Session]) -> None:
-    if (session := reference()) is not None and not (session.has_ended or session.is_closed or session.is_forked):
+    session = reference()
+    if session is not None and not (session.has_ended or session.is_closed or session.is_forked):
         logging.getLogger("zkstore.client").warning(
             "the client of session %s was dropped without close(), so the session stays", hex_text(session.session_id)
         )

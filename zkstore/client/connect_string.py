@@ -61,6 +61,7 @@ def parse(text: str) -> ConnectString:
             raise ConfigError(f"{text!r}: ZooKeeper's protocol is not {scheme}://; give HOST:PORT of the client port")
     if schemes and "?" in bare:
         raise ConfigError(f"{text!r}: a connect string takes no options after '?'")
+
     servers, chroot = _split(bare, text)
     addresses = tuple(_address(server, text) for server in servers if server)
     if not addresses:
@@ -75,12 +76,18 @@ def _split(bare: str, text: str) -> tuple[list[str], str]:
     before, slash, path = bare.partition("/")
     servers = _SEPARATORS.split(before)
     first, *later = _SEPARATORS.split(path)
-    chroots = {each.rstrip("/") for each in (first, *(word.partition("/")[2] for word in later if "/" in word))}
+
+    # In "one:2181/app,two:2181/app", each server has the same chroot.
+    later_chroots = [word.partition("/")[2] for word in later if "/" in word]
+    chroots = {each.rstrip("/") for each in (first, *later_chroots)}
     is_repeated = bool(later) and len(chroots) == 1 and ("/" in later[-1] or chroots == {""})
     if is_repeated:
         return servers + [word.partition("/")[0] for word in later], f"/{first}".rstrip("/")
-    # A znode's name may also contain commas and spaces.
-    if any(map(_WITH_PORT.fullmatch, later)) or ("," in path and ("/" in later[-1] or ":" not in servers[-1])):
+
+    # A znode's name may also contain commas and spaces, so the later words count as servers only if they look like it.
+    has_port_after_chroot = any(map(_WITH_PORT.fullmatch, later))
+    has_host_after_chroot = "," in path and ("/" in later[-1] or ":" not in servers[-1])
+    if has_port_after_chroot or has_host_after_chroot:
         raise ConfigError(
             f"{text!r}: servers follow the chroot /{first}. All servers share one chroot; "
             f"write it once, at the end: one:2181,two:2181/{first}"

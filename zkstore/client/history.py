@@ -126,7 +126,9 @@ class History:
 
         def decode_children(reply: Any) -> tuple[list[bytes], Stat, bool]:
             image, more, has_more = reply
-            return [bytes(name) for name in more], _decode_znode(image)[1], bool(has_more and more)
+            batch = [bytes(name) for name in more]
+            _, stat = _decode_znode(image)
+            return batch, stat, bool(has_more and more)
 
         names: list[bytes] = []
         has_more = True
@@ -155,7 +157,8 @@ class History:
         is_done = False
         while not is_done:
             events, complete_to, end = await self._query(Kind.EVENTS, decode_events, after_zxid, path=path)
-            is_done, after_zxid = complete_to >= end, complete_to
+            is_done = complete_to >= end
+            after_zxid = complete_to
             yield events, complete_to
 
     async def slices(self, zxid: int = NEWEST, *, after: bytes | None = None) -> AsyncGenerator[Slice, None]:
@@ -166,8 +169,10 @@ class History:
         is_last = False
         while not is_last:
             piece = await self._query(Kind.SLICE, _slice, zxid, after=after)
-            zxid, is_last = piece.zxid, piece.is_last
-            after = piece.rows[-1][0] if piece.rows else after
+            zxid = piece.zxid
+            is_last = piece.is_last
+            if piece.rows:
+                after, _ = piece.rows[-1]
             yield piece
 
     async def segments(self, after_zxid: int) -> tuple[tuple[bytes, ...], bool]:
@@ -221,5 +226,5 @@ def _decode_znode(image: bytes) -> tuple[bytes | None, Stat]:
 
 def _slice(reply: Any) -> Slice:
     rows = tuple((bytes(path), bytes(record)) for path, record in reply["rows"])
-    optional = {name: reply[name] for name in Slice._fields[3:] if name in reply}
+    optional = {name: reply[name] for name in ("digest", "crc", "sessions") if name in reply}
     return Slice(int(reply["zxid"]), rows, bool(reply["is_last"] or not rows), **optional)

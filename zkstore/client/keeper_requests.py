@@ -27,8 +27,10 @@ async def has(sender: RequestSender, feature: Feature) -> bool:
         reply = await sender.request(Opcode.GET_DATA, PathWatchRequest(keeper.FEATURE_FLAGS, False).encode())
         if reply.code == 0:
             data, stat = DataResponse.decode(reply.body)
-            # A znode that a txn has created came with a copy of Keeper's tree, and says nothing about this server.
-            sender.features = keeper.decode_features(b"" if stat.czxid else data or b"")
+            # A server's own flags have the czxid 0. Any other czxid shows that the znode was copied here with a
+            # Keeper's tree, and then it says nothing about this server.
+            flags = data if stat.czxid == 0 else None
+            sender.features = keeper.decode_features(flags or b"")
         elif reply.code == NoNodeError.code:
             sender.features = frozenset()
     return feature in (sender.features or ())

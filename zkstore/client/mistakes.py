@@ -24,7 +24,7 @@ _KAZOO_NAMES: Final = {
 
 
 class AsyncOnly:
-    """A base for async context managers, which explains a plain `with`."""
+    """A base class for async context managers. It raises a helpful TypeError if you use one in a plain `with`."""
 
     __slots__ = ()
 
@@ -37,7 +37,7 @@ class AsyncOnly:
 
 
 def missing_attribute(client: object, name: str) -> Any:
-    """Serve as a client's `__getattr__`."""
+    """A `__getattr__` for clients. For the name of a kazoo method, its error names the method to use instead."""
     if name in _KAZOO_NAMES:
         raise AttributeError(f"{name} is kazoo's name; this client has {_KAZOO_NAMES[name]}()")
     return object.__getattribute__(client, name)

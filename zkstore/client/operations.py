@@ -157,7 +157,8 @@ class Operations:
         kinds = {"ephemeral": ephemeral, "sequential": sequential, "container": container}
         acl = self._acl_of(acl)
         op = create_operation(self._chroot, path, data, acl, ttl_ms=ttl_ms, **kinds)
-        is_plain, body = op.opcode == Opcode.CREATE, op.request.encode()
+        is_plain = op.opcode == Opcode.CREATE
+        body = op.request.encode()
         send = partial(self._request, Opcode.CREATE2 if is_plain else op.opcode, body, path, CreatedResponse.decode)
         try:
             response = await (self._with_parents(send, op, acl) if makepath else send())
@@ -237,7 +238,7 @@ class Operations:
             )
 
     async def _delete_atomically(self, path: str) -> int | None:
-        """Delete a subtree in one txn, and return its size just before. None means that nothing has changed."""
+        """Delete a subtree in one txn. Return how many znodes it had just before, or None if nothing was deleted."""
         top = self._chroot.to_server(path)
         count = await keeper_requests.count_descendants(self._sender, top)
         if count is not None and await keeper_requests.remove_recursive(self._sender, top, -1) == 0:
@@ -288,7 +289,8 @@ class Operations:
 
         names = await client.children("/jobs")
         """
-        return (await self.children_and_stat(path, watch=watch))[0]
+        names, _ = await self.children_and_stat(path, watch=watch)
+        return names
 
     async def children_of(
         self, paths: Sequence[str], *, watch: EventReceiver | None = None
@@ -341,13 +343,17 @@ class Operations:
     async def _read_children(
         self, path: str, select: Callable[[Iterable[str]], Iterable[str]], watch: EventReceiver | None = None
     ) -> dict[str, tuple[bytes | None, Stat]]:
-        """Like `children_with_data`, for the names that `select` returns, in its order. Others need not be readable."""
+        """Like `children_with_data`, but only for the names that `select` returns, in that order.
+
+        The other children need not be readable.
+        """
         server_path = self._chroot.to_server(path)
         register_watch = self._watch_on_success(PathWatch.CHILD, server_path, watch)
         if listing := await keeper_requests.list_with_data(self._sender, server_path, register_watch):
             names = (name.decode("utf-8", "replace") for name in listing.children)
             found = dict(zip(names, zip(listing.values, listing.stats, strict=True), strict=True))
             return {name: found[name] for name in select(found)}
+
         paths = [child_of(path, name) for name in select(await self.children(path, watch=watch))]
         found = {}
         for batch in in_batches(paths, len, _READS_IN_FLIGHT_MAX):
@@ -366,7 +372,9 @@ class Operations:
             if reply.code == 0:
                 response = DataResponse.decode(reply.body)
                 found[path] = response.data, response.stat
-            elif isinstance(error := error_for(reply.code, path, Opcode.GET_DATA, self._chroot.prefix), NoAuthError):
+                continue
+            error = error_for(reply.code, path, Opcode.GET_DATA, self._chroot.prefix)
+            if isinstance(error, NoAuthError):
                 found[path] = error
             elif not isinstance(error, NoNodeError):
                 raise error
@@ -488,6 +496,7 @@ class Operations:
     ) -> Awaitable[T]:
         server_path = self._chroot.to_server(path)
         if watch is None:
+            # These are the bytes of a PathWatchRequest without a watch, built directly because reads are frequent.
             return self._request(opcode, jute.buffer(server_path) + b"\0", path, decode)
         register_watch = self._watch_on_success(kind, server_path, watch)
         if opcode is Opcode.EXISTS:
@@ -514,18 +523,18 @@ class Operations:
         if watch is None:
             return None
 
-        def note(code: int) -> None:
+        def on_reply(code: int) -> None:
             if code == 0:
                 self._watches.add(kind, path, watch)
 
-        return note
+        return on_reply
 
     def _watch_existence(self, path: bytes, watch: EventReceiver) -> Callable[[int], None]:
-        def note(code: int) -> None:
+        def on_reply(code: int) -> None:
             if code in (0, NoNodeError.code):  # A watch on a missing znode waits for its creation.
                 self._watches.add(PathWatch.DATA if code == 0 else PathWatch.EXIST, path, watch)
 
-        return note
+        return on_reply
 
 
 def _names(children: Iterable[bytes]) -> list[str]:

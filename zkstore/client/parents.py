@@ -32,8 +32,11 @@ def acl_of_parents(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
     named = [each for each in acl if each.scheme != "world"]
     if not named or any(each.perms & ADMIN for each in acl if each.scheme == "world"):
         return OPEN_ACL
-    owners = [each for each in named if each.perms & ADMIN] or [each for each in named if each.perms & WRITE] or named
-    return (*(each._replace(perms=ALL) if each in owners else each for each in named), _SHARED)
+    admins = [each for each in named if each.perms & ADMIN]
+    writers = [each for each in named if each.perms & WRITE]
+    owners = admins or writers or named
+    entries = [each._replace(perms=ALL) if each in owners else each for each in named]
+    return (*entries, _SHARED)
 
 
 async def make_parents(ops: PathMaker, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
@@ -44,5 +47,6 @@ async def make_parents(ops: PathMaker, path: str, acl: tuple[Acl, ...], *, conta
 
 async def make_within(ops: PathMaker, home: str, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
     """Create `path`, which is a recipe's `home` or below it. `home` and the znodes below it get `acl` itself."""
-    shared, length = acl_of_parents(acl), len(ops._chroot.to_server(home).decode())
-    await ops._make_path(path, lambda each: shared if len(each) < length else acl, container)
+    shared = acl_of_parents(acl)
+    home_length = len(ops._chroot.to_server(home).decode())
+    await ops._make_path(path, lambda each: shared if len(each) < home_length else acl, container)

@@ -57,7 +57,8 @@ def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
 
     from zkstore.client.session.connection import dial_tcp, dial_tls
 
-    if not (path := path or os.environ.get(VARIABLE)):
+    path = path or os.environ.get(VARIABLE)
+    if not path:
         raise ConfigError(f"no profile is named; pass its path, or set {VARIABLE}")
     profile = load(path)
     arguments = {"servers": profile.server or profile.local_server, "auth": profile.auth, "dial": dial_tcp}
@@ -82,9 +83,11 @@ def load(name: str | os.PathLike[str]) -> Profile:
             content = file.read(_BYTES_MAX + 1)
     except OSError as error:
         advice = "name a client's folder that `zkstore init` wrote, or its profile"
-        if isinstance(error, PermissionError):  # The folder above may be /etc, or have the ensemble's keys.
+        # Do not advise opening up the folder above, which may be /etc or hold the ensemble's keys.
+        if isinstance(error, PermissionError):
             advice = "run this as its owner, or give this user a copy of the profile and the files that it names"
         raise ConfigError(f"{path.absolute()}: cannot be read ({error.strerror}); {advice}") from None
+
     fields = {}
     for written, value in _table(content, path).items():
         key = written.replace("-", "_")
@@ -94,10 +97,13 @@ def load(name: str | os.PathLike[str]) -> Profile:
             fields[key] = _value(key, value, path.parent)
         except ConfigError as error:
             raise ConfigError(f"{path}: {written}: {error}") from None
+
     if "key" in fields and "cert" not in fields:
         raise ConfigError(f"{path}: a key needs its certificate; add cert = {_EXAMPLES['cert']}")
-    if fields.keys() & {"ca", "cert"} and not fields.setdefault("tls", True):
-        raise ConfigError(f"{path}: tls = false contradicts ca and cert; remove one or the other")
+    if "ca" in fields or "cert" in fields:
+        fields.setdefault("tls", True)
+        if not fields["tls"]:
+            raise ConfigError(f"{path}: tls = false contradicts ca and cert; remove one or the other")
     return Profile(path, **fields)
 
 

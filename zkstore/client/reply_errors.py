@@ -43,7 +43,7 @@ def _reason(code: int, path: str, opcode: int, chroot: str) -> str:
         within = f" below the chroot {chroot}, or the chroot is missing" if chroot else ""
         if opcode in CREATES:
             return f"its parent {parent} does not exist{within}; create that first, as create(makepath=True) does"
-        return within and f"it does not exist{within}"
+        return f"it does not exist{within}" if chroot else ""
     if code == NoAuthError.code:
         whose = f"the ACL of its parent {parent}" if opcode in CREATES or opcode == Opcode.DELETE else "its ACL"
         return f"{whose} does not allow this to the client; check its login"

@@ -81,6 +81,7 @@ class ResumableWatch:
             return
         self._complete_to = event.zxid - 1
         if event.zxid != self._partial_zxid:
-            self._partial_zxid, self._partial = event.zxid, []
+            self._partial_zxid = event.zxid
+            self._partial = []
         self._partial.append((event.type, event.path))
         self._deliver(event)

@@ -89,7 +89,8 @@ class SessionLease:
         if self._life.failure is not None:
             callback()
             return lambda: None
-        key, callbacks = object(), self._life.callbacks
+        key = object()
+        callbacks = self._life.callbacks
         callbacks[key] = callback
 
         def undo() -> None:

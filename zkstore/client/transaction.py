@@ -32,7 +32,8 @@ def in_batches(writes: Iterable[T], bytes_of: Callable[[T], int], count_max: int
         length = bytes_of(write)
         if part and (len(part) == count_max or size + length > _PART_BYTES_MAX):
             yield part
-            part, size = [], 0
+            part = []
+            size = 0
         part.append(write)
         size += length
     if part:
@@ -42,8 +43,12 @@ def in_batches(writes: Iterable[T], bytes_of: Callable[[T], int], count_max: int
 async def first_failure(sender: RequestSender, ops: Sequence[Op]) -> tuple[int, int]:
     """Send a multi, and return the index and the error code of the operation that failed. The code is 0 if none did."""
     reply = await sender.request(Opcode.MULTI, MultiRequest(tuple(ops)).encode())
-    codes = [reply.code] if reply.code else [result.code for result in MultiResponse.decode(reply.body).results]
-    return next(((index, code) for index, code in enumerate(codes) if code), (0, 0))
+    if reply.code:
+        return 0, reply.code
+    for index, result in enumerate(MultiResponse.decode(reply.body).results):
+        if result.code:
+            return index, result.code
+    return 0, 0
 
 
 def create_operation(
@@ -62,7 +67,8 @@ def create_operation(
         raise BadArgumentsError(path, reason="give only one of ephemeral, container and ttl_ms")
     if container and sequential:
         raise BadArgumentsError(path, reason="a container cannot be sequential")
-    server_path, data = chroot.to_server(path, is_beginning=sequential), arguments.data_of(data)
+    server_path = chroot.to_server(path, is_beginning=sequential)
+    data = arguments.data_of(data)
     if sequential and path == "/" and chroot.prefix:
         server_path += b"/"  # Otherwise the number would extend the chroot's own name, and create a sibling of it.
     if ttl_ms is not None:
@@ -114,8 +120,11 @@ class Transaction(AsyncOnly):
         self._is_in_block = True
 
     def _leave_block(self) -> None:
-        """Discard the writes, or the end of a lock's block would commit those of a failed body."""
-        self._ops, self._paths, self._is_in_block, self._is_unsent = [], [], False, False
+        """Discard the writes. Otherwise the end of an enclosing lock's block would commit writes of a failed body."""
+        self._ops = []
+        self._paths = []
+        self._is_in_block = False
+        self._is_unsent = False
 
     def __len__(self) -> int:
         return len(self._ops)

@@ -107,7 +107,8 @@ class WatchTable:
         watches = self._watches[kind][path]
         if kind is PathWatch.PERSISTENT_RECURSIVE:
             self._recursive.add(path)
-        # Prune closed receivers now and then, because a caller that waits with a timeout adds a new Watch each time.
+        # Prune closed receivers whenever their number reaches a power of two, because a caller that waits with a
+        # timeout adds a new Watch each time.
         if len(watches).bit_count() < 2:
             watches -= {each for each in watches if each.closed}
         watches.add(watch)
@@ -194,13 +195,14 @@ class WatchTable:
 
     def set_watches(self, relative_zxid: int) -> Iterator[tuple[Opcode, bytes]]:
         """Yield the requests (opcode, body), each of bounded size, that restore all watches on a new connection."""
-        self._set_watches_in_flight, self._gone = 0, set()
+        self._set_watches_in_flight = 0
+        self._gone = set()
         for piece in self._pieces():
             self._set_watches_in_flight += 1
-            persistent = (piece[PathWatch.PERSISTENT], piece[PathWatch.PERSISTENT_RECURSIVE])
+            persistent = (tuple(piece[PathWatch.PERSISTENT]), tuple(piece[PathWatch.PERSISTENT_RECURSIVE]))
             standard = (tuple(piece[PathWatch.DATA]), tuple(piece[PathWatch.EXIST]), tuple(piece[PathWatch.CHILD]))
             if any(persistent):
-                request = SetWatches2(relative_zxid, *standard, tuple(persistent[0]), tuple(persistent[1]))
+                request = SetWatches2(relative_zxid, *standard, *persistent)
                 yield Opcode.SET_WATCHES2, request.encode()
             else:
                 yield Opcode.SET_WATCHES, SetWatches(relative_zxid, *standard).encode()
@@ -214,7 +216,8 @@ class WatchTable:
             for path in table:
                 if size + len(path) > SET_WATCHES_BYTES_MAX and piece:
                     yield piece
-                    piece, size = defaultdict(list), 0
+                    piece = defaultdict(list)
+                    size = 0
                 piece[kind].append(path)
                 size += len(path) + 4
         if piece:

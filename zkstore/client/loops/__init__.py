@@ -138,7 +138,8 @@ class Task:
         interruption: BaseException | None = None
         with anyio.CancelScope(shield=True):
             while not self.is_done:
-                self._waiters.append(latch := self._loop.latch())
+                latch = self._loop.latch()
+                self._waiters.append(latch)
                 try:
                     await latch
                 except (KeyboardInterrupt, anyio.get_cancelled_exc_class()) as error:
@@ -171,7 +172,8 @@ class Mailbox(Generic[T]):
         if self._items or self.closed:
             await anyio.lowlevel.checkpoint()
         while not self._items and not self.closed:
-            self._waiters.append(latch := current().latch())
+            latch = current().latch()
+            self._waiters.append(latch)
             try:
                 await latch
             finally:

@@ -120,10 +120,12 @@ class AsyncioLoop:
         return [str(place[0]) for *_, place in found]
 
     async def open_tcp(self, host: str, port: int) -> _TransportStream:
-        return (await self._loop.create_connection(_TransportStream, host, port))[1]
+        _, stream = await self._loop.create_connection(_TransportStream, host, port)
+        return stream
 
     async def adopt(self, connected: socket.socket) -> _TransportStream:
-        return (await self._loop.create_connection(_TransportStream, sock=connected))[1]
+        _, stream = await self._loop.create_connection(_TransportStream, sock=connected)
+        return stream
 
     async def start_tls(self, stream: _TransportStream, context: ssl.SSLContext, host: str) -> _TransportStream:
         plain = stream.transport

@@ -99,8 +99,9 @@ class Barrier(RecipeBase):
             try:
                 await retry(ops.sync)
                 while found := await watches.get(self.path):
-                    czxid = czxid or found[1].czxid
-                    if found[1].czxid != czxid:
+                    _, stat = found
+                    czxid = czxid or stat.czxid
+                    if stat.czxid != czxid:  # The barrier was lifted, and then set again.
                         break
                     if not limit_s:
                         return False
@@ -153,7 +154,10 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
         await self.enter()
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        await (self.leave() if kind is None else self.abandon())
+        if kind is None:
+            await self.leave()
+        else:
+            await self.abandon()
 
     async def enter(self) -> None:
         """Wait until `count` members have arrived.
@@ -199,7 +203,9 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
 
         await barrier.abandon()
         """
-        member, self._member, self._is_in_use = self._member, None, False
+        member = self._member
+        self._member = None
+        self._is_in_use = False
         if member is not None:
             await clean_up(self._client, member.remove)
 
@@ -234,10 +240,12 @@ class _RoundMember:
         found = await self._watches.get(self._znode.path)
         if found is None:
             raise self._broken(f"{self._znode.path} was deleted")
-        self._round = found[0] or b""
-        return oldest_first(names, _MEMBER), found[1].version
+        data, stat = found
+        self._round = data or b""
+        return oldest_first(names, _MEMBER), stat.version
 
     async def _is_waiting(self, name: str) -> bool | None:
+        """Return whether a member still waits for its round, or None if it is gone."""
         stat = await retry(partial(self._ops.exists, child_of(self._path, name)))
         return None if stat is None else stat.version == _WAITING
 
@@ -257,7 +265,10 @@ class _RoundMember:
                 numbers, state = await self._read_members()
                 if state != _WAITING:
                     return
-                if (theirs := _count_of(next(iter(numbers)))) != self._count:
+
+                oldest = next(iter(numbers))
+                theirs = _count_of(oldest)
+                if theirs != self._count:
                     raise ConfigError(
                         f"{self._path} is in use with count={theirs}, and you gave {self._count}; all must agree"
                     )
@@ -279,9 +290,12 @@ class _RoundMember:
         start = len(line) - self._count
         if start < 0 or not await self._is_waiting(line[start]):
             return
-        while start and (is_waiting := await self._is_waiting(line[start - 1])) is not False:
+        while start:
+            is_waiting = await self._is_waiting(line[start - 1])
             if is_waiting is None:
                 return  # A member is gone, so the children watch has fired.
+            if not is_waiting:
+                break
             start -= 1
         names = line[start : start + self._count]
         await self._advance(names, _WAITING, b"%010d %010d" % (numbers[names[0]], numbers[names[-1]]))

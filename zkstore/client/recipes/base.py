@@ -101,8 +101,9 @@ class RecipeBase:
 class CommitMarker:
     """An ephemeral znode that a transaction deletes. After a lost reply, it shows whether that was committed.
 
-    Somebody else may delete the marker too, so its absence needs corroboration. If that is not enough, pass the
-    marker's data as `kept_with`: the transaction then raises its version by two instead, and you delete it afterwards.
+    Somebody else may delete the marker too, so `commit` also checks other znodes before it trusts the marker's absence.
+    If no other znode can confirm the commit, pass the marker's data as `kept_with`. The transaction then raises the
+    marker's version by two instead of deleting it, and you delete the marker afterwards.
     """
 
     def __init__(self, ops: Operations, path: str, czxid: int = 0, *, kept_with: bytes | None = None) -> None:
@@ -145,16 +146,22 @@ class CommitMarker:
         `agrees` says whether the Stat of the znode `witness` fits a commit. Raises ConnectionLossError, and leaves
         `is_in_doubt` set, if the outcome is unknown.
         """
-        sends, refusal = 0, None
+        sends = 0
+        refusal = None
 
         async def attempt() -> bool | None:
             nonlocal sends, refusal
-            if self.is_in_doubt and (outcome := await self._outcome(witness, agrees)) is not False:
-                return outcome
+            if self.is_in_doubt:
+                outcome = await self._outcome(witness, agrees)
+                if outcome is not False:
+                    return outcome
             self.is_in_doubt = False
             if sends == SENDS_MAX:
                 return False
-            sends, refusal, transaction = sends + 1, None, self.ops.transaction()
+
+            sends += 1
+            refusal = None
+            transaction = self.ops.transaction()
             if self.kept_with is None:
                 transaction.delete(self.path, version=self._version)
             else:
@@ -173,7 +180,8 @@ class CommitMarker:
         except RequestError:
             self.is_in_doubt = False
             raise
-        self.is_committed, self.is_in_doubt = bool(outcome), outcome is None
+        self.is_committed = bool(outcome)
+        self.is_in_doubt = outcome is None
         if outcome is None:
             raise ConnectionLossError(
                 f"a write got no reply, and somebody has deleted {self.path}, which would tell its outcome; "
@@ -187,7 +195,8 @@ class CommitMarker:
 
     async def _outcome(self, witness: str, agrees: Callable[[Stat | None], object]) -> bool | None:
         """Return whether the transaction without a reply was committed, or None if that is unknown."""
-        stat, version = None, -1 if self.kept_with is None else self._version
+        stat = None
+        version = -1 if self.kept_with is None else self._version
         try:
             with suppress(NoNodeError):
                 # The new version also makes the earlier request fail, in case it is still in flight.
@@ -200,9 +209,13 @@ class CommitMarker:
             return is_committed
         if self.kept_with is not None:
             return None
+
+        # The marker is gone. Check that the transaction has deleted it, and not, say, a recursive delete of its parent.
         with suppress(NoAuthError):  # A producer need not be allowed to read.
             parent = await self.ops.exists(parent_of(self.path))
-            if parent is None or parent.czxid > self.czxid or (witness and not agrees(await self.ops.exists(witness))):
+            if parent is None or parent.czxid > self.czxid:
+                return None
+            if witness and not agrees(await self.ops.exists(witness)):
                 return None
         return True
 

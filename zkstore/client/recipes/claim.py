@@ -49,7 +49,11 @@ class _TurnProof(NamedTuple):
 
 
 def _leaves_mark(place: ContenderName, position: int) -> bool:
-    """Return whether it must leave a marker. Positions only fall, so a successor never expects one that is not owed."""
+    """Return whether the contender at this position must create a marker when it releases the lock.
+
+    A contender's position only decreases. So if its successor expects a marker, the contender has also been at a
+    position that obliges it to create one.
+    """
     return place.kind == "exclusive" and position >= _LONG_LINE
 
 
@@ -153,12 +157,15 @@ class Claim:
         """Wait for this claim's turn. Returns False if it is withdrawn or its znode is gone."""
         session = self._lease._session
         while self._is_wanted:
-            self._woken, connection = anyio.Event(), session.connections
-            if (is_turn := await self._check_turn()) is not None:
+            self._woken = anyio.Event()
+            connection = session.connections
+            is_turn = await self._check_turn()
+            if is_turn is not None:
                 return is_turn and self._is_wanted
             if self._proof is not None and not self._proof.has_fired:
                 await self._sleep()
-            # The events that a new connection makes up for are in no order: our own znode may have gone first.
+            # After a reconnect the proof does not count. The server sends the missed events in no particular order, so
+            # our own znode may have been deleted first.
             if self._proof and self._proof.has_fired and self._is_wanted and connection == session.connections:
                 # There was no listing, so check that our znode still exists.
                 return await self._watch(self._znode.path)
@@ -173,12 +180,16 @@ class Claim:
         position = next((at for at, place in enumerate(line) if place.znode == self._znode.name), None)
         if position is None:
             return False
-        own, ahead = line[position], line[:position]
+
+        own = line[position]
+        ahead = line[:position]
         self._check_same_leases(own, line[0])
         self._owes_mark |= _leaves_mark(own, position)
         blocker = blocker_of(own, ahead)
         if blocker is None:
-            return own.kind != "lease" or own is line[-1] or await self._notify_successor()
+            if own.kind == "lease" and own is not line[-1]:
+                return await self._notify_successor()
+            return True
         if not self._waits:
             self.is_busy = True
             return False
@@ -216,16 +227,15 @@ class Claim:
                 return _TurnProof()
             await self._watch(target)
             return None  # The change may have happened before the watch was set.
+
         is_only = blocker_of(own, [place for place in ahead if place is not blocker]) is None
         wants_mark = not is_only and _leaves_mark(blocker, ahead.index(blocker))
         mark = await self._watch_mark(mark_of(target) if wants_mark else None)
         if not await self._watch(target):
             return None
-        return (
-            _TurnProof(self._one_shots[target], EventType.NODE_DELETED)
-            if is_only
-            else _TurnProof(mark, EventType.NODE_CREATED)
-        )
+        if is_only:
+            return _TurnProof(self._one_shots[target], EventType.NODE_DELETED)
+        return _TurnProof(mark, EventType.NODE_CREATED)
 
     async def _watch_mark(self, path: str | None) -> OneShotWatch | None:
         """Watch for the marker at `path` instead of the previous one, which may never be created."""

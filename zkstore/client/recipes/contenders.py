@@ -67,8 +67,10 @@ async def in_order(ops: Operations, path: str, names: Iterable[str], czxids: dic
     if lowest >= 0 and highest < _SEQUENCE_MAX and highest - lowest < _SEQUENCE_MAX // 2:
         return places
     for place in places:
-        if place.znode not in czxids and (stat := await retry(partial(ops.exists, child_of(path, place.znode)))):
-            czxids[place.znode] = stat.czxid
+        if place.znode not in czxids:
+            stat = await retry(partial(ops.exists, child_of(path, place.znode)))
+            if stat is not None:
+                czxids[place.znode] = stat.czxid
     return sorted((place for place in places if place.znode in czxids), key=lambda place: czxids[place.znode])
 
 
@@ -91,13 +93,20 @@ async def read_contenders(ops: Operations, path: str) -> list[Contender]:
 
     await retry(catch_up)
     znodes = await read_children_or_empty(ops, path, lambda names: [place.znode for place in parse_contenders(names)])
-    found = []
-    for place in parse_contenders(znodes):
+    czxids = {name: stat.czxid for name, (_, stat) in znodes.items()}
+    line = sorted(parse_contenders(znodes), key=lambda place: czxids[place.znode])
+    holders = holder_count(line)
+
+    contenders = []
+    for position, place in enumerate(line):
         data, stat = znodes[place.znode]
-        found.append((stat.czxid, place, data or b"", stat.ephemeral_owner))
-    found.sort(key=lambda each: each[0])
-    holders = holder_count([place for _, place, _, _ in found])
-    return [
-        Contender(data.decode("utf-8", "replace"), at < holders, place.kind, czxid, owner, child_of(path, place.znode))
-        for at, (czxid, place, data, owner) in enumerate(found)
-    ]
+        contender = Contender(
+            name=(data or b"").decode("utf-8", "replace"),
+            is_holder=position < holders,
+            kind=place.kind,
+            fence=stat.czxid,
+            session_id=stat.ephemeral_owner,
+            path=child_of(path, place.znode),
+        )
+        contenders.append(contender)
+    return contenders

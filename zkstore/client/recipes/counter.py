@@ -41,9 +41,10 @@ class Counter(RecipeBase):
         async def read(ops: Operations) -> int:
             await retry(ops.sync)
             try:
-                return (await self._read(ops))[0]
+                value, _ = await self._read(ops)
             except NoNodeError:
                 return 0
+            return value
 
         return await in_any_session(self._client, read)
 
@@ -88,7 +89,11 @@ class Counter(RecipeBase):
                 return value + amount
 
     async def _set_without_marker(self, ops: Operations, data: bytes, version: int) -> None:
-        """Write without a commit marker. The version lets only one try succeed, but does not show whose it was."""
+        """Write without a commit marker.
+
+        The version check lets only one try succeed. But if a retry fails that check, it is unknown whether the earlier
+        try or another client has changed the counter.
+        """
         tries = 0
 
         async def attempt() -> None:

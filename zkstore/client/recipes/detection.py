@@ -90,7 +90,8 @@ _NAME_BYTES_MAX: Final = 200
 
 def _pattern(shapes: Sequence[NamingScheme]) -> str:
     """Return a regular expression for all `shapes`. The number of the matching group identifies the scheme."""
-    return f"(?:{'|'.join(f'{shape.mark}()' for shape in shapes)}){_SEQUENCE}"
+    alternatives = "|".join(f"{shape.mark}()" for shape in shapes)
+    return f"(?:{alternatives}){_SEQUENCE}"
 
 
 # --- the contenders of a lock ---------------------------------------------------------------------
@@ -188,14 +189,24 @@ class DetectedRecipe(NamedTuple):
         states = [each.state for each in self.participants]
         counts = {state: states.count(state) for state in dict.fromkeys(states)}
         is_verb = self.recipe != _SERVICE
-        parts = [f"{count:,} {state[:-1] if is_verb and count > 1 else state}" for state, count in counts.items()]
-        return ", ".join([*parts, f"at most {self.leases:,} at once"] if self.leases else parts)
+        parts = []
+        for state, count in counts.items():
+            word = state[:-1] if is_verb and count > 1 else state  # The plural of "waits" is "wait".
+            parts.append(f"{count:,} {word}")
+        if self.leases:
+            parts.append(f"at most {self.leases:,} at once")
+        return ", ".join(parts)
 
 
 def _owners_of(path: str) -> list[str]:
     """Return the paths of the semaphores that a znode may be part of, and then its own."""
-    ends = (end for pool in _SEMAPHORE_LAYOUTS for end in (pool.leases, pool.waiters) if end and path.endswith(end))
-    return [*(owner for end in ends if (owner := path.removesuffix(end)) and not owner.endswith("/")), path]
+    owners = []
+    for layout in _SEMAPHORE_LAYOUTS:
+        for suffix in (layout.leases, layout.waiters):
+            owner = path.removesuffix(suffix)
+            if owner and owner != path and not owner.endswith("/"):
+                owners.append(owner)
+    return [*owners, path]
 
 
 def may_be_participant(path: str, data: bytes) -> bool:
@@ -211,16 +222,18 @@ def detect(path: str, source: VisibleZnodes) -> DetectedRecipe | None:
 def detect_lock(path: str, source: VisibleZnodes) -> DetectedRecipe | None:
     """Return the lock, election or semaphore at `path`, or the semaphore that `path` is part of."""
     for owner in _owners_of(path):
-        for pool in _SEMAPHORE_LAYOUTS:
-            is_part = owner == path or path in (owner + pool.leases, owner + pool.waiters)
-            if is_part and (use := _semaphore_at(owner, pool, source)):
+        for layout in _SEMAPHORE_LAYOUTS:
+            is_part = owner == path or path in (owner + layout.leases, owner + layout.waiters)
+            if is_part and (use := _semaphore_at(owner, layout, source)):
                 return use
+
     line = _contenders_at(path, source)
     if not line:
         return None
     places = [place for place, _ in line]
     shape = next((place.shape for place in places if place.shape.recipe != _LOCK_OR_ELECTION), places[0].shape)
-    holders, holds = holder_count(places), "leads" if shape.recipe == _ELECTION else "holds"
+    holders = holder_count(places)
+    holds = "leads" if shape.recipe == _ELECTION else "holds"
     modes = {"exclusive": "write", "read": "read"} if shape.recipe == _READ_WRITE else {}
     participants = [
         each._replace(state=holds if number < holders else "waits", mode=modes.get(place.kind, ""))
@@ -241,7 +254,7 @@ def _contenders_at(path: str, source: VisibleZnodes) -> list[tuple[ContenderName
     places = {child_of(path, place.znode): place for place in parse_contenders(names, of_any_client=True)}
     znodes = source.read(list(places))
     line = [(place, _contender(each, "waits", znodes[each])) for each, place in places.items() if each in znodes]
-    if not any(not place.shape.is_common or _is_ephemeral(each.stat) for place, each in line):
+    if all(place.shape.is_common and not _is_ephemeral(each.stat) for place, each in line):
         return []
     if all(each.stat for _, each in line):  # The czxids give the right order even after the counter has overflowed.
         line.sort(key=lambda pair: _czxid(pair[1]))
@@ -256,17 +269,17 @@ def _czxid(participant: Participant) -> int:
     return participant.stat.czxid if participant.stat else 0
 
 
-def _semaphore_at(path: str, pool: SemaphoreLayout, source: VisibleZnodes) -> DetectedRecipe | None:
-    if source.names(path + pool.waiters) is None:
+def _semaphore_at(path: str, layout: SemaphoreLayout, source: VisibleZnodes) -> DetectedRecipe | None:
+    if source.names(path + layout.waiters) is None:
         return None
-    names = filter(re.compile(pool.lease).fullmatch, source.names(path + pool.leases) or ())
-    znodes = source.read([child_of(path + pool.leases, name) for name in names])
+    names = filter(re.compile(layout.lease).fullmatch, source.names(path + layout.leases) or ())
+    znodes = source.read([child_of(path + layout.leases, name) for name in names])
     holders = sorted((_contender(each, "holds", znode) for each, znode in znodes.items()), key=_czxid)
     if not holders:
         return None
-    waiters = [each for _, each in _contenders_at(path + pool.waiters, source)]
+    waiters = [each for _, each in _contenders_at(path + layout.waiters, source)]
     leases = 0
-    if not pool.leases:  # kazoo keeps the size in the semaphore's data, and writes a waiter's name as b'name'.
+    if not layout.leases:  # kazoo keeps the size in the semaphore's data, and writes a waiter's name as b'name'.
         waiters = [each._replace(name=re.sub(r"\Ab'(.*)'\Z", r"\1", each.name)) for each in waiters]
         data, _ = source.read([path]).get(path) or (None, None)
         leases = int(data) if data and data.isdigit() and len(data) < 10 else 0
@@ -275,7 +288,7 @@ def _semaphore_at(path: str, pool: SemaphoreLayout, source: VisibleZnodes) -> De
         newest, first = holders[-1].stat, waiters[0].stat
         if newest and first and newest.ephemeral_owner == first.ephemeral_owner and newest.czxid > first.czxid:
             waiters[0] = holders.pop()._replace(state="waits")
-    return DetectedRecipe(path, _SEMAPHORE, pool.style, holders + waiters, leases)
+    return DetectedRecipe(path, _SEMAPHORE, layout.style, holders + waiters, leases)
 
 
 def _probes_of(path: str, names: Sequence[str]) -> list[str]:
@@ -300,12 +313,13 @@ def _instances(paths: Sequence[str], source: VisibleZnodes) -> list[Participant]
 
     found = []
     for path, znode in source.read(paths).items():
-        if znode is None or not znode[0] or len(znode[0]) > DATA_BYTES_MAX:
+        data, stat = znode or (None, None)
+        if not data or len(data) > DATA_BYTES_MAX:
             continue
         try:
-            instance = read_instance(path.rpartition("/")[2], znode[0], is_expected=_is_ephemeral(znode[1]))
+            instance = read_instance(path.rpartition("/")[2], data, is_expected=_is_ephemeral(stat))
         except ValueError:
             continue
         state = instance.status[:_NAME_BYTES_MAX].lower()
-        found.append(Participant(path, state, "", str(instance.address), znode[1], instance))
+        found.append(Participant(path, state, "", str(instance.address), stat, instance))
     return found

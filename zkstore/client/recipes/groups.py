@@ -67,7 +67,8 @@ class Members(AsyncOnly, LiveMapping[T]):
     def __init__(self, mirror: Mirror) -> None:
         self.path = mirror.path
         self._mirror = mirror
-        self._cache: tuple[int, dict[str, T]] = -1, {}
+        self._cache: dict[str, T] = {}
+        self._cached_change_count = -1
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path}>"
@@ -90,15 +91,19 @@ class Members(AsyncOnly, LiveMapping[T]):
     def _now(self) -> dict[str, T]:
         """Return the members. The dict is never mutated; a new one is built after the mirror has changed."""
         mirror = self._opened()
-        if self._cache[0] != mirror._change_count:
+        if self._cached_change_count != mirror._change_count:
             members = (self._member(path, znode) for path, znode in sorted(mirror.items()))
-            self._cache = mirror._change_count, {name: value for name, value in members if value is not None}
-        return self._cache[1]
+            self._cache = {name: value for name, value in members if value is not None}
+            self._cached_change_count = mirror._change_count
+        return self._cache
 
     def __getitem__(self, name: str) -> T:
         path = child_of(self.path, name)
         znode = self._opened().get(path)
-        if znode is None or (value := self._member(path, znode)[1]) is None:
+        if znode is None:
+            raise KeyError(name)
+        _, value = self._member(path, znode)
+        if value is None:
             raise KeyError(name)
         return value
 
@@ -171,7 +176,7 @@ class MemberChanges(Generic[T]):
                     kind = ChangeKind.CREATED if before is None else ChangeKind.CHANGED
                     return MemberChange(kind, name, value, change.zxid, change.is_initial)
             elif before is not None:
-                return MemberChange(ChangeKind.DELETED, name, before, change.zxid, False)
+                return MemberChange(ChangeKind.DELETED, name, before, change.zxid, is_initial=False)
 
     async def aclose(self) -> None:
         """Stop reading, and discard unread changes."""
@@ -266,7 +271,11 @@ class LiveService(Members[Instance]):
 
 
 class _Membership(Registration):
-    """A group member. If it creates the group's znode, that gets its ACL, or anybody could join a private group."""
+    """A group member.
+
+    If the member has to create the group's znode, it gives that znode its own ACL. With the usual ACL of a parent,
+    anybody could join a private group.
+    """
 
     _owns_parent = True
 
@@ -316,7 +325,8 @@ class Announcement(AsyncOnly):
         if prefix is not None and name is not None:
             raise ConfigError(f"the format {format} numbers its instances, so it takes no name")
         name = prefix or (str(uuid.uuid4()) if name is None else _checked_name(name))
-        self._service, self._format = path, format
+        self._service = path
+        self._format = format
         self._since_ms = time.time_ns() // 1_000_000
         data = self._data_of(Instance(host, port, shard=shard, name=name, format=format), endpoints, metadata, None)
         self._entry = _ServiceEntry(
@@ -377,7 +387,9 @@ class Announcement(AsyncOnly):
             if endpoints is not None:
                 named = {name: _endpoint(name, given, instance.host) for name, given in endpoints.items()}
                 instance = replace(instance, endpoints=named)
-            metadata, status = instance.metadata if metadata is None else metadata, status or instance.status
+            if metadata is None:
+                metadata = instance.metadata
+            status = status or instance.status
             instance = replace(
                 instance, metadata=payload_of(metadata, instance.metadata), status=status, format=self._format
             )
@@ -395,5 +407,7 @@ class Announcement(AsyncOnly):
 
 def _endpoint(name: str, given: object, host: str) -> Endpoint:
     """Parse an endpoint that is given as (host, port), or as a port on the instance's host."""
-    pair = given if isinstance(given, tuple | list) and len(given) == 2 else (host, given)
-    return endpoint_of(pair[0], pair[1], f"the endpoint {name!r}")
+    port = given
+    if isinstance(given, tuple | list) and len(given) == 2:
+        host, port = given
+    return endpoint_of(host, port, f"the endpoint {name!r}")

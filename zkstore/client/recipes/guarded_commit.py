@@ -41,7 +41,7 @@ class GuardedCommits:
         self._markers: set[str] = set()
 
     async def send(self, writes: tuple[Op, ...], paths: Sequence[str]) -> Sequence[Result]:
-        """Return the guard's result, and those of `writes`.
+        """Return the result of the guard, which checks that the holder's znode exists, and then those of `writes`.
 
         The outcome is unknown if this raises SessionLostError, or NoNodeError because the holder's znode is gone.
         """
@@ -56,15 +56,20 @@ class GuardedCommits:
                 if (zxid := await self._committed_at(marker)) is None:
                     continue
                 return [Result(Opcode.CHECK, 0, None), *await self._results_at(zxid, writes, paths)]
+
             with suppress(ZkStoreError):  # `discard_markers` tries again.
                 if marked.opcode != Opcode.ERROR:
                     await self._ops.delete(marker)
                 self._markers.discard(marker)
-            if marked.code == NoAuthError.code or any(
-                each.code == QuotaExceededError.code for each in (marked, *results)
-            ):
-                return await head._send((head._ops[0], *writes))  # The marker must not be why a write is refused.
-            return [marked if marked.code and not guard.code else guard, *results]
+
+            is_over_quota = any(each.code == QuotaExceededError.code for each in (marked, *results))
+            if marked.code == NoAuthError.code or is_over_quota:
+                # The marker may be the cause of the refusal, so try the writes without it.
+                guard_op, _ = head._ops
+                return await head._send((guard_op, *writes))
+            if marked.code and not guard.code:
+                return [marked, *results]
+            return [guard, *results]
         raise ConnectionLossError(
             f"a transaction under the lock {self._path} failed {SENDS_MAX} times in a row, and was not committed; "
             "it may be larger than the server accepts"
@@ -93,7 +98,7 @@ class GuardedCommits:
         return None if data == _ABORTED else stat.czxid
 
     async def _results_at(self, zxid: int, writes: Sequence[Op], paths: Sequence[str]) -> list[Result]:
-        """Read the results from the tree. One that a later write has replaced stays empty."""
+        """Read the results of the txn `zxid` from the tree. A result stays empty if a later write has replaced it."""
         responses: dict[int, OpResponse] = {}
         last_sets: dict[str, int] = {}
         sequential: dict[str, list[int]] = {}
@@ -105,12 +110,15 @@ class GuardedCommits:
                     sequential.setdefault(path, []).append(at)
                 else:
                     responses[at] = PathResponse(request.path)
+
         with suppress(ZkStoreError):  # The transaction is committed, so no error may suggest otherwise.
             for path, at in last_sets.items():
-                if (stat := await retry(partial(self._ops.exists, path))) and stat.mzxid == zxid:
+                stat = await retry(partial(self._ops.exists, path))
+                if stat is not None and stat.mzxid == zxid:
                     responses[at] = StatResponse(stat)
             for path, places in sequential.items():
-                if len(suffixes := await self._suffixes_at(zxid, path)) == len(places):
+                suffixes = await self._suffixes_at(zxid, path)
+                if len(suffixes) == len(places):
                     for at, suffix in zip(places, suffixes, strict=True):
                         responses[at] = PathResponse((writes[at].request.path or b"") + suffix.encode())
         return [Result(write.opcode, 0, responses.get(at)) for at, write in enumerate(writes)]

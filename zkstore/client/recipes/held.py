@@ -52,7 +52,12 @@ class Held:
         self._commits_in_doubt = 0
 
     def __repr__(self) -> str:
-        state = "lost" if self.is_lost else "released" if self._is_released else "held"
+        if self.is_lost:
+            state = "lost"
+        elif self._is_released:
+            state = "released"
+        else:
+            state = "held"
         return f"<Held {self.path} fence={self.fence} {state}>"
 
     @property

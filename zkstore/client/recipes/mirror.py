@@ -82,7 +82,8 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         self._updater = mirror_sources.MirrorUpdater(session, chroot, self._copy, self._publish, self._is_held_back)
         self._readers: weakref.WeakSet[Changes] = weakref.WeakSet()
         self._moved = mirror_sources.Notifier()
-        self._syncs = self._change_count = 0
+        self._syncs = 0
+        self._change_count = 0
         self._scope: anyio.CancelScope | None = None
         self._is_used = self._is_entered = self._is_closed = False
         self._lease: SessionLease | None = None  # the session in which the copy was last updated
@@ -194,7 +195,9 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
             assert config["/config/limit"].data == b"5"
         """
         self._entered()
-        session, body, zxids = self._session, PathRequest(b"/").encode(), []
+        session = self._session
+        body = PathRequest(b"/").encode()
+        zxids = []
         while True:
             self._check_open()
             lease = await self._client.session_lease(is_patient=False)
@@ -206,7 +209,10 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
             await anyio.sleep(_PAUSE_S)
 
     async def _reach(self, lease: SessionLease, zxid: int) -> bool:
-        """Wait for a zxid seen in this session. Returns False if it ends first, since the next may see other data."""
+        """Wait until the copy has reached `zxid`, which was seen in the session of `lease`.
+
+        Returns False if that session ends first, because the next one may be with servers that have other data.
+        """
         undo = lease.on_end(self._moved.notify)
         self._syncs += 1
         try:
@@ -308,9 +314,8 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         self._lease = self._updater.lease
         self._change_count += len(changes)
         if changes and self._readers:
-            size = sum([len(change[2][0] or b"") for change in mark_last_changes(changes)]) + _CHANGE_BYTES * len(
-                changes
-            )
+            data_bytes = sum([len(change.znode.data or b"") for change in mark_last_changes(changes)])
+            size = data_bytes + _CHANGE_BYTES * len(changes)
             for reader in self._readers:
                 reader._add(changes, size)
         if self._problem and self._updater.is_current:
@@ -334,7 +339,8 @@ class Changes:
         self._mirror = mirror
         self._batch = _initial(mirror.snapshot(), mirror.zxid)
         self._batches: deque[tuple[list[Change], int]] = deque()
-        self._unread_bytes = self._count = 0
+        self._unread_bytes = 0
+        self._count = 0
         self._has_overflowed = self._is_closed = False
 
     def __aiter__(self) -> Changes:
@@ -371,7 +377,8 @@ class Changes:
 
     async def aclose(self) -> None:
         """Stop reading, and discard unread changes."""
-        self._is_closed, self._batch = True, iter(())
+        self._is_closed = True
+        self._batch = iter(())
         self._batches.clear()
         self._mirror._readers.discard(self)
         self._mirror._moved.notify()
@@ -379,7 +386,8 @@ class Changes:
 
     def _add(self, changes: list[Change], size: int) -> None:
         if self._unread_bytes > UNREAD_BYTES_MAX:
-            self._has_overflowed, self._unread_bytes = True, 0
+            self._has_overflowed = True
+            self._unread_bytes = 0
             self._batches.clear()
         if not self._has_overflowed:
             self._batches.append((changes, size))
@@ -387,5 +395,7 @@ class Changes:
 
 
 def _initial(znodes: dict[str, Znode], zxid: int) -> Iterator[Change]:
+    is_initial = is_exact = True
     for number, (path, znode) in enumerate(znodes.items(), 1):
-        yield Change(ChangeKind.CREATED, path, znode, zxid, True, True, number == len(znodes))
+        is_last = number == len(znodes)
+        yield Change(ChangeKind.CREATED, path, znode, zxid, is_initial, is_exact, is_last)

@@ -99,17 +99,20 @@ _DELETED: Final = ChangeKind.DELETED
 
 def znode_of(image: bytes) -> Znode:
     """Decode the body of a getData reply."""
-    at = len(image) - STAT_BYTES
-    return _znode((None if image[0] > 0x7F else image[4:at], _stat(STAT.unpack_from(image, at))))
+    stat_start = len(image) - STAT_BYTES
+    is_null = image[0] > 0x7F  # The data's length is negative.
+    data = None if is_null else image[4:stat_start]
+    return _znode((data, _stat(STAT.unpack_from(image, stat_start))))
 
 
 def mark_last_changes(changes: list[Change]) -> list[Change]:
     """Set `is_last` on the last change of each zxid."""
     zxid = None
     for index in range(len(changes) - 1, -1, -1):
-        if changes[index][3] != zxid:
-            zxid = changes[index][3]
-            changes[index] = _change((*changes[index][:6], True))
+        change = changes[index]
+        if change.zxid != zxid:
+            kind, path, znode, zxid, is_initial, is_exact, _ = change
+            changes[index] = _change((kind, path, znode, zxid, is_initial, is_exact, True))
     return changes
 
 
@@ -146,44 +149,56 @@ class MirrorCopy:
             self.edits += 1
 
     def _apply(self, entries: Iterable[list[Any]]) -> list[Change]:
-        znodes, at = self.znodes, self._prefix_bytes
+        """Apply entries, whose fields `protocol.mirror` lists."""
+        znodes = self.znodes
+        prefix_bytes = self._prefix_bytes
+        is_initial = is_last = False
+        is_exact = True
         changes: list[Change] = []
         for entry in entries:
-            kind, zxid, path = entry[0], entry[1], entry[2][at:].decode() or "/"
+            kind, zxid, server_path = entry[0], entry[1], entry[2]
+            path = server_path[prefix_bytes:].decode() or "/"
             if kind == wire.SET:
-                data, old = entry[3], znodes[path][1]
-                stat = old[0], zxid, old[2], entry[4], entry[5], old[5], old[6], old[7], len(data or b""), *old[9:]
+                data, time_ms, version = entry[3], entry[4], entry[5]
+                czxid, _, ctime_ms, _, _, cversion, aversion, owner, _, children, pzxid = znodes[path].stat
+                length = len(data or b"")
+                stat = czxid, zxid, ctime_ms, time_ms, version, cversion, aversion, owner, length, children, pzxid
                 znode = znodes[path] = _znode((data, _stat(stat)))
-                changes.append(_change((_CHANGED, path, znode, zxid, False, True, False)))
+                changes.append(_change((_CHANGED, path, znode, zxid, is_initial, is_exact, is_last)))
             elif kind == wire.CREATED:
-                data, time_ms = entry[3], entry[4]
-                stat = zxid, zxid, time_ms, time_ms, 0, 0, 0, entry[5], len(data or b""), 0, zxid
+                data, time_ms, owner = entry[3], entry[4], entry[5]
+                stat = zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, len(data or b""), 0, zxid
                 znode = znodes[path] = _znode((data, _stat(stat)))
-                changes.append(_change((_CREATED, path, znode, zxid, False, True, False)))
+                changes.append(_change((_CREATED, path, znode, zxid, is_initial, is_exact, is_last)))
                 if path != self.top:
                     self._count_child(parent_of(path), 1, zxid)
             elif kind == wire.DELETED:
-                changes.append(_change((_DELETED, path, znodes.pop(path), zxid, False, True, False)))
+                changes.append(_change((_DELETED, path, znodes.pop(path), zxid, is_initial, is_exact, is_last)))
                 if path != self.top:
                     self._count_child(parent_of(path), -1, zxid)
             elif kind == wire.COUNTED:
-                self._count_child(path, entry[3], zxid)
+                self._count_child(path, difference=entry[3], zxid=zxid)
             elif kind == wire.ACL_SET:
                 znodes[path] = Znode(znodes[path].data, znodes[path].stat._replace(aversion=entry[3]))
             else:
-                changes += self._replace(path, entry[4], zxid, is_exact=not entry[3])
+                has_gap, rows = entry[3], entry[4]
+                changes += self._replace(path, rows, zxid, is_exact=not has_gap)
         return changes
 
     def _count_child(self, path: str, difference: int, zxid: int) -> None:
         data, old = self.znodes[path]
-        stat = *old[:5], wrap32(old[5] + 1), *old[6:9], old[9] + difference, zxid
+        czxid, mzxid, ctime_ms, mtime_ms, version, cversion, aversion, owner, length, children, _ = old
+        cversion = wrap32(cversion + 1)
+        children += difference
+        stat = czxid, mzxid, ctime_ms, mtime_ms, version, cversion, aversion, owner, length, children, zxid
         self.znodes[path] = _znode((data, _stat(stat)))
 
     def _replace(self, top: str, rows: dict[str, Znode], zxid: int, *, is_exact: bool) -> list[Change]:
         if self.zxid < 0 and not self.znodes:
             self.znodes.update(rows)
             return []
-        prefix, gone = top.rstrip("/") + "/", dict.fromkeys([top])
+        prefix = top.rstrip("/") + "/"
+        gone = dict.fromkeys([top])
         if top in self.znodes and self.znodes[top].stat.num_children:
             gone |= dict.fromkeys(path for path in self.znodes if path.startswith(prefix))
         return self._compare(gone | rows, zxid, is_exact=is_exact)
@@ -206,7 +221,9 @@ class MirrorCopy:
         news: list[tuple[int, str, ChangeKind, Znode]] = []
         for path, new in found.items():
             old = znodes.get(path)
-            if old is not None and (new is None or (new.stat.czxid, new.stat.ctime_ms) != (old[1][0], old[1][2])):
+            if old is not None and (
+                new is None or new.stat.czxid != old.stat.czxid or new.stat.ctime_ms != old.stat.ctime_ms
+            ):
                 gone.append(path)
                 old = None
             if new is None:
@@ -217,8 +234,12 @@ class MirrorCopy:
                 news.append((new.stat.mzxid, path, _CHANGED, new))
             else:
                 znodes[path] = new
-        changes = [Change(_DELETED, path, znodes.pop(path), zxid, False, is_exact) for path in sorted(gone)[::-1]]
+
+        is_initial = False
+        changes = [
+            Change(_DELETED, path, znodes.pop(path), zxid, is_initial, is_exact) for path in sorted(gone, reverse=True)
+        ]
         for _, path, kind, new in sorted(news):
             znodes[path] = new
-            changes.append(Change(kind, path, new, zxid, False, is_exact))
+            changes.append(Change(kind, path, new, zxid, is_initial, is_exact))
         return changes

@@ -116,7 +116,8 @@ class MirrorUpdater:
         self.top = chroot.to_server(copy.top)
         self.notifier = Notifier()
         self.lease: SessionLease | None = None
-        self._wanted: tuple[SessionLease | None, int] = None, -1
+        self._wanted_lease: SessionLease | None = None
+        self._wanted_zxid = -1
         self.is_current = False
         self.is_of_one_moment = True
         self._source: _Source | None = None
@@ -124,12 +125,13 @@ class MirrorUpdater:
     @property
     def wanted_zxid(self) -> int:
         """The zxid that a caller is waiting for the copy to reach, or -1."""
-        return self._wanted[1] if self._wanted[0] is self.lease else -1
+        return self._wanted_zxid if self._wanted_lease is self.lease else -1
 
     def want(self, lease: SessionLease, zxid: int) -> None:
         """Ask for the copy to advance to a zxid seen in the session of `lease`, even if none of its znodes change."""
         if not lease.is_over:
-            self._wanted = lease, (max(self._wanted[1], zxid) if self._wanted[0] is lease else zxid)
+            self._wanted_zxid = max(self._wanted_zxid, zxid) if self._wanted_lease is lease else zxid
+            self._wanted_lease = lease
         self.notifier.notify()
 
     def close(self) -> None:
@@ -139,15 +141,18 @@ class MirrorUpdater:
 
     async def follow(self, host: RecipeClient, lease: SessionLease) -> None:
         """Keep the copy up to date until the connection is lost, or the source has to restart."""
-        session, connections = self.session, []
+        session = self.session
+        connections = []  # gets the number of the connection on which the reply arrives
         probe = PathWatchRequest(wire.PROBE, False).encode()
         reply = await session.request(Opcode.EXISTS, probe, lambda _: connections.append(session.connections))
         if reply.code not in (0, BadArgumentsError.code, *_ABSENT):
             check(reply, self.copy.top)
         if session.connections != connections[0] or not session.state.is_connected or lease.is_over:
             return
+
         self.lease = lease
-        source = self._source = (_WatchSource if reply.code else _StreamSource)(self, connections[0])
+        source_class = _WatchSource if reply.code else _StreamSource
+        source = self._source = source_class(self, connections[0])
         session.stream_receivers[source.number] = source
         try:
             await source.run()
@@ -189,7 +194,8 @@ class _Source:
     def lose(self) -> None:
         """Called by the session when the connection is lost."""
         if not self.closed:
-            self.closed, self._updater.is_current = True, False
+            self.closed = True
+            self._updater.is_current = False
             self._updater.notifier.notify()
 
     async def _request(self, opcode: int, body: bytes, on_reply: Callable[[int], None] | None = None) -> Reply:
@@ -197,7 +203,8 @@ class _Source:
 
     async def _sync(self) -> None:
         """Let the server catch up with its leader. A read-only server has none, and may stay behind the copy."""
-        copy, zxids = self._copy, []
+        copy = self._copy
+        zxids = []
         with suppress(NotReadOnlyError):
             body = PathRequest(b"/").encode()
             check(await self._request(Opcode.SYNC, body, lambda _: zxids.append(self._session.last_zxid)), copy.top)
@@ -209,10 +216,12 @@ class _Source:
                     copy.zxid,
                     zxids[0],
                 )
-                copy.zxid, copy.ticket, copy.is_exact = 0, b"", False
+                copy.zxid = 0
+                copy.ticket = b""
+                copy.is_exact = False
 
     async def _wait_for_work(self, *, is_held: bool) -> None:
-        """Wait for work. A dropped reader gives no notice, so a mirror that is held back polls."""
+        """Wait for work. While a reader holds the mirror back, poll, because a dropped reader wakes nobody."""
         with anyio.move_on_after(_POLL_INTERVAL_S if is_held else None):
             await self._updater.notifier.wait()
 
@@ -227,11 +236,14 @@ class _StreamSource(_Source):
         self._end: Status | Exception | None = None
 
     async def run(self) -> None:
-        updater, copy, marked_zxid = self._updater, self._copy, -1
+        updater = self._updater
+        copy = self._copy
+        marked_zxid = -1
         while updater.is_held():  # Otherwise each new connection would add another window of unread changes.
             await self._wait_for_work(is_held=True)
             if self.closed:
                 return
+
         self.needs_undoing = True
         await self._send_verb(MirrorRequest(Verb.OPEN, self.number, copy.zxid, 0, updater.top, copy.ticket))
         while not self.closed:
@@ -247,6 +259,7 @@ class _StreamSource(_Source):
             else:
                 updater.is_current &= self._taken_bytes < wire.WINDOW_BYTES
                 await self._wait_for_work(is_held=is_due)
+
         if isinstance(self._end, Exception):
             raise self._end
         if self._end is Status.CLOSED:
@@ -275,23 +288,34 @@ class _StreamSource(_Source):
             self.lose()
 
     def _take(self, zxid: int, frame: bytes) -> None:
-        updater, copy, entries = self._updater, self._copy, self._entries
+        updater = self._updater
+        copy = self._copy
+        entries = self._entries
         _, status, ticket = HEAD.unpack_from(frame)
         if status >= Status.OVERRUN:
-            self._end, self.needs_undoing = Status(status), False
+            self._end = Status(status)
+            self.needs_undoing = False
             self.lose()
             return
+
         for entry in msgpack.unpackb(frame[HEAD.size :]):
-            if entry[0] == wire.ROWS:
-                entries[-1][4].update(copy.rows(entry[1], entry[2]))
+            kind = entry[0]
+            if kind == wire.REPLACED:
+                entries.append([*entry, {}])  # This dict collects the ROWS that follow.
+            elif kind == wire.ROWS:
+                replaced_rows = entries[-1][4]
+                replaced_rows.update(copy.rows(paths=entry[1], images=entry[2]))
             else:
-                entries.append([*entry, {}] if entry[0] == wire.REPLACED else entry)
+                entries.append(entry)
+
         self._taken_bytes += len(frame)
         updater.is_current = status == Status.CURRENT
         if status != Status.PARTIAL:
             self._entries = []
             changes = copy.apply(entries)
-            copy.zxid, copy.ticket, updater.is_of_one_moment = zxid, ticket, True
+            copy.zxid = zxid
+            copy.ticket = ticket
+            updater.is_of_one_moment = True
             updater.publish(changes)
         if self._taken_bytes >= wire.WINDOW_BYTES // 2:
             updater.notifier.notify()
@@ -317,7 +341,8 @@ class _WatchSource(_Source):
         self._consistent_zxid: int | None = None
 
     async def run(self) -> None:
-        updater, copy = self._updater, self._copy
+        updater = self._updater
+        copy = self._copy
         await self._sync()
         if self._session.last_zxid < copy.zxid:
             await anyio.sleep(_POLL_INTERVAL_S)
@@ -331,23 +356,39 @@ class _WatchSource(_Source):
             if not self._due or updater.is_held():
                 await self._wait_for_work(is_held=bool(self._due))
                 continue
-            start_zxid, passes = self._session.last_zxid, passes + 1
+            start_zxid = self._session.last_zxid
+            passes += 1
             await self._read_due()
             # If much of what was read has changed again, more passes would only delay the update, not make it
             # consistent.
             should_stop = passes >= _PASSES_MAX or len(self._due) > max(_DUE_MANY, len(self._found) // 2)
             if not self.closed and (self._consistent_zxid is not None or should_stop):
-                zxid = max(copy.zxid, start_zxid if self._consistent_zxid is None else self._consistent_zxid)
-                changes = copy.compare(self._found, zxid, is_exact=False)
-                copy.zxid, copy.ticket, copy.is_exact, self._found, passes = zxid, b"", False, {}, 0
-                updater.is_of_one_moment, updater.is_current = self._consistent_zxid is not None, not self._due
-                updater.publish(changes)
+                self._publish_found(start_zxid)
+                passes = 0
+
+    def _publish_found(self, start_zxid: int) -> None:
+        """Merge the znodes that were read into the copy. The last pass began at `start_zxid`."""
+        updater = self._updater
+        copy = self._copy
+        zxid = max(copy.zxid, start_zxid if self._consistent_zxid is None else self._consistent_zxid)
+        changes = copy.compare(self._found, zxid, is_exact=False)
+        copy.zxid = zxid
+        copy.ticket = b""
+        copy.is_exact = False
+        self._found = {}
+        updater.is_of_one_moment = self._consistent_zxid is not None
+        updater.is_current = not self._due
+        updater.publish(changes)
 
     # --- watches ----------------------------------------------------------------------------------
 
     async def _watch_all(self) -> None:
-        """Add a persistent recursive watch, if the server supports that. The session makes the attempt safe."""
-        top, self.needs_undoing = self._updater.top, True
+        """Add a persistent recursive watch, if the server supports that.
+
+        An old server closes the connection on this request, so the session sends it alone, and remembers a refusal.
+        """
+        top = self._updater.top
+        self.needs_undoing = True
         body = AddWatchRequest(top, AddWatchMode.PERSISTENT_RECURSIVE).encode()
         reply = await self._request(Opcode.ADD_WATCH, body, partial(self._note, PathWatch.PERSISTENT_RECURSIVE, top))
         self._is_persistent = self.needs_undoing = not reply.code
@@ -355,7 +396,8 @@ class _WatchSource(_Source):
             check(reply, self._copy.top)
 
     async def _undo(self) -> None:
-        watches, top = self._session.watches, self._updater.top
+        watches = self._session.watches
+        top = self._updater.top
 
         def forget(code: int) -> None:
             if not code:
@@ -382,7 +424,8 @@ class _WatchSource(_Source):
         if event.type > EventType.NODE_CHILDREN_CHANGED:  # Another user of this client has removed the watch.
             self.lose()
             return
-        path, due = event.path, self._due
+        path = event.path
+        due = self._due
         due[path] = due.get(path, False) or event.type != EventType.NODE_DATA_CHANGED
         if event.type in (EventType.NODE_CREATED, EventType.NODE_DELETED) and path != self._copy.top:
             due.setdefault(parent_of(path), False)
@@ -399,13 +442,15 @@ class _WatchSource(_Source):
         """Do one pass: read the paths that are due, and every new znode below them."""
         work, self._due = self._due, {}
         while work and not self.closed:
-            wanted, work = sorted(work.items()), {}
+            wanted = sorted(work.items())
+            work = {}
             for at in range(0, len(wanted), _READS_IN_FLIGHT_MAX):
                 batch = wanted[at : at + _READS_IN_FLIGHT_MAX]
                 requests = [request for path, lists in batch for request in self._requests(path, lists=lists)]
                 replies = iter(await self._session.request_all(requests, connection=self.connection))
                 for path, lists in batch:
-                    work |= self._take_read(path, next(replies) if lists else None, next(replies))
+                    listing = next(replies) if lists else None
+                    work |= self._take_read(path, listing, next(replies))
             if self._copy.top not in self._children and not self._is_persistent and not work:
                 work = await self._watch_for_top()
 
@@ -434,7 +479,8 @@ class _WatchSource(_Source):
 
     def _take_read(self, path: str, listing: Reply | None, reply: Reply) -> dict[str, bool]:
         """Record the replies for one znode, and return what has to be read next."""
-        top, children = self._copy.top, self._children
+        top = self._copy.top
+        children = self._children
         for each in (listing, reply):
             if each is not None and each.code not in _ABSENT:
                 check(each, path)
@@ -448,6 +494,7 @@ class _WatchSource(_Source):
                 self._refused.add(path)
             self._remove(path)
             return {}
+
         znode = Znode(*DataResponse.decode(reply.body))
         old = self._found[path] if path in self._found else self._copy.znodes.get(path)
         is_new = old is None or old.stat.czxid != znode.stat.czxid
@@ -457,10 +504,16 @@ class _WatchSource(_Source):
             if path != top:
                 children[parent_of(path)].add(path)
         self._found[path] = znode
+
         if listing is None:
             return {path: True} if is_new and (znode.stat.num_children or not self._is_persistent) else {}
         if listing.code:
             return {path: True}
+        return self._take_listing(path, listing)
+
+    def _take_listing(self, path: str, listing: Reply) -> dict[str, bool]:
+        """Remove the children that are no longer listed, and return the new ones, which have to be read next."""
+        children = self._children
         prefix = path.rstrip("/") + "/"
         named = {prefix + name.decode() for name in ChildrenResponse.decode(listing.body).children}
         for child in children[path] - named:

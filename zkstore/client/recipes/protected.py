@@ -240,7 +240,8 @@ class ProtectedZnode:
         return was_there
 
     async def _delete(self, name: str) -> bool:
-        tries, path = 0, child_of(self._parent, name)
+        path = child_of(self._parent, name)
+        tries = 0
 
         async def attempt() -> None:
             nonlocal tries

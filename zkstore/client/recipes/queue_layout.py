@@ -3,7 +3,7 @@
     items/item-0000000007               an item; its version counts how often it was claimed
     items/item-0000000007/unseen-1      claim 1 does not count as a try: no body saw the item, or it was requeued
     claims/item-0000000007.2            ephemeral: the consumer that made claim 2 is working on the item
-    claims/item-0000000007.2.<guid>     ephemeral, and brief: identifies a claim that a quota allows no data
+    claims/item-0000000007.2.<guid>     ephemeral, and brief: identifies a claim if a full quota forbids data in it
     delays/item-0000000007.2.<at>.<ms>  claim 2 ended at time <at>, and the item is delayed for <ms>
     dead/item-0000000007                an item that has used up its tries
     errors/item-0000000007              why its last try failed
@@ -66,7 +66,8 @@ class FreeItem(NamedTuple):
     @property
     def unseen_count(self) -> int:
         """How many of its claims do not count as tries. A child `unseen-V.N` stands for N of them."""
-        return sum(int(match["count"]) if (match := _UNSEEN_SUM.fullmatch(name)) else 1 for name in self.unseen)
+        matches = map(_UNSEEN_SUM.fullmatch, self.unseen)
+        return sum(int(match["count"]) if match else 1 for match in matches)
 
     @property
     def tries(self) -> int:
@@ -138,6 +139,7 @@ class Cursor:
                     free[-1][1] = number
                 else:
                     free.append([number, number])
+
         created = (stat.cversion + stat.num_children) // 2  # `cversion` counts creates and deletes.
         newest = next(reversed(numbers.values()), 0)
         following = wrap32(newest + steps(newest, created)) if len(free) <= _RANGES_MAX else None
@@ -172,7 +174,9 @@ class Cursor:
         """Skip the first item."""
         if not self.free:
             self.next = None if self.next is None else wrap32(self.next + 1)
-        elif self.free[0][0] < self.free[0][1]:
-            self.free[0][0] += 1
+            return
+        first, last = self.free[0]
+        if first < last:
+            self.free[0] = [first + 1, last]
         else:
             del self.free[0]

@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import anyio
 
@@ -101,6 +101,14 @@ class ConsumerState:
         self.postponed: dict[str, int] = {}
 
 
+class _StoredCursor(NamedTuple):
+    """The cursor (None if it is missing or stale), the Stat of its znode, and the waiter that stored it."""
+
+    cursor: Cursor | None
+    stat: Stat | None
+    stored_by: str
+
+
 class ItemSearch:
     """One search for an item, within one session.
 
@@ -132,41 +140,62 @@ class ItemSearch:
         """Claim an item, and return the claim's fence. Without `waits`, return None if no item is free."""
         with suppress(QuotaExceededError):
             return await self._run_in_line(waits=waits)
-        self.claim_data, self.cursor, has_warned = b"", None, False  # The cursor has passed the refused item.
+
+        # The quota is full. The cursor is dropped too, because it has already passed the item that was refused.
+        self.claim_data = b""
+        self.cursor = None
+        has_warned = False
         await self._waiter.leave()
         while True:
             try:
-                if (fence := await self._claim_any(self.cursor)) is not None or not waits:
+                fence = await self._claim_any(self.cursor)
+                if fence is not None or not waits:
                     return fence
             except QuotaExceededError as error:
                 if not waits:
                     raise
                 if not has_warned:
                     _log.warning("cannot claim an item until its quota has room; still trying: %s", error)
-                self.cursor, has_warned = None, True
+                self.cursor = None
+                has_warned = True
             await anyio.sleep(STUCK_S)
 
     async def _run_in_line(self, *, waits: bool) -> int | None:
-        consumer, now_s = self._consumer, anyio.current_time()
+        consumer = self._consumer
+        now_s = anyio.current_time()
         # Look directly at half the timeout, so that neither other waiters nor a stale cursor hide a free item.
         if waits:
             self._direct_check_at_s = (now_s + anyio.current_effective_deadline()) / 2
-        was_idle, had_others = consumer.was_idle, consumer.had_others
+        was_idle = consumer.was_idle
+        had_others = consumer.had_others
         consumer.was_idle = consumer.had_others = False  # These values remain if no item comes.
-        if not ((was_idle or had_others) if waits else (had_others and not was_idle)):
-            cursor = (await self._read_cursor())[0]
-            found = await (self._first_free(cursor) if cursor and waits else self._peek(cursor, syncs=not waits))
+
+        # Skip the direct try if the last take suggests that it would fail.
+        if waits:
+            joins_at_once = was_idle or had_others
+        else:
+            joins_at_once = had_others and not was_idle
+        if not joins_at_once:
+            cursor = (await self._read_cursor()).cursor
+            if cursor and waits:
+                found = await self._first_free(cursor)
+            else:
+                found = await self._peek(cursor, syncs=not waits)
             if found is not None and (fence := await self._claim(found)) is not None:
                 return fence
             if not waits and (found is None or await self._peek(self.cursor, syncs=True) is None):
                 return None
             was_idle = found is None
+
         had_others, fence = await self._wait_until_first(waits=waits, is_idle=was_idle, expects_others=had_others)
         was_idle = False
-        if self._is_first:
-            was_idle, fence = await self._wait_for_item() if waits else (False, await self._claim_any(self.cursor))
+        if self._is_first and waits:
+            was_idle, fence = await self._wait_for_item()
+        elif self._is_first:
+            fence = await self._claim_any(self.cursor)
         if fence is not None:
-            consumer.was_idle, consumer.had_others = was_idle, had_others
+            consumer.was_idle = was_idle
+            consumer.had_others = had_others
         return fence
 
     async def end(self) -> None:
@@ -179,28 +208,37 @@ class ItemSearch:
     # --- waiting ----------------------------------------------------------------------------------
 
     async def _wait_until_first(self, *, waits: bool, is_idle: bool, expects_others: bool) -> tuple[bool, int | None]:
-        """Wait to become the first waiter, or for a direct look to decide. Returns (others wait, any fence)."""
-        consumer, waiter, waiting = self._consumer, self._waiter, self._queue_paths.waiting
+        """Wait until this is the first waiter, or until a direct look at the items ends the search.
+
+        Returns whether other consumers were waiting, and the fence if the direct look has claimed an item.
+        """
+        consumer = self._consumer
+        waiter = self._waiter
+        waiting = self._queue_paths.waiting
         join = partial(waiter.join, partial(self._queue._ensure, self._ops, waiting))
-        before, had_others = await join(), False
+        predecessor = await join()
+        had_others = False
         while True:
-            path = child_of(waiting, before)
+            path = child_of(waiting, predecessor)
             if expects_others and await self._watches.get(path) is not None:
                 had_others = True
                 while not await self._wait_behind(path, self._stuck_check_delay_s(waits=waits, is_idle=is_idle)):
                     if anyio.current_time() >= self._direct_check_at_s:
                         self._direct_check_at_s = math.inf
-                        if (fence := await self._claim_any((await self._read_cursor())[0])) is not None:
+                        stored = await self._read_cursor()
+                        if (fence := await self._claim_any(stored.cursor)) is not None:
                             return True, fence
                     elif not await self._overtake_if_stuck(path, syncs=not waits) and not waits:
                         return True, None
+
             self.cursor, stat, stored_by = await self._read_cursor(is_watching=waits)
             consumer.line_length = max(1, stat.num_children if stat else 0)
-            ahead = [] if stored_by == before or consumer.line_length == 1 else await waiter.ahead()
+            ahead = [] if stored_by == predecessor or consumer.line_length == 1 else await waiter.ahead()
             if ahead == []:
                 self._is_first = True
                 return had_others or consumer.line_length > 1, None
-            before, expects_others = await join() if ahead is None else ahead[-1], True
+            predecessor = await join() if ahead is None else ahead[-1]
+            expects_others = True
 
     def _stuck_check_delay_s(self, *, waits: bool, is_idle: bool) -> float:
         if not waits:
@@ -219,7 +257,8 @@ class ItemSearch:
         """Remove the waiters ahead if they are stuck. Returns False if no item is free."""
         if not syncs and not await self._queue._count(self._ops):
             return False
-        found = await self._peek((await self._read_cursor())[0], syncs=syncs)
+        stored = await self._read_cursor()
+        found = await self._peek(stored.cursor, syncs=syncs)
         if found is not None and not await self._wait_behind(path, STUCK_S):
             stat = await retry(partial(self._ops.exists, self._item_path(found.name)))
             if stat is not None and stat.version == found.stat.version:
@@ -229,7 +268,9 @@ class ItemSearch:
 
     async def _wait_for_item(self) -> tuple[bool, int]:
         """Claim the next free item as the first waiter. Returns whether it had to wait, and the fence."""
-        watches, folders, cursor = self._watches, self._queue_paths, self.cursor
+        watches = self._watches
+        folders = self._queue_paths
+        cursor = self.cursor
         has_waited = False
         while True:
             if cursor is None or cursor.first is None:
@@ -237,19 +278,24 @@ class ItemSearch:
                 if not cursor.size:  # The queue is empty, so only a put can free an item, and the cursor stays valid.
                     while watches.watches(folders.items, WatchKind.CHILDREN):
                         await watches.wait()
-                    has_waited, cursor.since_ms = True, now_ms()
+                    has_waited = True
+                    cursor.since_ms = now_ms()
                     if (found := await self._first_free(cursor)) is None:
                         cursor = None
                     elif (fence := await self._claim(found)) is not None:
                         return True, fence
                     continue
+
             if not cursor.free:
                 path = self._item_path(item_name(cursor.next or 0))
                 if await watches.exists(path) is None:
                     has_waited = True
                     if not await self._wait_for_put(path, cursor):
-                        cursor = (await self._read_cursor(is_watching=True))[0] if self._is_cursor_changed else None
+                        cursor = None
+                        if self._is_cursor_changed:
+                            cursor = (await self._read_cursor(is_watching=True)).cursor
                         continue
+
             if (found := await self._first_free(cursor)) is None:
                 cursor = None
             elif (fence := await self._claim(found)) is not None:
@@ -277,9 +323,9 @@ class ItemSearch:
     def _item_path(self, name: str) -> str:
         return child_of(self._queue_paths.items, name)
 
-    async def _read_cursor(self, *, is_watching: bool = False) -> tuple[Cursor | None, Stat | None, str]:
-        """Return the cursor (None if stale), the Stat of its znode, and the waiter that stored it."""
-        path, read = self._queue_paths.waiting, None
+    async def _read_cursor(self, *, is_watching: bool = False) -> _StoredCursor:
+        path = self._queue_paths.waiting
+        read = None
         if is_watching:
             while (read := await self._watches.get(path)) is None:
                 await self._queue._ensure(self._ops, path)
@@ -288,8 +334,9 @@ class ItemSearch:
                 read = await retry(partial(self._ops.get, path))
         data, stat = read or (None, None)
         if (cursor := Cursor.decode(data)) is None:
-            return None, stat, ""
-        return cursor if cursor.left_ms(now_ms()) else None, stat, cursor.waiter
+            return _StoredCursor(None, stat, "")
+        is_stale = not cursor.left_ms(now_ms())
+        return _StoredCursor(None if is_stale else cursor, stat, cursor.waiter)
 
     async def _claim_any(self, cursor: Cursor | None) -> int | None:
         """Try to claim one free item after another. Returns the fence, or None if no item is free."""
@@ -306,24 +353,35 @@ class ItemSearch:
         if syncs:
             await retry(self._ops.sync)  # This server may not have the latest put yet.
         while (cursor := await self._list()).free:
-            if (found := await self._first_free(cursor)) is not None or cursor.next is not None:
+            found = await self._first_free(cursor)
+            if found is not None or cursor.next is not None:
                 return found
         return None
 
     async def _list(self, *, is_watching: bool = False) -> Cursor:
-        """List the queue into a new cursor. Delays are read after claims, since one txn ends a claim and delays it."""
-        ops, folders = self._ops, self._queue_paths
+        """List the queue into a new cursor.
+
+        The delays are read after the claims, because one txn ends an item's claim and creates its delay.
+        """
+        ops = self._ops
+        folders = self._queue_paths
         if is_watching:
             while (items := await self._watches.children_and_stat(folders.items)) is None:
                 await self._queue._ensure(ops, folders.items)
         elif (items := await self._children_and_stat(folders.items)) is None:
-            return Cursor([], 0, 0, 0, now_ms(), 0)
-        claimed, claims_zxid, delays = set[str](), 0, dict[str, int]()
-        if items[0] and (claims := await self._children_and_stat(folders.claims)) is not None:
-            claimed, claims_zxid = {claim.partition(".")[0] for claim in claims[0]}, claims[1].pzxid
-        if not claimed.issuperset(items[0]):
-            delays = await self._read_delays()
-        return Cursor.of(*items, claimed, claims_zxid, delays, now_ms())
+            return Cursor(free=[], next=0, size=0, claims_zxid=0, since_ms=now_ms(), length_ms=0)
+        names, stat = items
+
+        claimed: set[str] = set()
+        claims_zxid = 0
+        claims = await self._children_and_stat(folders.claims) if names else None
+        if claims is not None:
+            claim_names, claims_stat = claims
+            claimed = {claim.partition(".")[0] for claim in claim_names}
+            claims_zxid = claims_stat.pzxid
+
+        delays = {} if claimed.issuperset(names) else await self._read_delays()
+        return Cursor.of(names, stat, claimed, claims_zxid, delays, now_ms())
 
     async def _children_and_stat(self, path: str) -> tuple[list[str], Stat] | None:
         try:
@@ -349,7 +407,8 @@ class ItemSearch:
 
     async def _first_free(self, cursor: Cursor) -> FreeItem | None:
         """Advance the cursor past its first free item, and return that. Items without tries left move to `dead`."""
-        self.cursor, misses = cursor, 0
+        self.cursor = cursor
+        misses = 0
         while (number := cursor.first) is not None:
             name = item_name(number)
             try:
@@ -364,7 +423,8 @@ class ItemSearch:
             if found is None:
                 misses += 1
                 if misses > _MISSES_MAX + cursor.size // _NAMES_PER_READ:  # A new listing is cheaper.
-                    cursor.free, cursor.next = [], None
+                    cursor.free = []
+                    cursor.next = None
             elif self._queue._is_used_up(found.tries):
                 await self.move_to_dead(found, found.stat.version, _NO_ERROR)
             else:
@@ -375,9 +435,8 @@ class ItemSearch:
         """Return the item with its children, or None if it is claimed or delayed."""
         if not found.stat.version:
             return found
-        if await retry(
-            partial(self._ops.exists, child_of(self._queue_paths.claims, f"{found.name}.{found.stat.version}"))
-        ):
+        last_claim = child_of(self._queue_paths.claims, f"{found.name}.{found.stat.version}")
+        if await retry(partial(self._ops.exists, last_claim)):
             return None
         if found.stat.mzxid > cursor.claims_zxid and found.name in await self._read_delays():
             return None  # It was claimed and has failed since the listing.
@@ -387,7 +446,8 @@ class ItemSearch:
     # --- writing ----------------------------------------------------------------------------------
 
     async def _claim(self, found: FreeItem) -> int | None:
-        self.found, self._sends = found, 0
+        self.found = found
+        self._sends = 0
         try:
             fence = await self.send_claim()
         except RequestError:
@@ -399,9 +459,13 @@ class ItemSearch:
 
     async def send_claim(self) -> int | None:
         """Claim `found` and leave the waiters. Returns None if another consumer was faster. It is idempotent."""
-        found, cursor, waiter, folders = self.found, self.cursor, self._waiter, self._queue_paths
+        found = self.found
+        cursor = self.cursor
+        waiter = self._waiter
+        folders = self._queue_paths
         assert found is not None
         assert cursor is not None
+
         proof = claim = child_of(folders.claims, found.claim)
         transaction = self._ops.transaction().set(self._item_path(found.name), found.data, version=found.stat.version)
         transaction.create(claim, self.claim_data, acl=self._queue._acl, ephemeral=True)
@@ -412,6 +476,7 @@ class ItemSearch:
             transaction.create(proof, acl=self._queue._acl, ephemeral=True)
         if waiter.name:
             transaction.delete(waiter.path)
+
         try:
             stat, *_ = await self.commit(transaction, found, {claim: folders.claims, folders.waiting: folders.waiting})
         except (NoNodeError, BadVersionError, NodeExistsError) as error:
@@ -420,8 +485,8 @@ class ItemSearch:
                 return await self.send_claim()
             if self._sends > 1:  # An earlier send may have succeeded, with its reply lost.
                 with suppress(NoNodeError):
-                    mark, stat = await retry(partial(self._ops.get, proof))
-                    if mark == self.claim_data:
+                    proof_data, stat = await retry(partial(self._ops.get, proof))
+                    if proof_data == self.claim_data:
                         waiter.name = ""
                         return stat.czxid
             return None
@@ -432,16 +497,22 @@ class ItemSearch:
     async def commit(
         self, transaction: Transaction, found: FreeItem, folders: Mapping[str, str], *, waits_for_room: bool = True
     ) -> list[str | Stat | None]:
-        """Commit a transaction that is safe to resend. If a path in `folders` gets NoNode, create its value first."""
-        path, is_first = self._item_path(found.name), not self._sends
+        """Commit a transaction that is safe to resend.
+
+        `folders` maps a written path to the znode that must be created first if that write fails with NoNode.
+        """
+        path = self._item_path(found.name)
+        is_first = not self._sends
 
         async def send() -> list[str | Stat | None]:
             nonlocal is_first
             if not is_first:  # If the queue was deleted meanwhile, another item may have this name and version.
                 await self._ops.sync()
-                if (stat := await self._ops.exists(path)) is not None and stat.czxid != found.stat.czxid:
+                stat = await self._ops.exists(path)
+                if stat is not None and stat.czxid != found.stat.czxid:
                     raise NoNodeError(path)
-            self._sends, is_first = self._sends + 1, False
+            self._sends += 1
+            is_first = False
             return await transaction.commit()
 
         while True:
@@ -461,10 +532,13 @@ class ItemSearch:
         return transaction.delete(path, version=version)
 
     async def move_to_dead(self, found: FreeItem, version: int, error_text: str) -> None:
-        """Move an item to the dead items. That takes room, so without any it must not hold up the other items."""
-        queue, folders, name = self._queue, self._queue_paths, found.name
+        """Move an item to the dead items. If the server has no room for that, skip the item for `POSTPONE_MS`."""
+        queue = self._queue
+        folders = self._queue_paths
+        name = found.name
         while True:
-            dead, note = child_of(folders.dead, name), child_of(folders.errors, name)
+            dead = child_of(folders.dead, name)
+            note = child_of(folders.errors, name)
             transaction = self.remove(self._ops.transaction(), found, version).create(dead, found.data, acl=queue._acl)
             transaction.create(note, error_text.encode(errors="backslashreplace"), acl=queue._acl)
             self._sends = 0

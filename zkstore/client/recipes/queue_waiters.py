@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from itertools import takewhile
 from typing import Final
 
 from zkstore.client.chroot import child_of
@@ -70,7 +69,8 @@ class Waiter:
         await self._ops.sync()  # This server may lag behind the one that received the create.
         for name in reversed(await self._list_waiters()):
             with suppress(NoNodeError):
-                if (await self._ops.get(child_of(self._parent, name)))[0] == self._token:
+                data, _ = await self._ops.get(child_of(self._parent, name))
+                if data == self._token:
                     self.name = name
                     break
         self._is_in_doubt = False
@@ -81,7 +81,7 @@ class Waiter:
     async def ahead(self) -> list[str] | None:
         """Return the names of the waiters ahead, in order, or None if this waiter was removed."""
         line = await self._list_waiters()
-        return list(takewhile(self.name.__ne__, line)) if self.name in line else None
+        return line[: line.index(self.name)] if self.name in line else None
 
     async def overtake(self) -> None:
         """Remove all waiters ahead. Each one that is still alive sees its predecessor go, and joins again."""

@@ -66,6 +66,11 @@ class _Attempt(NamedTuple):
     data: bytes
 
 
+class _WatchedPath(NamedTuple):
+    path: str
+    receiver: OneShotWatch
+
+
 def _data_of(given: bytes) -> bytes:
     data = arguments.data_of(given) or b""
     if len(data) > _DATA_BYTES_MAX:
@@ -125,7 +130,7 @@ class Registration(AsyncOnly):
         self._owner = self._czxid = 0  # of the znode at `_path`, if it is ours; the czxid is 0 while unknown
         self._attempt: _Attempt | None = None
         self._lease: SessionLease | None = None  # the session in which the znode was last seen
-        self._watch: tuple[str, OneShotWatch] | None = None
+        self._watch: _WatchedPath | None = None
         self._writes = 0  # writes that lost their connection since the data was last changed or seen in the znode
         self._other_owner = 0  # the other session that holds the name
         self._refusal: ZkStoreError | None = None
@@ -133,7 +138,8 @@ class Registration(AsyncOnly):
         self._is_used = self._is_entered = self._is_wanted = self._is_running = False
         self._is_due = True
         self._is_logged_missing = False  # whether the znode has been logged as missing
-        self._woken, self._moved = Notifier(), Notifier()
+        self._woken = Notifier()  # wakes the background task
+        self._moved = Notifier()  # wakes the user's tasks
 
     def __repr__(self) -> str:
         return f"<Registration {self._path}{'' if self.is_registered else ' (not registered)'}>"
@@ -173,7 +179,9 @@ class Registration(AsyncOnly):
                 raise refusal
 
     def _want(self, data: bytes) -> None:
-        self._data, self._refusal, self._writes = data, None, 0
+        self._data = data
+        self._refusal = None
+        self._writes = 0
         self._wake()
 
     def _check_open(self) -> None:
@@ -296,7 +304,8 @@ class Registration(AsyncOnly):
             except RequestError as error:
                 if self._is_entered and str(error) != str(self._refusal):
                     _log.warning("cannot maintain %s, and will try again: %s", self._path, error)
-                self._refusal, pause_s = error, _RETRY_AFTER_ERROR_S
+                self._refusal = error
+                pause_s = _RETRY_AFTER_ERROR_S
             self._moved.notify()
             if not self._is_due:
                 with anyio.move_on_after(pause_s):
@@ -306,32 +315,42 @@ class Registration(AsyncOnly):
         """Take one step towards the desired state. Returns True if there is nothing to do until something changes."""
         await self._search(lease)
         found = await self._read_and_watch(lease) if self._owner or not self._is_sequential else None
-        data, other_owner, self._other_owner = self._data, self._other_owner, 0
+        data = self._data
+        other_owner, self._other_owner = self._other_owner, 0
         if not self._is_wanted:
             return True
-        if self._lease is not None and (found is None or not self._is_own(found[1])):
+
+        held, stat = found or (None, None)
+        is_own = stat is not None and self._is_own(stat)
+        if self._lease is not None and not is_own:
             self._log_missing("its znode was deleted")
-        if found is None or (self._is_sequential and not self._is_own(found[1])):
-            self._lease, self._owner = None, 0
+        if stat is None or (self._is_sequential and not is_own):
+            self._lease = None
+            self._owner = 0
             await self._create(lease, data)
             return False
-        held, stat = found
-        if not self._is_own(stat):
-            self._lease, self._owner, self._other_owner = None, 0, stat.ephemeral_owner
+
+        if not is_own:
+            self._lease = None
+            self._owner = 0
+            self._other_owner = stat.ephemeral_owner
             if not self._other_owner:
                 raise self._name_taken_error()
             if self._other_owner != other_owner and self._timeout_ms != 0:
                 _log.warning("waiting for %s, which the session %#x holds", self._path, self._other_owner % 2**64)
             return True
+
         self._czxid = stat.czxid
         if self._owner != lease.session_id:
-            return True
+            return True  # The znode belongs to our former session, so wait until that has ended.
         self._lease = lease
         if self._is_logged_missing:
             self._is_logged_missing = False
             _log.info("%s is registered now", self._path)
+
         if held == data:
-            self._written, self._writes = data, 0
+            self._written = data
+            self._writes = 0
             return True
         if self._is_replaced_on_update and self._is_sequential:
             await self._create(lease, data, replaces=True)
@@ -360,25 +379,26 @@ class Registration(AsyncOnly):
 
     async def _read_and_watch(self, lease: SessionLease) -> tuple[bytes | None, Stat] | None:
         """Read the znode, and watch it."""
-        if self._watch is not None and self._watch[0] != self._path:
+        if self._watch is not None and self._watch.path != self._path:
             await self._stop_watching(lease)
-        watch = OneShotWatch(self._wake) if self._watch is None or self._watch[1].closed else None
+        watch = OneShotWatch(self._wake) if self._watch is None or self._watch.receiver.closed else None
         try:
             found = await lease.client.get(self._path, watch=watch)
         except NoNodeError:
             return None
         if watch is not None:
-            self._watch = self._path, watch
+            self._watch = _WatchedPath(self._path, watch)
         return found
 
     async def _stop_watching(self, lease: SessionLease) -> None:
         watched, self._watch = self._watch, None
-        if watched is not None and not watched[1].closed:
-            watched[1].closed = True
-            await lease.client._drop_abandoned_watch(watched[0])
+        if watched is not None and not watched.receiver.closed:
+            watched.receiver.closed = True
+            await lease.client._drop_abandoned_watch(watched.path)
 
     async def _create(self, lease: SessionLease, data: bytes, *, replaces: bool = False) -> None:
-        ops, parent = lease.client, parent_of(self._requested_path)
+        ops = lease.client
+        parent = parent_of(self._requested_path)
         async with _creating.setdefault((lease, self._requested_path), anyio.Lock()):
             if (above := await ops.exists(parent)) is None:
                 if self._owns_parent:
@@ -391,7 +411,10 @@ class Registration(AsyncOnly):
             writes.create(self._requested_path, data, acl=self._acl, ephemeral=True, sequential=self._is_sequential)
             try:
                 with self._writing(data):
-                    self._path, self._owner, self._czxid = str((await writes.commit())[-1]), lease.session_id, 0
+                    results = await writes.commit()
+                    self._path = str(results[-1])
+                    self._owner = lease.session_id
+                    self._czxid = 0
             except (NoNodeError, NodeExistsError):
                 pass
             except (NoAuthError, InvalidAclError):
@@ -419,7 +442,9 @@ class Registration(AsyncOnly):
                     if stat.ephemeral_owner:  # A persistent one may have been numbered by hand.
                         break
                 elif (stat.ephemeral_owner, data) == (attempt.session_id, attempt.data):
-                    self._path, self._owner, self._czxid = path, attempt.session_id, stat.czxid
+                    self._path = path
+                    self._owner = attempt.session_id
+                    self._czxid = stat.czxid
                     break
         self._attempt = None
 
@@ -432,7 +457,8 @@ class Registration(AsyncOnly):
             await lease.client.sync()
             with suppress(NoNodeError):
                 with suppress(NoAuthError):  # Its own ACL may forbid reading it.
-                    if not self._is_own((await lease.client.get(self._path))[1]):
+                    _, stat = await lease.client.get(self._path)
+                    if not self._is_own(stat):
                         return
                 await lease.client.delete(self._path)
 

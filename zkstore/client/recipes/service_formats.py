@@ -149,14 +149,19 @@ def _write_serverset(instance: Instance, service: str, now_ms: int) -> dict[str,
 def _read_curator(name: str, entry: dict[str, Any]) -> Instance:
     (host, port), endpoints = _plain_and_ssl(entry["address"], entry.get("port"), entry.get("sslPort"))
     payload = entry.get("payload")
-    metadata = payload if isinstance(payload, dict) else {} if payload is None else {"payload": payload}
+    if isinstance(payload, dict):
+        metadata = payload
+    elif payload is None:
+        metadata = {}
+    else:
+        metadata = {"payload": payload}
     if metadata.get("@class") in (_JAVA_MAP, "java.util.HashMap", "java.util.TreeMap"):
         del metadata["@class"]
-    metadata = {**(_springs_own(metadata) or {}), **metadata}
+    metadata = {**(_spring_metadata(metadata) or {}), **metadata}
     return Instance(host, port, endpoints, metadata, name=name, format="curator")
 
 
-def _springs_own(payload: Mapping[str, Any]) -> Mapping[str, Any] | None:
+def _spring_metadata(payload: Mapping[str, Any]) -> Mapping[str, Any] | None:
     """Return the metadata within Spring's payload, or None for any other payload."""
     own = payload.get("metadata")
     return own if payload.get("@class") == _SPRING_CLASS and isinstance(own, Mapping) else None
@@ -167,7 +172,7 @@ def payload_of(metadata: Mapping[str, Any], before: Mapping[str, Any]) -> Mappin
 
     Spring's entries are read into two places, and an edit of either counts.
     """
-    own = _springs_own(metadata)
+    own = _spring_metadata(metadata)
     if own is None:
         return metadata
     edited = {key: value for key, value in metadata.items() if key not in _SPRING_FIELDS and value != before.get(key)}
@@ -259,16 +264,25 @@ FORMATS: Final = {
     "spring": Format(None, _write_spring),
 }
 
-READERS: Final[tuple[tuple[set[str], Callable[[str, dict[str, Any]], Instance], bool], ...]] = (
-    ({"serviceEndpoint"}, _read_serverset, True),
-    ({"name", "id", "address"}, _read_curator, True),
-    ({"druidNode"}, _read_druid, True),
-    ({"endpoints", "jmx_port"}, _read_kafka, True),
-    ({"host", "port"}, _read_nerve, False),
-    ({"address", "port"}, _read_curator, False),
-    ({"address", "sslPort"}, _read_curator, False),
+
+class _Reader(NamedTuple):
+    """The parser for entries that have all these `keys`. `is_sure` says that only service instances have such keys."""
+
+    keys: set[str]
+    read: Callable[[str, dict[str, Any]], Instance]
+    is_sure: bool
+
+
+READERS: Final = (
+    _Reader({"serviceEndpoint"}, _read_serverset, is_sure=True),
+    _Reader({"name", "id", "address"}, _read_curator, is_sure=True),
+    _Reader({"druidNode"}, _read_druid, is_sure=True),
+    _Reader({"endpoints", "jmx_port"}, _read_kafka, is_sure=True),
+    _Reader({"host", "port"}, _read_nerve, is_sure=False),
+    _Reader({"address", "port"}, _read_curator, is_sure=False),
+    _Reader({"address", "sslPort"}, _read_curator, is_sure=False),
 )
-"""The first row whose keys an entry has parses it. The last column says whether these keys are unique to instances."""
+"""An entry is parsed by the first reader that matches it."""
 
 _STATUSES: Final[tuple[tuple[str, tuple[str, ...], Callable[[str], str | None]], ...]] = (
     ("curator", ("enabled",), {"FALSE": "STOPPED"}.get),
@@ -285,8 +299,10 @@ def _status_of(format: str, entry: Mapping[str, Any]) -> str | None:
         value: object = entry
         for key in keys:
             value = value.get(key) if isinstance(value, Mapping) else None
-        if each == format and isinstance(value, str | bool) and (status := meaning(str(value).strip().upper())):
-            return status
+        if each == format and isinstance(value, str | bool):
+            status = meaning(str(value).strip().upper())
+            if status:
+                return status
     return None
 
 

@@ -1,6 +1,7 @@
 """Maintains a client's session with an ensemble.
 
 session        a session that survives lost connections, in an event loop; `state` has its states
+state_channels tells the user of each new state
 deadline       the time until which no server can have expired the session
 ping_thread    keeps the session alive while the event loop is blocked
 one_shot       a session on a blocking socket, for a program that runs one command and exits

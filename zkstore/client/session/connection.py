@@ -63,7 +63,7 @@ _NEWER_OPCODES: Final = frozenset(
 )
 """Opcodes that ZooKeeper 3.4 lacks. A server disconnects after an unknown one, so the first of each is sent alone."""
 _ALWAYS_PIPELINED: Final = frozenset({Opcode.REMOVE_WATCHES})
-"""These are exempt from being sent alone, because callers pipeline them with the read that sets the next watch."""
+"""Newer opcodes that are never sent alone, because callers pipeline them with the read that sets the next watch."""
 
 
 async def dial_tcp(address: Address, *, ip: str | None = None) -> Any:
@@ -77,18 +77,21 @@ async def dial_tcp(address: Address, *, ip: str | None = None) -> Any:
     """
     loop = loops.current()
     ips = await look_up(address) if ip is None else [ip]
+    if len(ips) <= 1:
+        return await loop.open_tcp(ips[0], address.port)
+
     slow: list[str] = []
     errors: list[OSError] = []
-    for each in random.sample(ips, len(ips)) if len(ips) > 1 else ():
+    for each in random.sample(ips, len(ips)):
         try:
             with anyio.move_on_after(_NEXT_ADDRESS_AFTER_S):
                 return await loop.open_tcp(each, address.port)
             slow.append(each)
         except OSError as error:
             errors.append(error)
-    if errors and not slow:
+    if not slow:
         raise errors[0]
-    return await loop.open_tcp((slow or ips)[0], address.port)
+    return await loop.open_tcp(slow[0], address.port)
 
 
 class _TlsDialler:
@@ -97,7 +100,8 @@ class _TlsDialler:
 
     async def __call__(self, address: Address, *, ip: str | None = None) -> Any:
         """Open a TLS connection. Raises OSError if nothing listens, and ConnectionLossError if the handshake fails."""
-        loop, stream = loops.current(), await dial_tcp(address, ip=ip)
+        loop = loops.current()
+        stream = await dial_tcp(address, ip=ip)
         try:
             return await loop.start_tls(stream, self._context, address.host)
         except loop.broken as error:
@@ -258,14 +262,17 @@ class Connection:
         self.untried = _NEWER_OPCODES  # the newer opcodes that were not yet used on this connection
         self.idle_sender: Latch | None = None
         self._unsupported = unsupported  # the opcodes that this server has refused, also on earlier connections
-        self._number, self._loop, self._reconnect = number, loop, reconnect
+        self._number = number
+        self._loop = loop
+        self._reconnect = reconnect
 
     def wake_sender(self) -> None:
         sender, self.idle_sender = self.idle_sender, None
         release(sender)
 
     def ping(self) -> None:
-        self.is_ping_due, self.sent_s = True, self._loop.now()
+        self.is_ping_due = True
+        self.sent_s = self._loop.now()
         self.wake_sender()
 
     def preamble(self, identities: Iterable[tuple[str, bytes | None]], watches: Iterable[tuple[int, bytes]]) -> bytes:
@@ -283,11 +290,16 @@ class Connection:
 
     def dequeue_frames(self, waiting: dict[Call, None], probe: Call | None) -> bytes:
         """Move the requests that can be sent now from `waiting` to those in flight, and return their frames."""
-        now_s, sent, untried, frames = self._loop.now(), self.sent, self.untried, []
+        now_s = self._loop.now()
+        sent = self.sent
+        untried = self.untried
+        frames = []
+
         if not sent and not self.backlog:
             self._window = _WINDOW_MIN  # The server may have become slower since the last pipeline.
         while self.backlog and self._has_room():
             frames.append(self._put_in_flight(self.backlog.popleft(), now_s))
+
         calls = iter(list(waiting))
         waiting.clear()
         for call in calls:
@@ -300,17 +312,20 @@ class Connection:
             elif call.opcode in untried and call.opcode in self._unsupported:
                 call.complete(_UNIMPLEMENTED, jute.Reader(b""))
             elif sent and (call.opcode in untried or sent[0].opcode in untried) and self._must_wait(call):
+                # An untried opcode must be alone in flight. This call and all later ones go back into the queue.
                 waiting.update(dict.fromkeys((call, *calls)))
             elif not call.done.done():  # It is done if asyncio has cancelled the caller.
                 if self._has_room() or call is probe:
                     frames.append(self._put_in_flight(call, now_s))
                 else:
                     self.backlog.append(call)
+
         if self.is_ping_due and not frames:
             self.pings.append(now_s)
             frames.append(PING)
         if frames:
-            self.sent_s, self.is_ping_due = now_s, False
+            self.sent_s = now_s
+            self.is_ping_due = False
         return b"".join(frames)
 
     def _has_room(self) -> bool:
@@ -318,7 +333,8 @@ class Connection:
 
     def _put_in_flight(self, call: Call, now_s: float) -> bytes:
         call.sent_s = now_s
-        (self.sent_identities if call.xid == XID_AUTH else self.sent).append(call)
+        in_flight = self.sent_identities if call.xid == XID_AUTH else self.sent
+        in_flight.append(call)
         return call.frame
 
     def adapt_window(self, latency_s: float, timeout_s: float) -> None:
@@ -329,6 +345,7 @@ class Connection:
             self._window -= 1
 
     def _must_wait(self, call: Call) -> bool:
+        """Return whether `call`, or the oldest request in flight, has an untried opcode that must be sent alone."""
         return not (self.untried - _ALWAYS_PIPELINED).isdisjoint((call.opcode, self.sent[0].opcode))
 
     def note_tried(self, opcode: int, code: int) -> None:

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from threading import Lock
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from zkstore.errors import NoAuthError, SessionExpiredError, SessionMovedError
 from zkstore.model.integers import hex_text
@@ -40,9 +40,20 @@ MARGIN: Final = 1 / 20
 PROBE: Final = 1 / 8
 """The interval between probes while a session is relied on."""
 _REPORT_DELAY: Final = 1 / 4
-_MARK_SPACING: Final = 1 / 32
+"""How long a follower may take to tell its leader that it has heard from a client."""
+_UNCONFIRMED_SPACING: Final = 1 / 32
+"""The least time between two requests that are remembered for confirmation. It keeps their list short."""
 _CONFIRMED_AGE_MAX: Final = 0.6
+"""How old the last confirmed request may be for `is_confirmed`."""
 _PRESUMED_AGE: Final = 0.7
+"""When a session begins to be relied on, a request of this age is presumed to be confirmed."""
+
+
+class _Unconfirmed(NamedTuple):
+    """An answered request that was sent at `sent_s`. The commit of a write sent after `reported_s` confirms it."""
+
+    reported_s: float
+    sent_s: float
 
 
 class Deadline:
@@ -54,8 +65,7 @@ class Deadline:
         self._lock = Lock()  # The ping thread updates the deadline, too.
         self.written_s = sent_s  # when a write was last answered
         self._heard_s = self._confirmed_s = self._presumed_s = sent_s
-        # Each pair (a, b) means that a write sent after time a confirms the request sent at time b.
-        self._marks: list[tuple[float, float]] = []
+        self._unconfirmed: list[_Unconfirmed] = []  # oldest first
         self._update()
 
     def _update(self) -> None:
@@ -70,7 +80,7 @@ class Deadline:
             self._presumed_s -= timeout_s - self.timeout_s
         self.timeout_s = timeout_s
         self._heard_s = sent_s
-        self._marks = [(sent_s, sent_s)]
+        self._unconfirmed = [_Unconfirmed(reported_s=sent_s, sent_s=sent_s)]
         self.written_s = float("-inf")
         self._update()
 
@@ -78,11 +88,12 @@ class Deadline:
         """Record the reply to a request that was sent at `sent_s`."""
         with self._lock:
             self._heard_s = max(self._heard_s, sent_s)
-            marks, reported_s = self._marks, now_s + self.timeout_s * _REPORT_DELAY
-            if not marks or reported_s - marks[-1][0] >= self.timeout_s * _MARK_SPACING:
-                marks.append((reported_s, sent_s))
-                while len(marks) > 1 and marks[1][0] < now_s - self.timeout_s * _REPORT_DELAY:
-                    del marks[0]
+            unconfirmed = self._unconfirmed
+            reported_s = now_s + self.timeout_s * _REPORT_DELAY
+            if not unconfirmed or reported_s - unconfirmed[-1].reported_s >= self.timeout_s * _UNCONFIRMED_SPACING:
+                unconfirmed.append(_Unconfirmed(reported_s, sent_s))
+                while len(unconfirmed) > 1 and unconfirmed[1].reported_s < now_s - self.timeout_s * _REPORT_DELAY:
+                    del unconfirmed[0]
             if not self.reliers:
                 self.at_s = self._heard_s + self.timeout_s * (1 - MARGIN)
 
@@ -90,10 +101,10 @@ class Deadline:
         """Record the commit of a write that was sent at `sent_s`."""
         self.written_s = now_s
         with self._lock:
-            marks = self._marks
+            unconfirmed = self._unconfirmed
             # Timers fire slightly early or late. The safety margin covers this tolerance.
-            while marks and marks[0][0] <= sent_s + 0.001:
-                self._confirmed_s = max(self._confirmed_s, marks.pop(0)[1])
+            while unconfirmed and unconfirmed[0].reported_s <= sent_s + 0.001:
+                self._confirmed_s = max(self._confirmed_s, unconfirmed.pop(0).sent_s)
         self._update()
 
     def is_confirmed(self, now_s: float) -> bool:
@@ -130,7 +141,8 @@ class SessionLifetime:
         self.failure = self.failure or failure
         while self.callbacks:
             try:
-                self.callbacks.pop(next(iter(self.callbacks)))()
+                callback = self.callbacks.pop(next(iter(self.callbacks)))
+                callback()
             except Exception:  # noqa: BLE001
                 log().exception("a callback failed at the end of session %s", hex_text(self.session_id))
 

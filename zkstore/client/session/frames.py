@@ -27,7 +27,8 @@ class Heartbeat(NamedTuple):
     """The intervals that follow from the session timeout for one connection.
 
     Attributes:
-        silence_s_max: after this silence, two thirds of the timeout, the connection is dead. The rest is to reconnect.
+        silence_s_max: after this silence, two thirds of the timeout, the connection counts as dead. The last third
+            is left for reconnecting.
         ping_s: a ping is sent after this long without a request.
     """
 
@@ -122,7 +123,10 @@ class FrameBuffer:
     def add(self, data: bytes | bytearray) -> list[bytes]:
         """Return the payloads of the frames that `data` completes. Raises ProtocolError for an invalid length."""
         self._received += data
-        received, frames, offset, size = self._received, [], 0, len(self._received)
+        received = self._received
+        size = len(received)
+        frames = []
+        offset = 0
         while size - offset >= 4:
             (length,) = unpack_int32(received, offset)
             if not 0 <= length <= self._length_max:

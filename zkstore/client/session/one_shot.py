@@ -194,7 +194,8 @@ def open_session(
     budget_s = min(OPEN_S_MAX, timeout_ms / 1000)
     servers = _look_up(addresses, budget_s / 2)
     random.shuffle(servers)
-    for accepts_read_only, (address, place) in product((False, True) if read_only else (False,), servers):
+    read_only_rounds = (False, True) if read_only else (False,)
+    for accepts_read_only, (address, place) in product(read_only_rounds, servers):
         stream: socket.socket | None = None
         try:
             stream = _dial(place, budget_s / len(servers))
@@ -235,10 +236,11 @@ def _look_up(addresses: Sequence[Address], timeout_s: float) -> list[tuple[Addre
 
 def _dial(place: _Endpoint, timeout_s: float) -> socket.socket:
     """Connect a socket on which every operation times out after `timeout_s`. Raises OSError."""
-    stream = socket.socket(place[0], socket.SOCK_STREAM)
+    family, socket_address = place
+    stream = socket.socket(family, socket.SOCK_STREAM)
     try:
         stream.settimeout(timeout_s)
-        stream.connect(place[1])
+        stream.connect(socket_address)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     except OSError:
         stream.close()

@@ -41,7 +41,7 @@ class PingThread:
         self.life: SessionLifetime | None = None
         self.error: Exception | None = None
         self._sent_s = 0.0
-        self._in_flight: tuple[float, bytes] | None = None
+        self._in_flight: tuple[float, bytes] | None = None  # when this thread's own request was sent, and its frame
 
     async def open(self, dial: StreamDialler, address: Address) -> Any:
         """Return a stream to the server. If the server is unreachable, the stream ends and `error` says why."""
@@ -112,15 +112,19 @@ class PingThread:
             pause_s = life.deadline.timeout_s * (PROBE * 1.2 if life.deadline.reliers else 0.4)
             if self._in_flight is None and loops.clock_s() >= self._sent_s + pause_s:
                 self._sent_s = loops.clock_s()
-                self._in_flight = life.now(), _WRITE if life.deadline.reliers else _READ
-                requests.send_nowait(self._in_flight[1])
+                request = _WRITE if life.deadline.reliers else _READ
+                self._in_flight = life.now(), request
+                requests.send_nowait(request)
             await anyio.sleep(life.deadline.timeout_s * PROBE / 4)
 
     def _take_own(self, frame: bytes) -> bool:
+        """Handle `frame` if it is the reply to this thread's own request, and return whether it was."""
         if self._in_flight is None or self.life is None or not frame.startswith(_OWN_REPLY_PREFIX):
             return False
-        (sent_s, request), self._in_flight = self._in_flight, None
-        deadline, now_s = self.life.deadline, self.life.now()
+        sent_s, request = self._in_flight
+        self._in_flight = None
+        deadline = self.life.deadline
+        now_s = self.life.now()
         # An error such as NoAuth, for an unreadable root, also proves that the session is alive.
         (code,) = unpack_int32(frame, 12)
         # Do not extend the deadline at the last moment: the other thread may just have seen it pass.

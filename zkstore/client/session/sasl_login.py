@@ -81,7 +81,7 @@ async def _log_in_gssapi(server: str, exchange: TokenExchange) -> None:
 
 
 async def _run_in_thread(work: Callable[[], _Result]) -> _Result:
-    """Run a call that may wait for the KDC in a thread. Without an event loop, as in a one-shot command, call it."""
+    """Run `work` in a thread, because it may wait for the KDC. Without an event loop, call it directly."""
     if "anyio" not in sys.modules:
         return work()
     import anyio.to_thread

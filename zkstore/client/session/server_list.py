@@ -64,7 +64,10 @@ class ServerList:
         loop: Loop,
         spawn: Callable[[Callable[[], Awaitable[object]]], object],
     ) -> None:
-        self._dial, self._rng, self._loop, self._spawn = dial, rng, loop, spawn
+        self._dial = dial
+        self._rng = rng
+        self._loop = loop
+        self._spawn = spawn
         self._names = [
             _Name(address, is_looked_up=connection.takes_ip(dial) and not connection.is_ip_address(address.host))
             for address in dict.fromkeys(addresses)
@@ -114,12 +117,14 @@ class ServerList:
                 name.servers = []
         else:
             name.servers = [KnownServer(name.address, ip) for ip in self._rng.sample(ips, len(ips))]
-        name.look_up_began_s, name.fresh_until_s = None, self._loop.now() + _DNS_CACHE_S
+        name.look_up_began_s = None
+        name.fresh_until_s = self._loop.now() + _DNS_CACHE_S
         release(self._looked_up)
 
     def attempt_timeout_s(self, whole_s: float, patience_s_max: float) -> float:
         """Return one server's share of `whole_s`. It doubles after each round in which all servers timed out."""
-        return min(patience_s_max, whole_s / len(self) * 2.0 ** min(self._timeouts // len(self), 10))
+        silent_rounds = min(self._timeouts // len(self), 10)
+        return min(patience_s_max, whole_s / len(self) * 2.0**silent_rounds)
 
     def dialler_of(self, server: KnownServer) -> StreamDialler:
         """Return a `dial` function for exactly this server. Any thread may call that function."""
@@ -156,7 +161,8 @@ class ServerList:
             if not name.servers:
                 lines.append(f"{name.address}: {name.failure}")
             elif len(tried) == len(name.servers) and len(set(tried.values())) == 1:
-                lines.append(f"{name.address}: {tried.popitem()[1]}")
+                _, common_failure = tried.popitem()
+                lines.append(f"{name.address}: {common_failure}")
             else:
                 lines += sorted(f"{each}: {failure}" for each, failure in tried.items())
         if len(lines) > _FAILURES_SHOWN_MAX:

@@ -8,6 +8,9 @@ outcome is unknown. Those that were not sent yet wait for the next connection.
 
 A client that renews its session goes from EXPIRED to CONNECTED again, with a new `SessionLifetime`. A second task
 (`_run_timers`) handles everything that depends on the clock, so that no request needs its own timer.
+
+`Session` has four sections: the client's calls, the timers, connecting, and sending and receiving. They are in one
+class because each of them can end the connection or the session, and the others must see that at once.
 """
 
 from __future__ import annotations
@@ -28,7 +31,7 @@ import anyio
 
 from zkstore.client import loops
 from zkstore.client.connect_string import Address
-from zkstore.client.loops import Latch, Loop, Mailbox, Task, release
+from zkstore.client.loops import Latch, Loop, Task, release
 from zkstore.client.session import sasl_login
 from zkstore.client.session.connection import (
     CLOSED_BY_SERVER,
@@ -60,6 +63,7 @@ from zkstore.client.session.frames import (
 from zkstore.client.session.outage_log import OutageLog
 from zkstore.client.session.server_list import NO_ANSWER, KnownServer, ServerList, find_writable
 from zkstore.client.session.state import SessionState
+from zkstore.client.session.state_channels import StateChannels
 from zkstore.client.watch_table import WatchTable
 from zkstore.errors import AuthFailedError, ClientError, ConnectionLossError, ProtocolError, SessionLostError
 from zkstore.limits import PASSWORD_BYTES
@@ -147,7 +151,8 @@ class Session:
         self._was_behind = False
         self._former_zxid = 0  # the last zxid of a lost session, until the next session sees one
         self._renews = renews  # None means that the deadline is not enforced.
-        self._has_leases = self._is_closing = False
+        self._has_leases = False
+        self._is_closing = False
         self._has_ping_thread = has_ping_thread
         self._pid = 0  # Compared at each request, because uWSGI forks without running Python's hooks.
         self._requested_timeout_ms = timeout_ms
@@ -166,13 +171,14 @@ class Session:
         self._xid = 0
         self._waiting: dict[Call, None] = {}  # an ordered set, since a cancelled call is removed from anywhere in it
         self._probe: Call | None = None
-        self._probed_s = self._wake_at_s = 0.0
+        self._probed_s = 0.0
+        self._wake_at_s = 0.0
         self._lost_s = -inf  # when the last connection ended
         self._timer: Latch | None = None
         self._connection_scope: anyio.CancelScope | None = None
         self._ended: Failure | None = None
         self._tasks: list[Task] = []
-        self._listeners: list[Any] = []  # the sending ends of the channels from `states`
+        self._state_channels = StateChannels()
 
     # --- for the client ---------------------------------------------------------------------------
 
@@ -193,7 +199,9 @@ class Session:
         self._loop = loops.current()
         self._servers = ServerList(self._addresses, self._dial, self._rng, self._loop, self.spawn)
         self._log = OutageLog(self._loop.now)
-        self._pid, self.is_started, self._opened_s = os.getpid(), True, self._loop.now()
+        self._pid = os.getpid()
+        self.is_started = True
+        self._opened_s = self._loop.now()
         self.spawn(self._run)
         self.spawn(self._run_timers)
 
@@ -205,7 +213,9 @@ class Session:
     @property
     def failure(self) -> str:
         """Why no server could be reached since the last connection, or else why that connection ended."""
-        return (self.is_started and self.server is None and self._servers.failure_summary()) or self._loss_reason
+        if self.is_started and self.server is None:
+            return self._servers.failure_summary() or self._loss_reason
+        return self._loss_reason
 
     @property
     def is_closed(self) -> bool:
@@ -319,7 +329,8 @@ class Session:
         call = Call(xid, opcode, body, self._loop.latch(), on_reply)
         call.life = life
         self._waiting[call] = None
-        if (connection := self._connection) is not None and connection.idle_sender is not None:
+        connection = self._connection
+        if connection is not None and connection.idle_sender is not None:
             connection.wake_sender()
         if self.server is None and not self.waits:
             call.since_s = self._loop.now()
@@ -341,7 +352,10 @@ class Session:
                 return self.life
             if self._is_closing and self._ended is None:
                 raise SessionLostError("the client is closed")
-            await (self.wait_connected() if is_patient or self.waits else self.wait_connected_in_time())
+            if is_patient or self.waits:
+                await self.wait_connected()
+            else:
+                await self.wait_connected_in_time()
 
     @property
     def is_idle(self) -> bool:
@@ -379,20 +393,7 @@ class Session:
 
     def states(self) -> Any:
         """Return a channel that yields the current state and each later one. It ends after a final state."""
-        # The channel is unbounded, but it gets few items per connection, and reconnects are paced.
-        sender: Any
-        if loops.wants_trio():
-            import trio
-
-            sender, receiver = trio.open_memory_channel[SessionState](inf)
-        else:
-            sender = receiver = Mailbox[SessionState]()  # type: ignore[assignment]
-        sender.send_nowait(self.state)
-        if self._ended is None:
-            self._listeners = [*filter(_has_receiver, self._listeners), sender]
-        else:
-            sender.close()
-        return receiver
+        return self._state_channels.open(self.state, is_final=self._ended is not None)
 
     async def wait_connected(self) -> None:
         """Wait until the session is connected. If it has ended, raise what `request` would."""
@@ -465,9 +466,7 @@ class Session:
             return
         self._ended = failure
         self._end_life(state, failure)
-        for listener in self._listeners:
-            listener.close()
-        self._listeners.clear()
+        self._state_channels.close()
         for task in self._tasks:
             task.cancel()
 
@@ -493,7 +492,8 @@ class Session:
             self._end(SessionState.EXPIRED, failure)
             return
         # Reset the zxid, because the new session may be with an ensemble whose data was wiped.
-        self._former_zxid, self.last_zxid = self.last_zxid or self._former_zxid, 0
+        self._former_zxid = self.last_zxid or self._former_zxid
+        self.last_zxid = 0
         if may_live and self._seen_writable:
             self._abandoned = self._connect_request()
         self._seen_writable = False
@@ -509,7 +509,8 @@ class Session:
 
     def _note_no_server(self) -> None:
         if self.server is not None:
-            self.server, self._lost_s = None, self._loop.now()
+            self.server = None
+            self._lost_s = self._loop.now()
             if not self.waits:
                 self._wake_timers()
 
@@ -538,13 +539,15 @@ class Session:
             for at_s, act in self._timers():
                 if at_s <= loop.now() + _EARLY_S and self.server is server:
                     act()
-            wait_s, self._timer = self._wait_s(), loop.latch()
+            wait_s = self._wait_s()
+            self._timer = loop.latch()
             self._wake_at_s = loop.now() + wait_s
             await loop.wait(self._timer, wait_s)
             self._note_lateness()
 
     def _note_lateness(self) -> None:
-        late_s, self._wake_at_s = self._loop.now() - self._wake_at_s, self._loop.now()
+        late_s = self._loop.now() - self._wake_at_s
+        self._wake_at_s = self._loop.now()
         if self._connection is not None and (self._renews is not None or self._has_ping_thread):
             # Our own stall does not count as the server's silence.
             self._connection.received_s = min(self._connection.received_s + max(late_s, 0), self._loop.now())
@@ -558,7 +561,8 @@ class Session:
             )
 
     def _wait_s(self) -> float:
-        now_s, life = self._loop.now(), self.life
+        now_s = self._loop.now()
+        life = self.life
         times = [at_s for at_s, _ in self._timers()]
         if self._renews is not None and life is not None and life.failure is None:
             times.append(life.deadline.at_s)
@@ -568,11 +572,15 @@ class Session:
 
     def _timers(self) -> list[tuple[float, Callable[[], None]]]:
         """Return the pending timers as (time, action) pairs."""
-        if self.server is None or self.life is None or (connection := self._connection) is None:
+        connection = self._connection
+        if self.server is None or self.life is None or connection is None:
             if self.waits or not self._waiting:
                 return []
-            return [(self._overdue_s(next(iter(self._waiting))), self._fail_overdue)]
-        heartbeat, deadline = Heartbeat.of(self.timeout_ms), self.life.deadline
+            oldest = next(iter(self._waiting))
+            return [(self._overdue_s(oldest), self._fail_overdue)]
+
+        heartbeat = Heartbeat.of(self.timeout_ms)
+        deadline = self.life.deadline
         probe_s = deadline.timeout_s * PROBE
         timers: list[tuple[float, Callable[[], None]]] = [
             (connection.received_s + heartbeat.silence_s_max, lambda: self._disconnect(heartbeat.too_silent()))
@@ -611,7 +619,8 @@ class Session:
 
     async def _run(self) -> None:
         """Keep the session connected until it ends."""
-        failures, now = 0, self._loop.now
+        failures = 0
+        now = self._loop.now
         try:
             while True:
                 wanted, self._next = self._next, None
@@ -653,7 +662,9 @@ class Session:
     async def _use_server(self, server: KnownServer) -> bool:
         """Connect to one server and use it until it is lost. Returns False, and sets `failure`, if that fails."""
         connection: ServerConnection | None = None
-        connections, address, dial = self.connections, server.address, self._servers.dialler_of(server)
+        connections = self.connections
+        address = server.address
+        dial = self._servers.dialler_of(server)
         relay = None
         if self._has_ping_thread:
             from zkstore.client.session.ping_thread import PingThread
@@ -674,6 +685,7 @@ class Session:
                     raise
                 if response.timeout_ms > 0:
                     rest += await sasl_login.log_in_first(connection, self._identities, address.host)
+
                 self.check_deadline()
                 if self._connection_scope.cancel_called or self._ended is not None:
                     return False
@@ -682,6 +694,7 @@ class Session:
                     self._next = server
                     self._expire("has expired", may_live=False)
                     return True
+
                 self._connection_scope.deadline = inf
                 established = self._on_connected(server, response, sent_s)
                 if relay is not None:
@@ -706,13 +719,15 @@ class Session:
 
         A server whose data was wiped or restored would do so forever, and never report that the session has expired.
         """
-        life, seen_zxid = self.life, self.last_zxid
+        life = self.life
+        seen_zxid = self.last_zxid
         if life is None or life.failure is not None or life.time_left_s or not seen_zxid or not self._seen_writable:
             return
         async with aclosing(ServerConnection(await dial(address))) as connection:
             response, _ = await shake_hands(connection, self._connect_request(seen_zxid=0))
-        # Once may be a coincidence: the server may have started serving between the two handshakes.
-        was_behind, self._was_behind = self._was_behind, True
+        # A single refusal may be a coincidence: the server may have started serving between the two handshakes.
+        was_behind = self._was_behind
+        self._was_behind = True
         if life.failure is None and (response.timeout_ms <= 0 or was_behind):
             self._servers.note_connected()
             how = f"is lost: {address} is behind zxid {seen_zxid:#x}, as after its data was wiped or restored"
@@ -745,9 +760,13 @@ class Session:
         return ConnectRequest(0, zxid, self._requested_timeout_ms, known, password, self._read_only)
 
     def _on_connected(self, server: KnownServer, response: ConnectResponse, sent_s: float) -> Connection:
-        life, timeout_s = self.life, response.timeout_ms / 1000
-        self.server, self.timeout_ms, self.session_id = server.address, response.timeout_ms, response.session_id
-        self._is_moving = self._was_behind = False
+        life = self.life
+        timeout_s = response.timeout_ms / 1000
+        self.server = server.address
+        self.timeout_ms = response.timeout_ms
+        self.session_id = response.session_id
+        self._is_moving = False
+        self._was_behind = False
         self.connections += 1
         self.features = None
         self._password = response.password or b""
@@ -755,12 +774,14 @@ class Session:
         unsupported = self._unsupported.setdefault(server, set())
         self._connection = Connection(self.connections, self._loop, unsupported, partial(self._move, server))
         self._probed_s = self._connection.sent_s if self._probe in self._waiting else -inf
+
         if life is not None and life.failure is None and life.session_id == self.session_id:
             life.deadline.on_handshake(sent_s, timeout_s)
         else:
             self.life = SessionLifetime(self.session_id, Deadline(sent_s, timeout_s), self._loop.now)
             if life is not None:  # It is still alive only if a read-only server granted it.
                 life.end(partial(SessionLostError, f"session {hex_text(life.session_id)} was a read-only server's"))
+
         self._log.connected(
             server, self.session_id, is_new=self.life is not life, is_read_only=bool(response.read_only)
         )
@@ -770,7 +791,8 @@ class Session:
 
     async def _run_connection(self, connection: Connection, stream: ServerConnection, frames: list[bytes]) -> None:
         """Send and receive until the connection is lost."""
-        server, is_loop_ending = self.server, False
+        server = self.server
+        is_loop_ending = False
         helpers = [self.spawn(partial(self._send_requests, connection, stream))]
         if self.state is SessionState.CONNECTED_READ_ONLY:
             helpers.append(self.spawn(self._look_for_writable))
@@ -806,17 +828,18 @@ class Session:
         self._move(better, f"{better} accepts writes")
 
     def _move(self, server: KnownServer, why: str) -> None:
-        self._next, self._is_moving = server, True
+        self._next = server
+        self._is_moving = True
         self._disconnect(why)
 
     # --- sending and receiving --------------------------------------------------------------------
 
     async def _send_requests(self, connection: Connection, stream: ServerConnection) -> None:
         try:
-            if self.server and (
-                data := connection.preamble(self._identities, self.watches.set_watches(self.last_zxid))
-            ):
-                await stream.send(data)
+            if self.server:
+                data = connection.preamble(self._identities, self.watches.set_watches(self.last_zxid))
+                if data:
+                    await stream.send(data)
             while True:
                 if self._waiting or connection.backlog or connection.is_ping_due:
                     self.check_deadline()
@@ -833,7 +856,10 @@ class Session:
         """Process frames from the server: watch events, and replies to the oldest requests in flight."""
         self.check_deadline()  # Check first, because no reply may revive a session that is past its deadline.
         now_s = connection.received_s = self._loop.now()
-        sent, answered_sent_s, written_s = connection.sent, None, None
+        sent = connection.sent
+        answered_sent_s = None  # when the newest answered request was sent
+        written_s = None  # when the newest committed write was sent
+
         for frame in frames:
             if self.server is None or self._ended is not None:
                 return
@@ -842,12 +868,13 @@ class Session:
             xid, zxid, code = _REPLY_HEAD.unpack_from(frame)
             body = Reader(frame, _REPLY_HEAD_BYTES)
             if xid == XID_PING:
-                answered_sent_s = connection.pings.pop(0) if connection.pings else answered_sent_s
+                if connection.pings:
+                    answered_sent_s = connection.pings.pop(0)
             elif xid < 0 and xid in (XID_NOTIFICATION, XID_AUTH, XID_SET_WATCHES):
                 self._handle_special_xid(connection, xid, zxid, code, body)
             elif xid == XID_MIRROR:
-                if (follower := self.stream_receivers.get(body.int32())) is not None:
-                    follower.take(zxid, frame[_REPLY_HEAD_BYTES:])
+                if (receiver := self.stream_receivers.get(body.int32())) is not None:
+                    receiver.take(zxid, frame[_REPLY_HEAD_BYTES:])
             elif not sent or sent[0].xid != xid:
                 raise ProtocolError(f"a reply to request {xid}, which is not the next one")
             else:
@@ -863,16 +890,21 @@ class Session:
                 if call.opcode in connection.untried:
                     connection.note_tried(call.opcode, code)
                 call.complete(code, body)
+
         if connection.backlog or (self._waiting and not sent):
             connection.wake_sender()
         if self._former_zxid and self.last_zxid:
-            if self.last_zxid < self._former_zxid and self.state is SessionState.CONNECTED:
-                self._log.went_back(self._former_zxid, self.last_zxid)
-            self._former_zxid = 0
+            self._compare_with_former_zxid()
         if self.life is not None and answered_sent_s is not None:
             self.life.deadline.on_reply(answered_sent_s, now_s)
             if written_s is not None:
                 self.life.deadline.on_commit(written_s, now_s)
+
+    def _compare_with_former_zxid(self) -> None:
+        """Warn if a new session's first zxid is lower than the last zxid of the lost session."""
+        if self.last_zxid < self._former_zxid and self.state is SessionState.CONNECTED:
+            self._log.went_back(self._former_zxid, self.last_zxid)
+        self._former_zxid = 0
 
     def _handle_special_xid(self, connection: Connection, xid: int, zxid: int, code: int, body: Reader) -> None:
         if xid == XID_NOTIFICATION:
@@ -892,12 +924,6 @@ class Session:
         if state is self.state:
             return
         self.state = state
-        for follower in self.stream_receivers.values():
-            follower.lose()
-        self._listeners = list(filter(_has_receiver, self._listeners))
-        for listener in self._listeners:
-            listener.send_nowait(state)
-
-
-def _has_receiver(sender: Any) -> bool:
-    return not sender.closed if isinstance(sender, Mailbox) else bool(sender.statistics().open_receive_channels)
+        for receiver in self.stream_receivers.values():
+            receiver.lose()
+        self._state_channels.send(state)

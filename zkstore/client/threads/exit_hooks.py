@@ -21,7 +21,8 @@ def call_at_exit(function: Callable[[], None]) -> None:
 @cache
 def call_at_exit_of_worker(function: Callable[[], None], _pid: int) -> None:
     """Like `call_at_exit`, for a worker of Celery's prefork pool or of multiprocessing. It registers once per pid."""
-    signals, billiard = sys.modules.get("celery.signals"), sys.modules.get("billiard.process")
+    signals = sys.modules.get("celery.signals")
+    billiard = sys.modules.get("billiard.process")
     # Connect only in the worker, so that this runs after the handlers that the program connected at import.
     if signals is not None and billiard is not None and billiard.current_process().name != "MainProcess":
         signals.worker_process_shutdown.connect(lambda **_: function(), weak=False)

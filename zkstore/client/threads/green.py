@@ -114,18 +114,30 @@ class _EventletHub(Hub):
         return __import__("eventlet.green.threading").green.threading.Event()
 
 
+def _existing_gevent_hub() -> Any:
+    get_hub = getattr(_modules.get("gevent._hub_local"), "get_hub_if_exists", None)
+    return None if get_hub is None else get_hub()
+
+
+def _existing_eventlet_hub() -> Any:
+    thread_local = getattr(_modules.get("eventlet.hubs"), "_threadlocal", None)
+    return getattr(thread_local, "hub", None)
+
+
 def current_hub() -> Hub | None:
     """Return the hub in which the caller must wait, or None if it has no hub or cannot switch greenlets."""
     if "greenlet" not in _modules:
         return None
     kind: type[Hub]
     if _is_patched_by_eventlet("_thread"):
-        kind, hub = _EventletHub, _modules["eventlet.hubs"].get_hub()
+        kind = _EventletHub
+        hub = _modules["eventlet.hubs"].get_hub()
     elif _is_patched_by_gevent("_thread"):
-        kind, hub = _GeventHub, _modules["gevent"].get_hub()
-    elif (hub := getattr(_modules.get("gevent._hub_local"), "get_hub_if_exists", lambda: None)()) is not None:
         kind = _GeventHub
-    elif (hub := getattr(getattr(_modules.get("eventlet.hubs"), "_threadlocal", None), "hub", None)) is not None:
+        hub = _modules["gevent"].get_hub()
+    elif (hub := _existing_gevent_hub()) is not None:
+        kind = _GeventHub
+    elif (hub := _existing_eventlet_hub()) is not None:
         kind = _EventletHub
     else:
         return None

@@ -53,7 +53,11 @@ class _PollSelector(selectors.SelectSelector):
         ready = []
         for fd, found in self._poll.poll(None if timeout is None else math.ceil(max(timeout, 0) * 1000)):
             # An error wakes both the reader and the writer.
-            events = (found & ~self._out and selectors.EVENT_READ) | (found & ~self._in and selectors.EVENT_WRITE)
+            events = 0
+            if found & ~self._out:
+                events |= selectors.EVENT_READ
+            if found & ~self._in:
+                events |= selectors.EVENT_WRITE
             ready.append((self._keys[fd], events & self._keys[fd].events))
         return ready
 

@@ -138,12 +138,16 @@ class ContextWrapper(BlockingWrapper[A]):
         return wrapper
 
     def _note_failure(self, value: Any, error: BaseException) -> None:
-        """A hook for the `error` of the body that got `value`. The loop's task itself only sees a cancellation."""
+        """A hook that is called if the body of a block raises `error`. `value` is what entering the block returned.
+
+        The task that holds the block open in the loop sees only a cancellation.
+        """
 
     def __exit__(self, kind: type[BaseException] | None, error: object = None, *_: object) -> None:
         # Several blocks may be open. A `with` ends in the frame that began it, but a generator's frame may have moved
         # to another thread. An ExitStack ends in another frame, and perhaps in another thread too.
-        frame, thread = sys._getframe(1), threading.get_ident()
+        frame = sys._getframe(1)
+        thread = threading.get_ident()
         entry = max(self._entries[::-1], key=lambda each: (each.frame is frame, each.thread == thread), default=None)
         if entry is None:
             raise RuntimeError(f"{self!r} was exited without being entered")
@@ -189,7 +193,8 @@ class OpenableWrapper(BlockingWrapper[A]):
         except BaseException:  # such as Ctrl-C
             block.give_up()
             raise
-        self._block, block.unattended = block, repr(self)
+        block.unattended = repr(self)
+        self._block = block
         return self
 
     def close(self) -> None:
@@ -203,7 +208,8 @@ class OpenableWrapper(BlockingWrapper[A]):
         self._leave(is_failed=kind is not None)
 
     def _leave(self, *, is_failed: bool) -> None:
-        if (block := self._block) is None or block.is_leaving:
+        block = self._block
+        if block is None or block.is_leaving:
             return
         if self._loop_thread.is_inherited:
             block.is_leaving = True
@@ -216,7 +222,8 @@ class OpenableWrapper(BlockingWrapper[A]):
             raise
 
     def _new_block(self) -> OpenBlock[Any]:
-        client, manager = self._loop_thread.client, cast("AbstractAsyncContextManager[A]", self._object)
+        client = self._loop_thread.client
+        manager = cast("AbstractAsyncContextManager[A]", self._object)
 
         @asynccontextmanager
         async def once_connected() -> AsyncIterator[None]:
@@ -229,7 +236,8 @@ class OpenableWrapper(BlockingWrapper[A]):
 
     def _wait_while_connectable(self, block: OpenBlock[Any]) -> None:
         """Wait for a block while the client is connected or has just begun to connect. Raises if entering fails."""
-        client, limit = self._loop_thread.client, deadline_in(None)
+        client = self._loop_thread.client
+        limit = deadline_in(None)
         timeout_s = client._connect_timeout_ms / 1000 if client._session.waits else FIRST_CONNECTION_S
         while not block.settled.is_set:
             now_s = clock_s()
@@ -302,6 +310,7 @@ class LiveWrapper(OpenableWrapper[A]):
         return self._object
 
     def _shows_fallback(self) -> bool:
+        """Wait for the first copy while a server may still deliver it. Return whether there is no copy yet."""
         if (block := self._waiting_block()) is None:
             return False
         if not self._loop_thread.is_own_thread:
