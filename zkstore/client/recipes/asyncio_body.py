@@ -6,9 +6,10 @@ told from a slow clean-up, so a body that is still open after a grace period is 
 A lost session ends all of a task's locks. Nested bodies therefore share one cancellation, which propagates to the
 outermost cancelled body.
 
-Unlike asyncio's own cancellation, a body's respects anyio's shields. asyncio would pass a cancellation from a task to
-the tasks that it waits for, straight through their shields. So a task in a shield is cancelled after that shield, a
-task that waits for such a task is cancelled when its wait ends, and all others are cancelled at once.
+Unlike asyncio's own cancellation, the cancellation of a body respects anyio's shields. asyncio would pass a
+cancellation from a task to the tasks that it waits for, straight through their shields. So a task in a shield is
+cancelled after that shield, a task that waits for such a task is cancelled when its wait ends, and all other tasks are
+cancelled at once.
 """
 
 from __future__ import annotations
@@ -95,8 +96,13 @@ class AsyncioBody:
             self._interrupt()
 
     def note_error(self) -> None:
-        """Record a raised error. The first replaces the cancellation; a second shows that the body has caught it."""
-        if (task := self._task) is None or not _is_current(task) or self._cancels:
+        """Record that the body is about to get an error for its loss.
+
+        The first such error ends the body in place of a cancellation. A second one shows that the body has caught the
+        first, so the body is then cancelled.
+        """
+        task = self._task
+        if task is None or not _is_current(task) or self._cancels:
             return
         self._errors += 1
         for body in self._self_and_nested(task):
@@ -120,7 +126,8 @@ class AsyncioBody:
         return bodies[bodies.index(self) :]
 
     def _interrupt(self) -> None:
-        if (task := self._task) is None or task.done():
+        task = self._task
+        if task is None or task.done():
             return
         if self._timer is None:
             self._start_grace(task.get_loop())

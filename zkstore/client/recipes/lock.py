@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Hasha
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from functools import partial, wraps
 from types import TracebackType
-from typing import Any, Final, Literal, ParamSpec, TypeVar, cast, get_args, overload
+from typing import Any, Final, Literal, NamedTuple, ParamSpec, TypeVar, cast, get_args, overload
 from weakref import WeakKeyDictionary
 
 import anyio
@@ -28,8 +28,6 @@ from zkstore.model.acl import OPEN_ACL, Acl
 T = TypeVar("T")
 P = ParamSpec("P")
 
-_Turns = list[tuple[Hashable, AbstractAsyncContextManager[Held]]]
-"""Open acquisitions, each with the task that began it."""
 
 _NAME_BYTES_MAX: Final = 65_536
 _LEASES_MAX: Final = 10**100 - 1
@@ -47,6 +45,13 @@ _losses: Final[WeakKeyDictionary[RecipeClient, dict[str, bool]]] = WeakKeyDictio
 _LOSSES_MAX: Final = 1000
 
 _log = logging.getLogger(__name__)
+
+
+class _OpenTurn(NamedTuple):
+    """An acquisition that is not released yet, and the task that began it."""
+
+    task: Hashable
+    turn: AbstractAsyncContextManager[Held]
 
 
 class Lock(AsyncOnly, RecipeBase):
@@ -92,8 +97,8 @@ class Lock(AsyncOnly, RecipeBase):
         self._data = _data_of(name)
         self._naming = naming
         self._cleanup = cleanup
-        self._blocks: _Turns = []
-        self._acquired: _Turns = []
+        self._blocks: list[_OpenTurn] = []
+        self._acquired: list[_OpenTurn] = []
 
     async def contenders(self) -> list[Contender]:
         """List the holders and the waiters, in order.
@@ -180,19 +185,26 @@ class Lock(AsyncOnly, RecipeBase):
         arguments.check_wait_ms(timeout_ms)
         if not blocking and timeout_ms:
             raise ConfigError("blocking=False tries once; give it or timeout_ms, not both")
-        return 0 if not blocking else self.timeout_ms if timeout_ms is None else timeout_ms
+        if not blocking:
+            return 0
+        return self.timeout_ms if timeout_ms is None else timeout_ms
 
-    async def _enter(self, turns: _Turns, make: Callable[[Hashable], AbstractAsyncContextManager[Held]]) -> Held:
+    async def _enter(
+        self, turns: list[_OpenTurn], make: Callable[[Hashable], AbstractAsyncContextManager[Held]]
+    ) -> Held:
         task = _current_task()
         turn = make(task)
         held = await turn.__aenter__()
-        turns.append((task, turn))
+        turns.append(_OpenTurn(task, turn))
         return held
 
-    def _pop_turn(self, turns: _Turns) -> AbstractAsyncContextManager[Held]:
-        """Remove and return the current task's latest acquisition. A notebook cell or fixture may end another's."""
+    def _pop_turn(self, turns: list[_OpenTurn]) -> AbstractAsyncContextManager[Held]:
+        """Remove and return the current task's latest acquisition, or else the only acquisition that there is.
+
+        A notebook cell or a fixture may release a lock that another task has acquired.
+        """
         task = _current_task()
-        own = [entry for entry in turns if entry[0] is task]
+        own = [entry for entry in turns if entry.task is task]
         if not turns:
             raise self._not_acquired()
         if not own and len(turns) > 1:
@@ -202,7 +214,7 @@ class Lock(AsyncOnly, RecipeBase):
             )
         entry = (own or turns)[-1]
         turns.remove(entry)
-        return entry[1]
+        return entry.turn
 
     def _not_acquired(self) -> RuntimeError:
         return RuntimeError(f"{self.path} was not acquired by this object; call release() once after each acquire()")
@@ -273,6 +285,7 @@ class Lock(AsyncOnly, RecipeBase):
                     raise
                 if claim.held is not None and not claim.held.is_lost:
                     return claim, claim.held
+
                 await self._withdraw(claim)
                 if claim.error is not None:
                     raise claim.error
@@ -394,7 +407,8 @@ def _current_task() -> Hashable:
 
 def is_loss_error(error: Exception) -> bool:
     if isinstance(error, ExceptionGroup):
-        return error.split(_LOSS_ERRORS)[1] is None
+        _, other_errors = error.split(_LOSS_ERRORS)
+        return other_errors is None
     return isinstance(error, _LOSS_ERRORS)
 
 

@@ -53,7 +53,7 @@ def rebalanced(owners: Sequence[int | None], members: Sequence[int]) -> list[int
     had = Counter(owners)
     share, extra = divmod(len(owners), len(members))
     ranked = sorted(members, key=lambda member: (-had[member], member))
-    capacity = {member: share + (rank < extra) for rank, member in enumerate(ranked)}
+    capacity = {member: share + 1 if rank < extra else share for rank, member in enumerate(ranked)}
     kept: dict[int, int] = {}
     for at, owner in enumerate(owners):
         if owner is not None and capacity.get(owner):
@@ -102,7 +102,8 @@ class Partitioner(RecipeBase):
         self.partitions = tuple(sorted(given, key=lambda each: (len(str(each)), str(each))))
         self.name = name
         self._digest = hashlib.sha256(json.dumps(list(map(str, self.partitions))).encode()).hexdigest()[:16]
-        self._members, self._plan = child_of(path, "members"), child_of(path, "plan")
+        self._members = child_of(path, "members")
+        self._plan = child_of(path, "plan")
         self._data = self._election(self.partitions[0])._data
 
     def _election(self, partition: str | int) -> Election:
@@ -179,7 +180,7 @@ class Partitioner(RecipeBase):
     ) -> None:
         """Keep the plan up to date, and follow it. Returns if somebody deletes this member's znode."""
         await znode.create()
-        # A lock would create it as a parent that anybody may add to.
+        # Create `locks` with the recipe's ACL. A lock would create it as a mere parent, to which anybody may add.
         await self._ensure(lease.client, child_of(self.path, "locks"))
         while True:
             # Read the plan first, so that the member list is never older than the one that the plan was made for.
@@ -189,17 +190,20 @@ class Partitioner(RecipeBase):
             if znode.name not in names:
                 return
             numbers = oldest_first(names, _MEMBER)
-            if next(iter(numbers))[_DIGEST] != self._digest:
+            oldest = next(iter(numbers))
+            if oldest[_DIGEST] != self._digest:
                 raise ConfigError(
                     f"the members of {self.path} share other partitions than you gave; "
                     "all must agree, and can change them only while there are no members"
                 )
-            owners = self._owners_in(plan[0])
+
+            plan_data, plan_stat = plan
+            owners = self._owners_in(plan_data)
             due = rebalanced(owners, [number for name, number in numbers.items() if name[_DIGEST] == self._digest])
             if due != owners:
                 data = json.dumps(due, separators=(",", ":")).encode()
                 with suppress(BadVersionError, NoNodeError):
-                    await retry(partial(lease.client.set, self._plan, data, version=plan[1].version))
+                    await retry(partial(lease.client.set, self._plan, data, version=plan_stat.version))
             else:
                 number = numbers[znode.name]
                 own = {each for each, owner in zip(self.partitions, due, strict=True) if owner == number}

@@ -69,7 +69,7 @@ class DeadItem(_IdAndData):
     """
 
     error: str = ""
-    _czxid = 0  # of its znode and its error's, if `dead()` has read it
+    _czxid = 0  # the czxid of the item's znode and of its error's znode, if `dead()` has read them
 
     def __new__(cls, id: str, data: bytes, error: str = "") -> Self:
         item = super().__new__(cls, id, data)
@@ -80,13 +80,17 @@ class DeadItem(_IdAndData):
         return f"DeadItem(id={self.id!r}, data={self.data!r}, error={self.error!r})"
 
     async def _is_at(self, ops: Operations, path: str) -> bool:
-        """Return False if the znode is known to be gone or a namesake, since a recreated queue reuses its names."""
-        return not self._czxid or ((stat := await ops.exists(path)) is not None and stat.czxid == self._czxid)
+        """Return False if the znode is known to be gone or to be another item's. A recreated queue reuses names."""
+        if not self._czxid:
+            return True
+        stat = await ops.exists(path)
+        return stat is not None and stat.czxid == self._czxid
 
     async def _delete(self, folder: str, ops: Operations) -> None:
         async def attempt() -> None:
             await ops.sync()
-            if await self._is_at(ops, path := child_of(folder, self.id)):
+            path = child_of(folder, self.id)
+            if await self._is_at(ops, path):
                 await ops.delete(path)
 
         with suppress(NoNodeError):
@@ -130,7 +134,8 @@ class QueueItem(Held):
             _check_delay("delay_ms", delay_ms)
         if self._is_released and not self.is_lost:
             raise RuntimeError(f"the block of {self.id} has ended; call requeue() inside it")
-        self._is_requeued, self._requeue_ms = True, delay_ms
+        self._is_requeued = True
+        self._requeue_ms = delay_ms
 
     def _fail(self, error: BaseException) -> None:
         """Record the exception that ended the body. It is thread-safe."""
@@ -207,7 +212,8 @@ class Queue(QueueBase):
                 transaction.delete(instead_of)
             transaction.create(prefix, data, acl=self._acl, sequential=True)
 
-        items, prefix = self._queue_paths.items, child_of(self._queue_paths.items, "item-")
+        items = self._queue_paths.items
+        prefix = child_of(items, "item-")
         commit = partial(marker.commit, fill, items, lambda stat: stat and stat.pzxid > max(stat.czxid, marker.czxid))
         try:
             await commit()
@@ -301,12 +307,15 @@ class Queue(QueueBase):
 
         async def read(ops: Operations) -> list[DeadItem]:
             await retry(ops.sync)
-            # Read these first, so that the item of each error is in the next listing.
+            # Read the errors first, so that the listing of the dead items has the item of each error.
             errors = await read_children_or_empty(ops, folders.errors, items_among)
-            items, found = await read_children_or_empty(ops, folders.dead, items_among), []
+            items = await read_children_or_empty(ops, folders.dead, items_among)
             orphans = errors.keys() - items.keys()  # Somebody has deleted the item, but not its error.
             if {stat.czxid for _, stat in items.values()} - {stat.czxid for _, stat in errors.values()}:
-                errors |= await read_children_or_empty(ops, folders.errors, items_among)  # It may have died since.
+                # An item may have used up its tries between the two reads.
+                errors |= await read_children_or_empty(ops, folders.errors, items_among)
+
+            found = []
             for name, (data, stat) in items.items():
                 text, error_stat = errors.get(name, (b"", stat))
                 error = (text or b"").decode(errors="replace") if error_stat.czxid == stat.czxid else ""
@@ -333,11 +342,13 @@ class Queue(QueueBase):
         """
 
         async def move(marker: CommitMarker) -> None:
-            if not await retry(partial(dead._is_at, marker.ops, path)):  # From now on, the marker guards the queue.
+            # One check is enough: if somebody deletes the queue later, the marker goes with it, and the commit fails.
+            if not await retry(partial(dead._is_at, marker.ops, path)):
                 raise NoNodeError(path)
             await self._append(dead.data, path, marker)
 
-        path, errors = child_of(self._queue_paths.dead, _checked(dead).id), self._queue_paths.errors
+        path = child_of(self._queue_paths.dead, _checked(dead).id)
+        errors = self._queue_paths.errors
         await self._write_once(self.path, move)
         await clean_up(self._client, partial(in_any_session, self._client, partial(dead._delete, errors)))
 
@@ -416,7 +427,8 @@ class _TakeAttempt:
 
         item.check()
         self._body_over.set()
-        # If somebody deletes the claim, another consumer may finish the item, but not with this one's writes.
+        # If somebody deletes the claim, another consumer may finish the item. So a missing item does not prove that our
+        # uncommitted writes were made, and the claim has to stay as evidence.
         kept_with = self._search.claim_data if item._uncommitted else None
         marker = CommitMarker(self._ops, item.znode, item.fence, kept_with=kept_with)
         path = child_of(self._queue_paths.items, item.id)
@@ -444,7 +456,10 @@ class _TakeAttempt:
             await clean_up(self._queue._client, self._give_back)
 
     async def _give_back(self) -> None:
-        queue, search, item, found = self._queue, self._search, self._item, self._search.found
+        queue = self._queue
+        search = self._search
+        item = self._item
+        found = search.found
         if item is None:
             try:
                 if found is None or await search.send_claim() is None:
@@ -461,7 +476,8 @@ class _TakeAttempt:
             elif queue._is_used_up(item.tries):
                 await search.move_to_dead(found, found.stat.version + 1, _text_of(item._failure))
             elif isinstance(item._failure, Exception):
-                delay_ms, text = queue._delay_ms_after(item.tries), _text_of(item._failure)
+                delay_ms = queue._delay_ms_after(item.tries)
+                text = _text_of(item._failure)
                 _log.info(
                     "try %d of %s of the queue %s failed, and it waits %.0f ms: %s",
                     item.tries,
@@ -478,13 +494,16 @@ class _TakeAttempt:
 
     async def _return(self, found: FreeItem, delay_ms: float, *, is_try: bool) -> None:
         """End the claim and return the item to the queue, unless the claim is lost already."""
-        folders, acl, cursor = self._queue_paths, self._queue._acl, self._search.cursor
+        folders = self._queue_paths
+        acl = self._queue._acl
+        cursor = self._search.cursor
         transaction = self._ops.transaction().delete(child_of(folders.claims, found.claim))
         delay = child_of(folders.delays, delay_name(found, now_ms(), delay_ms))
         if delay_ms:
             transaction.create(delay, acl=acl)
         if not is_try:
-            path, unseen = child_of(folders.items, found.name), f"unseen-{found.stat.version + 1}"
+            path = child_of(folders.items, found.name)
+            unseen = f"unseen-{found.stat.version + 1}"
             # Merge the markers, or an item that is requeued for days would outgrow a transaction.
             if len(found.unseen) >= _UNSEEN_MAX:
                 unseen += f".{found.unseen_count + 1}"

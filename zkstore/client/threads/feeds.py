@@ -92,8 +92,11 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             raise TypeError(f"a blocking client's watch is a BlockingWatch() or BlockingWatch(callback), not {watch!r}")
         # The parent's thread may have been in the callback at the fork.
         if watch._loop is not None and watch._loop.is_inherited:
-            watch._events, watch._arrival = deque(), ThreadNotifier()
-        watch._loop, watch._reference, watch._calls = loop, loop.reference(), loop.callbacks
+            watch._events = deque()
+            watch._arrival = ThreadNotifier()
+        watch._loop = loop
+        watch._reference = loop.reference()
+        watch._calls = loop.callbacks
         loop.watches.add(watch)
 
     def receive(self, timeout_ms: float | None = None) -> WatchEvent:
@@ -103,7 +106,8 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             self._loop.check_process()
         deadline = deadline_in(timeout_ms)
         while True:
-            arrival, is_closed = self._arrival.next, self.closed
+            arrival = self._arrival.next
+            is_closed = self.closed
             with suppress(IndexError):
                 return self._events.popleft()
             if is_closed:
@@ -112,7 +116,8 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
                 raise TimeoutError(_TIMED_OUT)
 
     def close(self) -> None:
-        self.closed, self._reference = True, None
+        self.closed = True
+        self._reference = None
         self._arrival.notify()
 
     def put(self, event: WatchEvent) -> None:
@@ -160,7 +165,11 @@ class BlockingIterator(BlockingFeed[T]):
             self._taking.release()
 
     async def _next_items(self) -> list[T]:
-        return [await anext(self._items), *getattr(self._items, "_take_ready", tuple)()]
+        """Wait for an item. Also take those that are ready behind it, if the iterator offers that."""
+        items = [await anext(self._items)]
+        if hasattr(self._items, "_take_ready"):
+            items += self._items._take_ready()
+        return items
 
     def _take(self, deadline: float | None) -> T:
         if self._taken and not self._is_closed:
@@ -177,8 +186,8 @@ class BlockingIterator(BlockingFeed[T]):
         if not job.done.wait(deadline):
             # Let the loop run briefly, so that a timeout of 0 finds an item that is ready.
             with time_limit(CLEAN_UP_S_MAX * 1000):
-                self._loop.run_sync(bool)
-                self._loop.run_sync(bool)
+                self._loop.run_sync(lambda: None)
+                self._loop.run_sync(lambda: None)
             if not job.done.is_set:
                 raise TimeoutError(_TIMED_OUT)
         self._next = None
@@ -212,7 +221,9 @@ class BlockingIterator(BlockingFeed[T]):
         It takes turns with the client's other callbacks, but those of `states()` have a thread of their own. The
         callback may use the client, and its errors are logged. A second callback needs a second iterator.
         """
-        loop, earlier, room = self._loop, self._next, asyncio.Semaphore(_AHEAD_MAX)
+        loop = self._loop
+        earlier = self._next
+        room = asyncio.Semaphore(_AHEAD_MAX)
         loop.check_process()
         check_callback(callback)
         calls = loop.state_callbacks if isinstance(self._items, Mailbox) else loop.callbacks

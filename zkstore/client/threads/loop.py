@@ -96,7 +96,7 @@ class LoopJob(Generic[T]):
 
 
 class KeepAlive:
-    """A token held by everything that may still need a client. The client closes when it is garbage-collected."""
+    """A token held by everything that may still need a client. The client closes once the token is collected."""
 
 
 class LoopThread:
@@ -107,7 +107,8 @@ class LoopThread:
         watches: the watches to fail if the thread dies.
         followers: the callbacks of `on_each` that still receive items.
         callbacks: runs the callbacks of watches and changes.
-        state_callbacks: runs those of `states`, since the others may be in a call that waits for a connection.
+        state_callbacks: runs the callbacks of `states`. They have a queue of their own, because another callback may
+            be waiting for a connection.
         opened_at_s: the `clock_s` time at which it began to connect.
     """
 
@@ -116,7 +117,8 @@ class LoopThread:
         self.end = _CLOSED
         self.watches: weakref.WeakSet[EventReceiver] = weakref.WeakSet()
         self.followers: list[Callable[..., object]] = []
-        self.callbacks, self.state_callbacks = CallbackQueue(), CallbackQueue()
+        self.callbacks = CallbackQueue()
+        self.state_callbacks = CallbackQueue()
         self.opened_at_s = 0.0
         self._pid = 0  # set while the thread runs
         self._loop: PrivateLoop | None = None
@@ -155,7 +157,9 @@ class LoopThread:
         if self._root is not None:
             raise RuntimeError("this client was opened before; call connect_blocking() again for a new session")
         self._root = OpenBlock(self, manager, keeps_client=False)
-        self._loop, self._pid, self.opened_at_s = PrivateLoop(), os.getpid(), clock_s()
+        self._loop = PrivateLoop()
+        self._pid = os.getpid()
+        self.opened_at_s = clock_s()
         exit_hooks.call_at_exit_of_worker(_close_all, self._pid)
         _running.add(self)
         try:
@@ -191,7 +195,8 @@ class LoopThread:
             self._root.ask_to_leave(is_failed=False)
 
     def _run(self) -> None:
-        loop, root = self._loop, self._root
+        loop = self._loop
+        root = self._root
         assert loop is not None and root is not None
         try:
             with asyncio.Runner(loop_factory=lambda: loop) as runner:
@@ -209,7 +214,8 @@ class LoopThread:
             self._finish()
 
     def _finish(self) -> None:
-        self._is_ended, self._pid = True, 0
+        self._is_ended = True
+        self._pid = 0
         for job in list(self._jobs):
             job.reject(self.end)
         self.begin_jobs()
@@ -223,7 +229,7 @@ class LoopThread:
         self._is_ended = True
         self.begin_jobs()
         if tasks := [job.task for job in self._jobs if job.task is not None]:
-            # The end of the session fails most of them, each with its own error. The runner cancels the others.
+            # The end of the session fails most jobs, each with its own error. The runner cancels the others.
             await asyncio.wait(tasks, timeout=0.1)
 
     # --- work -------------------------------------------------------------------------------------
@@ -241,7 +247,9 @@ class LoopThread:
         self.check_process()
         if self._loop is not None and not self._is_ended and not self.is_own_thread:
             deadline = deadline_in(None)
-            job = self._run_job(LoopJob(in_loop), deadline and max(deadline, clock_s() + _LOCAL_CALL_S_MIN))
+            if deadline:
+                deadline = max(deadline, clock_s() + _LOCAL_CALL_S_MIN)
+            job = self._run_job(LoopJob(in_loop), deadline)
             if job.task is not None:
                 return job.result()
         try:
@@ -330,13 +338,14 @@ class OpenBlock(Generic[T]):
     Attributes:
         settled: set once the block is entered, or never will be.
         body_over: set once the block's body has ended, also if the manager cancelled it, as a lost lock does.
-        unattended: its name for the log. It is set once no thread waits to learn that entering has failed.
+        unattended: the block's name, once no thread waits for it to be entered. A failure to enter is then logged.
     """
 
     def __init__(self, loop: LoopThread, manager: AbstractAsyncContextManager[T], *, keeps_client: bool = True) -> None:
         """With `keeps_client`, this block keeps the client open even if the program has dropped both."""
         self.loop = loop
-        self.is_entered = self.is_leaving = False
+        self.is_entered = False
+        self.is_leaving = False
         self.unattended = ""
         self.settled = ThreadLatch()
         self.body_over = ThreadLatch()
@@ -354,7 +363,7 @@ class OpenBlock(Generic[T]):
         self.loop.start(self._job)
 
     def enter(self, deadline: float | None) -> T:
-        """Wait until the block is entered. If this raises, the caller must call `release_overdue`."""
+        """Wait until the block is entered. If this raises, the caller must call `give_up`."""
         self.begin()
         if not self.settled.wait(deadline):
             raise TimeoutError("the time limit passed while waiting")

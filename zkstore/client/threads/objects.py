@@ -70,6 +70,7 @@ _RETURNS_BEFORE_IT_RUNS: Final = (inspect.iscoroutinefunction, inspect.isgenerat
 log = logging.getLogger("zkstore.client")
 
 _owner: ContextVar[tuple[int, object] | None] = ContextVar("owner", default=None)
+"""The current context's identity as a lock's owner: the id of its thread, and a unique object."""
 
 
 class BlockingTransaction(BlockingWrapper[Transaction]):
@@ -261,7 +262,8 @@ def _current_owner() -> object:
         return thread
     owner = _owner.get()
     if owner is None or owner[0] != thread:
-        _owner.set(owner := (thread, object()))
+        owner = (thread, object())
+        _owner.set(owner)
     return owner
 
 
@@ -321,7 +323,8 @@ class BlockingMirror(LiveWrapper[Mirror], LiveMapping[Znode]):
             return read(self._fallback)
         mirror = self._object
         edits = mirror._copy.edits
-        if mirror._copy.zxid >= 0 and not edits % 2:
+        is_being_edited = edits % 2 == 1
+        if mirror._copy.zxid >= 0 and not is_being_edited:
             value = read(mirror._znodes)
             if mirror._copy.edits == edits:
                 return value
@@ -380,10 +383,12 @@ class BlockingMembers(LiveWrapper[Members[T]], LiveMapping[T]):
         """Return the members. The loop's thread computes them once after each change."""
         if self._shows_fallback():
             return self._fallback
-        mirror, known = self._object._mirror, self._known
-        if known[0] != mirror._change_count:
-            known = self._known = self._loop_thread.run_sync(lambda: (mirror._change_count, self._content()))
-        return known[1]
+        mirror = self._object._mirror
+        change_count, members = self._known
+        if change_count != mirror._change_count:
+            change_count, members = self._loop_thread.run_sync(lambda: (mirror._change_count, self._content()))
+            self._known = change_count, members
+        return members
 
     def __getitem__(self, name: str) -> T:
         return self._now()[name]
@@ -537,7 +542,8 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
         check_callback(function)
 
         async def work(partition: str | int, held: Held) -> None:
-            over, ended = ThreadLatch(), asyncio.Event()
+            over = ThreadLatch()
+            ended = asyncio.Event()
             errors: list[Exception] = []
 
             def call() -> None:
@@ -609,14 +615,15 @@ class BlockingClient(BlockingWrapper[Client]):
         self._loop_thread.close()
 
     def _recreated(self) -> Self:
-        parents = self._object._session
-        wrapper = self._made_by(partial(self._connect, auth=list(parents._identities), wait=False))
+        parent_session = self._object._session
+        wrapper = self._made_by(partial(self._connect, auth=list(parent_session._identities), wait=False))
         if self._loop_thread.is_closing:
             wrapper._loop_thread.open(_closed(wrapper._object), None)
             wrapper._loop_thread.close()
         else:
             wrapper._loop_thread.open(wrapper._object, None)
-            wrapper._object._session.waits, wrapper._is_opened_by_fork = parents.waits, True
+            wrapper._object._session.waits = parent_session.waits
+            wrapper._is_opened_by_fork = True
             for callback in self._loop_thread.followers:
                 log.warning("the callback %r stays with the parent process; call on_each again after a fork", callback)
         return wrapper

@@ -103,8 +103,8 @@ class ThreadNotifier:
         self.next = ThreadLatch()
 
     def notify(self) -> None:
-        rung, self.next = self.next, ThreadLatch()
-        rung.set()
+        current, self.next = self.next, ThreadLatch()
+        current.set()
 
 
 class Mutex:
