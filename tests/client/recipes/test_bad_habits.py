@@ -264,7 +264,7 @@ def test_a_shield_holds_in_any_task_that_the_body_awaits(outer: Callable, inner:
     assert done == [10, 10, 10]
 
 
-@pytest.mark.parametrize("wrap", WRAPS)
+@pytest.mark.parametrize("wrap", [grouped, gathered, as_a_task, lambda work: limited(asyncio.create_task(work))])
 def test_a_loop_of_shielded_tasks_stops_after_the_current_one(wrap: Callable) -> None:
     async def work() -> None:
         for _ in range(5):
