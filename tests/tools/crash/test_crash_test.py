@@ -98,9 +98,14 @@ def test_only_a_standalone_server_may_purge_its_history(
 def test_a_saved_case_is_replayed(play: Callable[..., list[NemesisCase]], tmp_path: Path) -> None:
     cases = play()
     path = tmp_path / "case.json"
-    write_case(path, NemesisOutcome(NemesisCase(3, 1, plan=(Kill(10, 1, 0),)), ("kill",), findings=["it was wrong"]))
+    write_case(
+        path,
+        NemesisOutcome(
+            NemesisCase(3, 1, plan=(Kill(at_ms=10, server=1, down_ms=0),)), ("kill",), findings=["it was wrong"]
+        ),
+    )
     assert crash_test.main(["--replay", str(path)]) == 0
-    assert cases[0].plan == (Kill(10, 1, 0),)
+    assert cases[0].plan == (Kill(at_ms=10, server=1, down_ms=0),)
 
 
 @pytest.mark.parametrize(

@@ -32,7 +32,7 @@ def greedy_case() -> Case:
         keeper_users=0,
         clients=3,
         greedy_clients=3,
-        faults=(fx.Crash(2_000, 3, 100, 500, False),),
+        faults=(fx.Crash(at_ms=2_000, server=3, down_ms=100, part_permille=500, is_power=False),),
         calm_ms=3_000,
     )
 

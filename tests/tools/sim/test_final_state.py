@@ -11,7 +11,10 @@ from tools.harness.plans.typical import typical
 from tools.sim.world.world import World
 
 
-@pytest.mark.parametrize("fault", [DiskStall(0, 1, 600_000), DiskSlow(0, 1, 600_000, 1_000_000)])
+@pytest.mark.parametrize(
+    "fault",
+    [DiskStall(at_ms=0, server=1, for_ms=600_000), DiskSlow(at_ms=0, server=1, for_ms=600_000, factor=1_000_000)],
+)
 def test_healing_ends_a_write_that_hangs(fault: Fault) -> None:
     case = typical(plan.make(0), Random(0))
     world = World(replace(case, clients=0, asks=(), tick_ms=200, calm_ms=2_000, faults=(fault,)))

@@ -147,11 +147,11 @@ def test_a_case_that_was_stored_runs_as_before() -> None:
 def test_a_standalone_server_serves_through_crashes_and_a_full_disk() -> None:
     planned = planning.make(1, 3, is_bare=True)
     plan = (
-        fx.DiskFull(1_000, 1, 500),
-        fx.Crash(2_000, 1, 100, 500, True),
-        fx.TakeCheckpoint(2_500, 1, 0),
-        fx.CrashAt(3_000, 1, "Append", 3, fx.AFTER, 200),
-        fx.DiskFails(4_000, 1, 300),
+        fx.DiskFull(at_ms=1_000, server=1, for_ms=500),
+        fx.Crash(at_ms=2_000, server=1, down_ms=100, part_permille=500, is_power=True),
+        fx.TakeCheckpoint(at_ms=2_500, server=1, kept=0),
+        fx.CrashAt(at_ms=3_000, server=1, effect="Append", nth=3, moment=fx.AFTER, down_ms=200),
+        fx.DiskFails(at_ms=4_000, server=1, for_ms=300),
     )
     alone = replace(planned, voters=(1,), observers=(), spares=(), drifts_ppm=(0,), faults=plan)
     outcome = simulation.run(alone)
@@ -163,15 +163,22 @@ def test_a_standalone_server_serves_through_crashes_and_a_full_disk() -> None:
 
 def test_a_sole_voter_with_a_full_disk_loses_no_visible_write() -> None:
     planned = replace(planning.make(1, 3), is_grouped=False, weights=(), older=(), go_over_ms=0, calm_ms=6_000)
-    full = tuple(fx.DiskFull(at_ms, 1, 300) for at_ms in range(1_000, 5_500, 700))
+    full = tuple(fx.DiskFull(at_ms=at_ms, server=1, for_ms=300) for at_ms in range(1_000, 5_500, 700))
     alone = replace(planned, voters=(1,), observers=(), spares=(), drifts_ppm=(0,), faults=full, epoch_counter_max=40)
     outcome = simulation.run(alone)
     assert outcome.violations == () and outcome.faults["disk Adopt"] > 1
-    changes = (fx.Reconfigure(1_100, 3, "voter"), fx.Reconfigure(3_900, 3, "leave"))
+    changes = (fx.Reconfigure(at_ms=1_100, server=3, role="voter"), fx.Reconfigure(at_ms=3_900, server=3, role="leave"))
     watched = replace(planned, voters=(1,), observers=(2,), spares=(3,), drifts_ppm=(0, 0, 0), faults=(*full, *changes))
     outcome = simulation.run(watched)
     assert outcome.violations == () and outcome.checks["I3"] > 20
-    started = replace(watched, faults=(fx.Crash(1_000, 1, 100, 300, True), fx.DiskFull(1_150, 1, 800)), calm_ms=1_000)
+    started = replace(
+        watched,
+        faults=(
+            fx.Crash(at_ms=1_000, server=1, down_ms=100, part_permille=300, is_power=True),
+            fx.DiskFull(at_ms=1_150, server=1, for_ms=800),
+        ),
+        calm_ms=1_000,
+    )
     outcome = simulation.run(started)
     assert outcome.violations == () and outcome.faults["disk Promise"] > 0
 
@@ -180,7 +187,7 @@ def test_a_follower_that_rejoins_its_leader_may_ask_for_a_waiting_clients_sessio
     deaf = fx.Mute(at_ms=120, for_ms=900, server=1, hears=False)
     case = replace(
         planning.make(500_020),
-        faults=(deaf, fx.Reset(400, 1)),
+        faults=(deaf, fx.Reset(at_ms=400, server=1)),
         voters=(1, 2, 3, 4, 7),
         drifts_ppm=(-749, 0, 0, 0, -5337),
         calm_ms=410,
@@ -202,11 +209,14 @@ def test_groups_of_equal_weight_elect_and_commit() -> None:
 
 def test_a_wiped_disk_loses_nothing_while_a_quorum_has_the_data() -> None:
     planned = replace(planning.make(3, 3, is_bare=True), is_grouped=False, observers=(), spares=(), drifts_ppm=(0,) * 3)
-    faults = tuple(fx.WipeDisk(at_ms, server, 50) for at_ms, server in ((1_500, 1), (3_000, 2), (4_500, 3), (7_000, 1)))
+    faults = tuple(
+        fx.WipeDisk(at_ms=at_ms, server=server, down_ms=50)
+        for at_ms, server in ((1_500, 1), (3_000, 2), (4_500, 3), (7_000, 1))
+    )
     outcome = simulation.run(replace(planned, faults=faults, calm_ms=7_000))
     assert outcome.violations == ()
     assert outcome.faults["WipeDisk"] == 4
-    too_many = tuple(fx.WipeDisk(2_000, server, 50) for server in (1, 2))
+    too_many = tuple(fx.WipeDisk(at_ms=2_000, server=server, down_ms=50) for server in (1, 2))
     outcome = simulation.run(replace(planned, faults=too_many, calm_ms=4_000))
     assert outcome.violations == ()
     assert outcome.faults["WipeDisk"] == 1
@@ -214,7 +224,7 @@ def test_a_wiped_disk_loses_nothing_while_a_quorum_has_the_data() -> None:
 
 def test_weights_decide_quorums_and_can_be_reconfigured() -> None:
     planned = replace(planning.make(3, 5, is_bare=True), observers=(), spares=(), drifts_ppm=(0,) * 5)
-    changes = tuple(fx.Reconfigure(at_ms, 1, "regroup") for at_ms in range(1_500, 5_000, 500))
+    changes = tuple(fx.Reconfigure(at_ms=at_ms, server=1, role="regroup") for at_ms in range(1_500, 5_000, 500))
     case = replace(planned, is_grouped=True, weights=((1, 0), (2, 5)), faults=changes, calm_ms=6_000)
     outcome = simulation.run(case)
     assert outcome.violations == ()
@@ -232,8 +242,14 @@ def test_edited_lines_apply_once_and_do_not_undo_a_later_reconfig() -> None:
     planned = replace(
         planning.make(3, 3, is_bare=True), is_grouped=False, observers=(), spares=(4,), drifts_ppm=(0,) * 4
     )
-    restarts = tuple(fx.Crash(5_000, server, 50, 0, False) for server in range(1, 5))
-    faults = (fx.NewLines(1_500, 4, "voter", 100), fx.Reconfigure(4_000, 4, "observer"), *restarts)
+    restarts = tuple(
+        fx.Crash(at_ms=5_000, server=server, down_ms=50, part_permille=0, is_power=False) for server in range(1, 5)
+    )
+    faults = (
+        fx.NewLines(at_ms=1_500, server=4, role="voter", gap_ms=100),
+        fx.Reconfigure(at_ms=4_000, server=4, role="observer"),
+        *restarts,
+    )
     world = World(replace(planned, faults=faults, calm_ms=7_000, loses_servers=False))
     world.run()
     assert world.observer.violations == []

@@ -37,7 +37,15 @@ def checkpoints(case: Case, random: Random) -> Case:
     while at_ms < case.calm_ms - 1_500:
         server = random.choice(case.voters)
         planned.append(fx.TakeCheckpoint(at_ms, server, random.choice((0, 0, 3))))
-        planned.append(fx.Crash(at_ms + random.randrange(1_000), server, random.randrange(50, 1_000), 1000, False))
+        planned.append(
+            fx.Crash(
+                at_ms=at_ms + random.randrange(1_000),
+                server=server,
+                down_ms=random.randrange(50, 1_000),
+                part_permille=1000,
+                is_power=False,
+            )
+        )
         at_ms += random.randrange(200, 1_500)
     return _with(case, "checkpoints", planned)
 
@@ -52,7 +60,9 @@ def downgraded(case: Case, random: Random) -> Case:
     """Overflow the sequence numbers, then downgrade all servers with a downgrade request."""
     case = replace(_of_three(case), clients=6, think_us=20_000, has_operator=False, go_over_ms=50, checkpoint_ms=0)
     case = replace(case, children_created=mixed_versions.LAST_NUMBER - random.randrange(3))
-    back: Fault = fx.Roll(random.randrange(2_000, 5_000), 100, False, random.random() < 0.7)
+    back: Fault = fx.Roll(
+        at_ms=random.randrange(2_000, 5_000), down_ms=100, is_later=False, crashes=random.random() < 0.7
+    )
     return _with(case, "ordered back", [back])
 
 
@@ -63,16 +73,30 @@ def lagging(case: Case, random: Random) -> Case:
     for round_ms in range(800, case.calm_ms - 2_000, 4_000):
         behind = random.choice(case.voters)
         back_ms = round_ms + random.randrange(600, 2_000)
-        planned.append(fx.Crash(round_ms, behind, back_ms - round_ms, 0, False))
+        planned.append(
+            fx.Crash(at_ms=round_ms, server=behind, down_ms=back_ms - round_ms, part_permille=0, is_power=False)
+        )
         for _ in range(random.choice((0, 1, 2, 2))):
             planned.append(fx.Resign(random.randrange(round_ms, back_ms)))
         for server in case.voters:
             for first_ms, last_ms, share in ((-50, 10, 0.7), (100, 1_200, 0.5)):
                 if server != behind and random.random() < share:
                     hit_ms, down_ms = back_ms + random.randrange(first_ms, last_ms), random.randrange(50, 1_500)
-                    planned.append(fx.Crash(hit_ms, server, down_ms, random.choice((0, 1000)), False))
+                    planned.append(
+                        fx.Crash(
+                            at_ms=hit_ms,
+                            server=server,
+                            down_ms=down_ms,
+                            part_permille=random.choice((0, 1000)),
+                            is_power=False,
+                        )
+                    )
         effect, moment = random.choice(("Adopt", "Adopt", "Append")), random.choice((BEFORE, AFTER))
-        planned.append(fx.CrashAt(back_ms, behind, effect, 1, moment, random.randrange(10, 300)))
+        planned.append(
+            fx.CrashAt(
+                at_ms=back_ms, server=behind, effect=effect, nth=1, moment=moment, down_ms=random.randrange(10, 300)
+            )
+        )
     return _with(case, "lagging", planned)
 
 
@@ -83,7 +107,7 @@ def relay(case: Case, random: Random) -> Case:
     """
     planned: list[Fault] = []
     case = replace(case, calm_ms=16_000)
-    asks = [LeaderRequest(900, 1, 20)]
+    asks = [LeaderRequest(at_ms=900, txns=1, size=20)]
     at_ms = 1_200
     while at_ms < case.calm_ms - 300:
         gap_ms = random.randrange(400, 1_400)
@@ -91,9 +115,9 @@ def relay(case: Case, random: Random) -> Case:
         hit_ms, has_tail = at_ms, random.random() < 0.6
         if has_tail:
             planned.append(fx.Partition(at_ms, random.randrange(60, 200), (LEADER,)))
-            asks.append(LeaderRequest(at_ms + 10, 1, 20))
+            asks.append(LeaderRequest(at_ms=at_ms + 10, txns=1, size=20))
             hit_ms += random.randrange(30, 150)
-        planned.append(fx.Crash(hit_ms, LEADER, down_ms, 1000, has_tail))
+        planned.append(fx.Crash(at_ms=hit_ms, server=LEADER, down_ms=down_ms, part_permille=1000, is_power=has_tail))
         at_ms += gap_ms
     return replace(_with(_of_three(case), "relay", planned), asks=tuple(asks), tick_ms=100)
 
@@ -102,7 +126,7 @@ def replaced(case: Case, random: Random) -> Case:
     """Keep one of three voters down while two servers join and the other two leave. Then lose some servers."""
     away, *leaving = random.sample((1, 2, 3), 3)
     changes = [(4, "voter"), (5, "voter"), *((server, "leave") for server in leaving)]
-    planned: list[Fault] = [fx.Crash(1_000, away, 10_000, 0, False)]
+    planned: list[Fault] = [fx.Crash(at_ms=1_000, server=away, down_ms=10_000, part_permille=0, is_power=False)]
     for at_ms, (server, role) in zip(sorted(random.sample(range(1_500, 4_500), 4)), changes, strict=True):
         planned.append(fx.Reconfigure(at_ms, server, role))
     drifts_ppm = tuple(random.choice(case.drifts_ppm) for _ in range(5))
@@ -126,7 +150,7 @@ def cut_before_commit(case: Case, random: Random) -> Case:
     for at_ms in (1_200, 2_200):
         for server in case.servers:
             planned.append(fx.DiskStall(at_ms, server, random.randrange(400, 800)))
-            planned.append(fx.ClientsCut(at_ms + random.randrange(50, 200), server, 1000))
+            planned.append(fx.ClientsCut(at_ms=at_ms + random.randrange(50, 200), server=server, share_permille=1000))
     return _with(replace(case, calm_ms=3_000, clients=6, think_us=40_000, faults=()), "cut before commit", planned)
 
 

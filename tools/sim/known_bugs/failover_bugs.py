@@ -32,7 +32,10 @@ _slow = partial(mutant, origin="zkstore 0.7.0", seeds_max=200, is_bare=False)
 
 def _follower_away(case: Case, random: Random, *, is_cut: bool = False, is_local: bool = True) -> Case:
     """Let a follower stand still, or cut it off, for longer than syncLimit and several times."""
-    faults = [Partition(at, 2_700, (-1,)) if is_cut else Pause(at, -1, 2_700) for at in range(1_500, 12_000, 3_500)]
+    faults = [
+        Partition(at_ms=at, for_ms=2_700, servers=(-1,)) if is_cut else Pause(at_ms=at, server=-1, for_ms=2_700)
+        for at in range(1_500, 12_000, 3_500)
+    ]
     case = replace(clean_changes(case, random), faults=tuple(faults), calm_ms=12_000, think_us=60_000)
     return replace(case, local_sessions=is_local, upgrades_sessions=is_cut)
 
@@ -41,7 +44,10 @@ _follower_cut = partial(_follower_away, is_cut=True)
 
 
 def _busy_leaders_crash(case: Case, random: Random) -> Case:
-    faults = tuple(Crash(at_ms, LEADER, 100, 1000, False) for at_ms in range(1_500, 6_000, 400))
+    faults = tuple(
+        Crash(at_ms=at_ms, server=LEADER, down_ms=100, part_permille=1000, is_power=False)
+        for at_ms in range(1_500, 6_000, 400)
+    )
     case = replace(clean_changes(case, random), faults=faults, calm_ms=6_000, idle_phases_ms=())
     return replace(case, think_us=20_000, disk_us=4_000, latency_us=2_000)
 

@@ -17,7 +17,14 @@ def _rotting_checkpoints(case: Case, random: Random) -> Case:
     """Make servers take checkpoints and restart from them, while those rot and no scrub comes."""
     case = biased_plans.checkpoints(case, random)
     rot = [
-        FileRot(at_ms, random.choice(case.voters), Part.CHECKPOINT, 0, 0, case.calm_ms)
+        FileRot(
+            at_ms=at_ms,
+            server=random.choice(case.voters),
+            file=Part.CHECKPOINT,
+            place_permille=0,
+            bit=0,
+            scrub_after_ms=case.calm_ms,
+        )
         for at_ms in range(2_000, case.calm_ms, 500)
     ]
     return replace(case, faults=tuple(sorted((*case.faults, *rot), key=lambda fault: fault.at_ms)))

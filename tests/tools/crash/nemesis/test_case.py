@@ -32,8 +32,13 @@ def test_without_available_kinds_there_are_no_faults() -> None:
 
 def test_the_case_of_a_failed_run_can_be_run_again(tmp_path: Path) -> None:
     path = tmp_path / "case.json"
-    write_case(path, NemesisOutcome(NemesisCase(3, 1, plan=(Kill(10, 1, 0),)), ("kill",), findings=["it was wrong"]))
-    assert read_case(path) == NemesisCase(3, 1, kinds=("kill",), plan=(Kill(10, 1, 0),))
+    write_case(
+        path,
+        NemesisOutcome(
+            NemesisCase(3, 1, plan=(Kill(at_ms=10, server=1, down_ms=0),)), ("kill",), findings=["it was wrong"]
+        ),
+    )
+    assert read_case(path) == NemesisCase(3, 1, kinds=("kill",), plan=(Kill(at_ms=10, server=1, down_ms=0),))
 
 
 @pytest.mark.parametrize(

@@ -102,7 +102,7 @@ def harness() -> Iterator[Harness]:
 
 
 def test_the_leader_is_killed_and_started_again(harness: Harness) -> None:
-    harness.inject(Kill(0, 0, 0))
+    harness.inject(Kill(at_ms=0, server=0, down_ms=0))
     assert harness.ensemble.servers[2].done == ["SIGKILL", "kill", "start"]
     assert harness.ensemble.servers[1].done == []
     (inject,) = harness.injector.injected
@@ -110,19 +110,19 @@ def test_the_leader_is_killed_and_started_again(harness: Harness) -> None:
 
 
 def test_all_are_killed_before_the_first_one_is_started(harness: Harness) -> None:
-    harness.inject(KillAll(0, 0))
+    harness.inject(KillAll(at_ms=0, down_ms=0))
     assert harness.injector.injected[0].hit_all
     assert all(server.done[-1] == "start" for server in harness.ensemble.servers.values())
 
 
 def test_a_server_that_is_already_down_is_not_killed(harness: Harness) -> None:
-    harness.inject(Kill(0, 1, 60_000), Kill(0, 1, 60_000))
+    harness.inject(Kill(at_ms=0, server=1, down_ms=60_000), Kill(at_ms=0, server=1, down_ms=60_000))
     assert harness.injector.counts == {"Kill": 1}
 
 
 def test_a_fault_that_is_due_after_healing_is_skipped(harness: Harness) -> None:
-    harness.injector.schedule(Pause(0, 1, 60_000), 0)
-    harness.injector.schedule(Rolling(0, 500), 0)
+    harness.injector.schedule(Pause(at_ms=0, server=1, for_ms=60_000), 0)
+    harness.injector.schedule(Rolling(at_ms=0, gap_ms=500), 0)
     harness.injector.heal()
     harness.sockets.run(harness.sockets.now_us + STEP_US)
     assert "SIGSTOP" not in harness.ensemble.servers[1].done
@@ -130,18 +130,18 @@ def test_a_fault_that_is_due_after_healing_is_skipped(harness: Harness) -> None:
 
 
 def test_healing_resumes_a_paused_server(harness: Harness) -> None:
-    harness.inject(Pause(0, 1, 60_000))
+    harness.inject(Pause(at_ms=0, server=1, for_ms=60_000))
     harness.injector.heal()
     assert harness.ensemble.servers[1].done == ["SIGSTOP", "SIGCONT"]
 
 
 def test_no_second_server_is_damaged_while_the_first_one_has_not_come_back(harness: Harness) -> None:
-    harness.inject(Damage(0, 1, 0, True, 500))
+    harness.inject(Damage(at_ms=0, server=1, down_ms=0, of_log=True, place_permille=500))
     harness.ensemble.servers[1].serves = False
-    harness.inject(Damage(0, 3, 0, True, 500))
+    harness.inject(Damage(at_ms=0, server=3, down_ms=0, of_log=True, place_permille=500))
     assert harness.damaged == [1]
     harness.ensemble.servers[1].serves = True
-    harness.inject(Damage(0, 3, 0, True, 500))
+    harness.inject(Damage(at_ms=0, server=3, down_ms=0, of_log=True, place_permille=500))
     assert harness.damaged == [1, 3]
 
 
@@ -154,7 +154,7 @@ def test_a_server_is_corrupted_only_if_the_others_can_resync_it(
     members = Membership(tuple(parse_member(one, f"10.0.0.{one}:2888:3888", "a test") for one in found))
     reconfig_client: Any = type("ReconfigClient", (), {"found": members, "is_at_target": is_at_target})
     harness = Harness(reconfig_client)
-    harness.inject(Damage(0, 3, 0, True, 500))
+    harness.inject(Damage(at_ms=0, server=3, down_ms=0, of_log=True, place_permille=500))
     assert harness.damaged == damaged
     harness.sockets.close()
 
@@ -192,6 +192,12 @@ def test_a_crash_at_an_armed_failpoint_is_expected(harness: Harness) -> None:
 
 
 def test_faults_in_turn_come_one_after_the_other(harness: Harness) -> None:
-    harness.injector.schedule_in_turn([Kill(1_501, 1, 0), Kill(1_511, 2, 0), Kill(1_521, 3, 0)])
+    harness.injector.schedule_in_turn(
+        [
+            Kill(at_ms=1_501, server=1, down_ms=0),
+            Kill(at_ms=1_511, server=2, down_ms=0),
+            Kill(at_ms=1_521, server=3, down_ms=0),
+        ]
+    )
     harness.sockets.run(harness.sockets.now_us + 10 * STEP_US)
     assert [inject.server_id for inject in harness.injector.injected] == [1, 2, 3]

@@ -20,7 +20,10 @@ QUIET = WELL._replace(quiet_since_us=0, latest_epoch=1)
 
 def violated(history: RunHistory, *periods: Period, stall_ms: int = 200) -> set[str]:
     """Check a run with a tick of 0.5 s."""
-    case, observer = replace(CASE, slowness=(Slowness(STALLS, 0, 1, stall_ms, 3_000),)), InvariantChecker(CONFIG)
+    case, observer = (
+        replace(CASE, slowness=(Slowness(kind=STALLS, at_ms=0, server=1, for_ms=stall_ms, every_ms=3_000),)),
+        InvariantChecker(CONFIG),
+    )
     history.ended(60_000_000)
     checker = ProgressChecker(case, history, periods, observer, 0)
     checker.check_connects()

@@ -64,8 +64,11 @@ def test_plans_are_printed_in_full() -> None:
 @pytest.mark.parametrize(
     ("fault", "shown"),
     [
-        (fx.Crash(1500, fx.LEADER, 20, 500, True), "1.500 s  Crash(server=the leader, down=20 ms"),
-        (fx.Partition(20, 30, (1, -2)), "0.020 s  Partition(for=30 ms, servers={s1, other #2})"),
+        (
+            fx.Crash(at_ms=1500, server=fx.LEADER, down_ms=20, part_permille=500, is_power=True),
+            "1.500 s  Crash(server=the leader, down=20 ms",
+        ),
+        (fx.Partition(at_ms=20, for_ms=30, servers=(1, -2)), "0.020 s  Partition(for=30 ms, servers={s1, other #2})"),
     ],
 )
 def test_faults_are_formatted_readably(fault: fx.Fault, shown: str) -> None:

@@ -14,7 +14,11 @@ from tools.sim.world.world import World
 
 @pytest.mark.parametrize("file", fx.FILES)
 def test_a_server_starts_after_a_scrub_whichever_file_has_rotted(file: str) -> None:
-    faults = (fx.TakeCheckpoint(1_500, 1, 3), fx.FileRot(1_800, 1, file, 999, 77, 50), fx.Crash(2_400, 1, 50, 0, False))
+    faults = (
+        fx.TakeCheckpoint(at_ms=1_500, server=1, kept=3),
+        fx.FileRot(at_ms=1_800, server=1, file=file, place_permille=999, bit=77, scrub_after_ms=50),
+        fx.Crash(at_ms=2_400, server=1, down_ms=50, part_permille=0, is_power=False),
+    )
     case = replace(plan.make(0, 3, is_bare=True), faults=faults, calm_ms=2_600, checkpoint_ms=0)
     world = World(replace(case, asks=tuple(ask for ask in case.asks if ask.at_ms < 1_700)))
     world.run()
@@ -23,12 +27,16 @@ def test_a_server_starts_after_a_scrub_whichever_file_has_rotted(file: str) -> N
 
 @pytest.mark.parametrize("second_down_ms", [3_000, 9_000])
 def test_writes_go_on_if_the_longest_log_has_rotted_after_its_commit_point(second_down_ms: int) -> None:
-    asks = (LeaderRequest(1_000, 1, 20), LeaderRequest(1_510, 1, 20), LeaderRequest(9_000, 1, 20))
+    asks = (
+        LeaderRequest(at_ms=1_000, txns=1, size=20),
+        LeaderRequest(at_ms=1_510, txns=1, size=20),
+        LeaderRequest(at_ms=9_000, txns=1, size=20),
+    )
     faults = (
-        fx.Partition(1_500, 100, (fx.LEADER,)),
-        fx.FileRot(1_550, fx.LEADER, fx.SEGMENT, 999, 400, 10),
-        fx.Crash(1_560, -1, 3_000, 0, True),
-        fx.Crash(1_560, -2, second_down_ms, 0, True),
+        fx.Partition(at_ms=1_500, for_ms=100, servers=(fx.LEADER,)),
+        fx.FileRot(at_ms=1_550, server=fx.LEADER, file=fx.SEGMENT, place_permille=999, bit=400, scrub_after_ms=10),
+        fx.Crash(at_ms=1_560, server=-1, down_ms=3_000, part_permille=0, is_power=True),
+        fx.Crash(at_ms=1_560, server=-2, down_ms=second_down_ms, part_permille=0, is_power=True),
     )
     case = replace(plan.make(0, 3, is_bare=True), observers=(), spares=(), drifts_ppm=(0,) * 3, is_grouped=False)
     world = World(replace(case, faults=faults, asks=asks, calm_ms=9_500, loses_servers=False))

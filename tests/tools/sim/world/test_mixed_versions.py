@@ -91,14 +91,16 @@ def test_a_non_member_does_not_delay_the_switch_and_is_sent_nothing_it_cannot_re
 
 @pytest.mark.parametrize("crashes", [False, True], ids=["in order", "by a crash each"])
 def test_all_servers_can_be_downgraded_after_a_downgrade_request(quiet: Case, crashes: bool) -> None:
-    outcome = run(replace(quiet, older=(), calm_ms=8_000), Roll(1_500, 20, False, crashes))
+    outcome = run(
+        replace(quiet, older=(), calm_ms=8_000), Roll(at_ms=1_500, down_ms=20, is_later=False, crashes=crashes)
+    )
     assert outcome.faults["version 6"] >= 3
     assert (outcome.faults["orders done"], outcome.faults["rolled"], outcome.faults["too old"]) == (1, 1, 0)
 
 
 def test_a_queue_with_wrapped_numbers_is_recreated_before_a_downgrade(quiet: Case) -> None:
     many = replace(quiet, older=(), clients=6, think_us=20_000, children_created=LAST_NUMBER - 2, calm_ms=8_000)
-    outcome = run(many, Roll(1_500, 20, False, False))
+    outcome = run(many, Roll(at_ms=1_500, down_ms=20, is_later=False, crashes=False))
     assert (outcome.faults["orders done"], outcome.faults["rolled"]) == (1, 1)
 
 
@@ -110,12 +112,18 @@ def overflowing(quiet: Case) -> Case:
 
 def test_an_empty_older_server_may_read_plain_txns_from_before_a_downgrade(quiet: Case) -> None:
     case = replace(quiet, older=(), calm_ms=4_000, checkpoint_ms=0)
-    outcome = run(case, Roll(1_000, 20, False, True), WipeDisk(3_000, -1, 20))
+    outcome = run(
+        case, Roll(at_ms=1_000, down_ms=20, is_later=False, crashes=True), WipeDisk(at_ms=3_000, server=-1, down_ms=20)
+    )
     assert (outcome.faults["rolled"], outcome.faults["version 6"], outcome.faults["too old"]) == (1, 4, 0)
 
 
 def test_an_empty_older_server_gets_the_tree_instead_of_txns_that_it_cannot_read(overflowing: Case) -> None:
-    outcome = run(replace(overflowing, calm_ms=4_000), Roll(2_000, 700, False, False), WipeDisk(2_900, -1, 700))
+    outcome = run(
+        replace(overflowing, calm_ms=4_000),
+        Roll(at_ms=2_000, down_ms=700, is_later=False, crashes=False),
+        WipeDisk(at_ms=2_900, server=-1, down_ms=700),
+    )
     assert (outcome.faults["orders done"], outcome.faults["disk Install"], outcome.faults["too old"]) == (1, 1, 0)
 
 
@@ -123,7 +131,12 @@ def test_a_disk_that_stalls_from_upgrade_to_downgrade_and_then_is_full_records_t
     overflowing: Case,
 ) -> None:
     case = replace(overflowing, calm_ms=6_000, go_over_ms=600, window_bytes=1 << 20)
-    outcome = run(case, DiskStall(500, -2, 2_500), Roll(2_000, 3_000, False, False), DiskFull(2_999, -2, 300))
+    outcome = run(
+        case,
+        DiskStall(at_ms=500, server=-2, for_ms=2_500),
+        Roll(at_ms=2_000, down_ms=3_000, is_later=False, crashes=False),
+        DiskFull(at_ms=2_999, server=-2, for_ms=300),
+    )
     assert (outcome.faults["orders done"], outcome.faults["version 6"]) == (1, 3)
 
 

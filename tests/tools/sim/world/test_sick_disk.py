@@ -17,7 +17,9 @@ from zkstore.consensus import core
 
 def stalled(server: int) -> Case:
     case = sick_disk(planning.make(0, 3), Random(0))
-    return replace(case, tick_ms=500, clients=6, calm_ms=4_500, faults=(DiskStall(1_500, server, 3_000),))
+    return replace(
+        case, tick_ms=500, clients=6, calm_ms=4_500, faults=(DiskStall(at_ms=1_500, server=server, for_ms=3_000),)
+    )
 
 
 @pytest.mark.parametrize("server", [LEADER, -1])

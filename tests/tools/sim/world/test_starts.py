@@ -31,7 +31,7 @@ def test_ordinary_seeds_draw_every_step_with_observers_and_weights() -> None:
     ],
 )
 def test_servers_need_an_operator_only_where_the_manual_says_so(steps, happens: str, needs_help: bool) -> None:
-    taken = [Step(0, starts.WRITE, (1, 2, 3)), Step(4_000, starts.WRITE, ())]
+    taken = [Step(at_ms=0, kind=starts.WRITE, servers=(1, 2, 3)), Step(at_ms=4_000, kind=starts.WRITE, servers=())]
     taken += [Step(4_200 + 300 * number, *step) for number, step in enumerate(steps)]
     case = replace(starts.random_steps(planning.make(0), Random(0)), faults=tuple(taken), calm_ms=7_000)
     case = replace(case, voters=(1, 2, 3), observers=(4,), drifts_ppm=(0,) * 4, is_grouped=False, checkpoint_ms=0)

@@ -59,7 +59,9 @@ def test_every_rule_is_checked(worlds: list[ServingWorld]) -> None:
 
 def test_a_planned_reconfig_changes_the_members_of_whole_servers() -> None:
     case = typical(planning.make(0, 3), Random(0))
-    world = ServingWorld(replace(case, clients=1, calm_ms=2_000, faults=(Reconfigure(1_500, 1, "observer"),)))
+    world = ServingWorld(
+        replace(case, clients=1, calm_ms=2_000, faults=(Reconfigure(at_ms=1_500, server=1, role="observer"),))
+    )
     world.run()
     assert (_wrong(world), world.observer.config.observers) == ([], {1})
 
