@@ -272,7 +272,7 @@ def _c_function(name: str) -> Callable[..., int] | None:
 
 def drop_cache(descriptor: int) -> None:
     """Ask the system to forget a file's cached pages, if it can, so that the next reads reach the disk."""
-    if sys.platform == "linux":
+    if hasattr(os, "posix_fadvise"):
         with suppress(OSError):
             os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
