@@ -70,6 +70,12 @@ def mirrors(client: Client, number: int) -> None:
     client.request(MIRROR, opening(number, b"/p"))
 
 
+def idle_mirrors(client: Client, number: int) -> None:
+    for each in range(5):
+        client.request(MIRROR, opening(5 * number + each, b"/grows"))
+    client.output()
+
+
 def queued_changes(client: Client, number: int) -> None:
     client.request(MIRROR, opening(number, b"/grows"))
     client.send.set_data(b"/grows", LONG[:30_000])
@@ -132,6 +138,9 @@ def test_greedy_clients_hold_no_more_than_the_limit_and_a_neighbour_is_served(co
     rounds = dict.fromkeys(LOADS, 200 // connections)
     if connections > 1:  # A single connection cannot reach the limit with these loads.
         rounds |= {half_a_request: 40, identities: 30}
+    else:
+        # The server stops reading from a connection whose output is full, so unread mirrors stay below the limit.
+        rounds[idle_mirrors] = rounds.pop(mirrors)
     for load, times in rounds.items():
         world = limited()
         tracemalloc.start()
