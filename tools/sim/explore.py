@@ -1,12 +1,13 @@
 """Model-check the safety of consensus: try every interleaving of three servers from a given start state.
 
-    python -m tools explore-consensus                      all scenarios
-    python -m tools explore-consensus "new leader"         one scenario, exhaustively
-    python -m tools explore-consensus --states 1000000     all scenarios, each up to this many states
+    python -m tools explore-consensus                      all scenarios, each to its end
+    python -m tools explore-consensus "new leader"         one scenario
+    python -m tools explore-consensus --states 10000       all scenarios, each up to this many states
     python -m tools explore-consensus --walks 1000         long random walks instead, with seeds from --seed
     python -m tools explore-consensus --takeovers 1000     random walks through a takeover from an Apache ensemble
 
-Exits with 1 if an invariant is violated, and prints the trace that leads there.
+Exits with 1 if an invariant is violated, and prints the trace that leads there. Exits with 2 if a search has
+stopped at `--states`, and so has not tried every interleaving.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     names += "".join(f"\n  {name}" for name in LEASE_SCENARIOS)
     known = [*SCENARIOS, *LEASE_SCENARIOS]
     parser.add_argument("scenario", nargs="*", metavar="SCENARIO", help=f"one or more of\n{names}")
-    parser.add_argument("--states", type=int, help="states per scenario (default: 200000; no limit if one is named)")
+    parser.add_argument("--states", type=int, help="states per scenario (default: no limit)")
     parser.add_argument("--walks", type=int, help="take this many random walks")
     parser.add_argument("--takeovers", type=int, help="take this many random walks through a takeover")
     parser.add_argument("--seed", type=int, default=0, help="the seed of the first walk (default: 0)")
@@ -48,11 +49,22 @@ def main(arguments: Sequence[str] | None = None) -> int:
     unknown = [name for name in given.scenario if name not in known]
     if unknown:
         parser.error(f"there is no scenario {unknown[0]!r}; choose from {', '.join(map(repr, known))}")
-    states_max = given.states or (sys.maxsize if given.scenario else 200_000)
-    return max(_explore(name, states_max) for name in given.scenario or known)
+    return _explore_all(given.scenario or known, given.states or sys.maxsize)
 
 
-def _explore(name: str, states_max: int) -> int:
+def _explore_all(names: Sequence[str], states_max: int) -> int:
+    reports = {name: _explore(name, states_max) for name in names}
+    if broken := [name for name, report in reports.items() if report.violation is not None]:
+        print(f"an invariant is broken in: {', '.join(broken)}")
+        return 1
+    if stopped := [name for name, report in reports.items() if not report.is_complete]:
+        print(f"incomplete, because of --states {states_max}: {', '.join(stopped)}")
+        return 2
+    print("every search is complete, and no invariant is broken")
+    return 0
+
+
+def _explore(name: str, states_max: int) -> ExplorationReport:
     began = time.perf_counter()
 
     def progress_line(report: ExplorationReport) -> str:
@@ -82,8 +94,9 @@ def _explore(name: str, states_max: int) -> int:
     print("  checked: " + ", ".join(f"{check} {count:,}" for check, count in sorted(report.checks.items())))
     if report.violation is None:
         print("  no invariant broken; " + ("all states were visited" if report.is_complete else "stopped at the bound"))
-        return 0
-    return _broken(report)
+    else:
+        _print_violation(report)
+    return report
 
 
 def _walk(seeds: range) -> int:
@@ -95,7 +108,8 @@ def _walk(seeds: range) -> int:
         report = exploration.walk(start, Random(seed), steps_max=_WALK_STEPS_MAX)
         if report.violation is not None:
             print(f"seed {seed}")
-            return _broken(report)
+            _print_violation(report)
+            return 1
         steps += report.transitions
         leaders += len(report.knowledge.leaders)
         committed += len(report.knowledge.committed) - 1
@@ -127,8 +141,7 @@ def _take_over(seeds: range) -> int:
     return 0
 
 
-def _broken(report: ExplorationReport) -> int:
+def _print_violation(report: ExplorationReport) -> None:
     print(f"  BROKEN {report.violation}")
     for number, action in enumerate(report.trace, 1):
         print(f"  {number:3} {action}")
-    return 1

@@ -21,17 +21,18 @@ def test_the_command_runs_as_a_file_from_any_directory(tmp_path: Path) -> None:
     assert "--takeovers TAKEOVERS" in shown
 
 
-def test_the_command_prints_what_it_explored(capsys: pytest.CaptureFixture[str]) -> None:
-    assert explore.main(["new leader", "--states", "300"]) == 0
+def test_a_search_that_stops_at_its_bound_is_no_success(capsys: pytest.CaptureFixture[str]) -> None:
+    assert explore.main(["new leader", "--states", "300"]) == 2
     out = capsys.readouterr().out
     assert "new leader: a server crashes during a proposal, and another leads" in out
     assert "no invariant broken; stopped at the bound" in out
+    assert out.endswith("incomplete, because of --states 300: new leader\n")
 
 
 @pytest.mark.python_alone
 def test_the_command_prints_the_trace_to_a_violation(capsys: pytest.CaptureFixture[str], monkeypatch: Patch) -> None:
     one_acknowledgement_commits(monkeypatch)
-    assert explore.main(["broken link"]) == 1
+    assert explore.main(["broken link", "birth", "--states", "300"]) == 1
     out = capsys.readouterr().out
     assert "BROKEN I4: " in out
     assert "  1 server 3: proposes\n" in out

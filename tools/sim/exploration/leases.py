@@ -195,8 +195,8 @@ class LeaseSearch:
             return state
         processes = (*processes[:server_id], number, *processes[server_id + 1 :])
         if any(self._processes[each].has_expired for each in processes):
-            self.report.checks["S3"] += 1
             lease_ms = self._processes[processes[left.server_id]].lease_ms
+            self.report.checks["S3"] += lease_ms is not None
             assert lease_ms is None or lease_ms + 2 * _TIMEOUT_MS // 3 <= now_ms, f"S3: the lease lasts to {lease_ms}"
         return _State(left, processes, now_ms, sent[1:] + out, tuple(each for each in delayed if each != what))
 

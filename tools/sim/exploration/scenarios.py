@@ -1,6 +1,7 @@
 """The model checker's start states and bounds. Each is a situation in which implementations have had bugs.
 
-A scenario's script is played as written, and the search starts from the resulting state.
+A scenario's script is played as written, and the search starts from the resulting state. The release gate searches
+each scenario to its end, so keep it below about 500,000 states. One more event can multiply the states by ten.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ class Scenario(NamedTuple):
         exploration = Exploration(voters=self.voters)
         state = exploration.play(exploration.initial_state(), *self.script)
         exploration.bounds, exploration.reconfigurations = self.bounds, self.reconfigurations
+        exploration.checks.clear()  # Only the checks of the search count, not those of the script.
         return exploration, state
 
 
@@ -59,12 +61,12 @@ _DEPOSED: Final = (
 
 SCENARIOS: Final = {
     "birth": Scenario(
-        "three empty servers become an ensemble", _UP, EventCounts(leads=2, follows=3, proposals=1, give_ups=1)
+        "three empty servers become an ensemble", _UP, EventCounts(leads=2, follows=2, proposals=1, give_ups=1)
     ),
     "crash at birth": Scenario(
         "a server crashes while the first epoch is agreed on",
         _UP,
-        EventCounts(leads=2, follows=3, crashes=1, give_ups=1),
+        EventCounts(leads=2, follows=3, crashes=1),
     ),
     "broken link": Scenario(
         "a link breaks during proposals, and is reopened", _ESTABLISHED, EventCounts(proposals=2, breaks=1, follows=1)
@@ -98,7 +100,7 @@ SCENARIOS: Final = {
     "left behind twice": Scenario(
         "the log is shortened while a server is brought up to date",
         _LEFT_BEHIND,
-        EventCounts(proposals=2, follows=2, breaks=1, purges=1),
+        EventCounts(proposals=1, follows=2, breaks=1, purges=1),
     ),
     "slow disk": Scenario(
         "any disk gets slow during a proposal, its server applies that ahead of the disk, and a server crashes",

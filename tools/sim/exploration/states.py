@@ -10,12 +10,15 @@ from __future__ import annotations
 import pickle
 from collections import deque
 from collections.abc import Iterable
+from functools import cache
+from types import NoneType
 from typing import Any, Final
 
 from tools.sim.exploration.server import ModelServer, Output, ServerEvent, ServerSummary
 from zkstore.consensus.membership import Membership
 from zkstore.protocol.segment import Segment
 
+_SCALARS: Final = (int, NoneType, str, bytes)
 _IGNORED: Final = frozenset(
     {
         "round",
@@ -82,14 +85,14 @@ class StateCache:
 
 def _canonical(value: Any, seen: dict[int, int]) -> Any:
     """Return a hashable value that is equal for equal states, regardless of the order of sets and dicts."""
-    if value is None or isinstance(value, int | str | bytes):
+    if isinstance(value, _SCALARS):
         return value
     if isinstance(value, Segment):
         return value.last_zxid, value.crc
     if isinstance(value, Membership):
         return value.version, tuple(sorted(value.voters))
     if isinstance(value, tuple | list | deque):
-        return tuple([_canonical(item, seen) for item in value])
+        return _canonical_items(value, seen)
     if isinstance(value, dict):
         return tuple([(key, _canonical(value[key], seen)) for key in sorted(value)])
     if isinstance(value, set | frozenset):
@@ -97,9 +100,15 @@ def _canonical(value: Any, seen: dict[int, int]) -> Any:
     if id(value) in seen:
         return "again", seen[id(value)]
     seen[id(value)] = len(seen)
-    return type(value).__name__, tuple([_canonical(getattr(value, name), seen) for name in _names(value)])
+    names = _compared_names((*getattr(value, "__slots__", ()), *getattr(value, "__dict__", ())))
+    return type(value).__name__, _canonical_items([getattr(value, name) for name in names], seen)
 
 
-def _names(value: Any) -> Iterable[str]:
-    names = (*getattr(value, "__slots__", ()), *getattr(value, "__dict__", ()))
+def _canonical_items(items: Iterable[Any], seen: dict[int, int]) -> tuple[Any, ...]:
+    # Most items are scalars, and a call for each of them would dominate a search.
+    return tuple([item if isinstance(item, _SCALARS) else _canonical(item, seen) for item in items])
+
+
+@cache
+def _compared_names(names: tuple[str, ...]) -> list[str]:
     return sorted(name for name in names if name not in _IGNORED and not name.endswith("_ms"))

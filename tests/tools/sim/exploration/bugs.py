@@ -1,4 +1,4 @@
-"""Bugs for three servers, each with a start state from which the model checker must find it."""
+"""Bugs for three servers, each with the scenario in which the model checker must find it."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ import pytest
 
 from tools.sim.exploration.disk import ModelDisk
 from tools.sim.exploration.explorer import Exploration, ExplorationReport
-from tools.sim.exploration.scenarios import SCENARIOS
 from tools.sim.exploration.server import ModelServer, ServerEvent
-from tools.sim.exploration.world import Action, EventCounts, WorldState
+from tools.sim.exploration.world import Action, EventCounts
 from zkstore.consensus import effects as fx
 from zkstore.consensus.core import Core
 from zkstore.consensus.leading.broadcast import Broadcast
@@ -27,15 +26,10 @@ UP = tuple(Action("starts", server) for server in (1, 2, 3))
 ESTABLISHED = (*UP, Action("leads", 3), Action("follows", 1, 3), Action("follows", 2, 3))
 
 
-def prepared(script: tuple[Action, ...], bounds: EventCounts) -> tuple[Exploration, WorldState]:
+def explored(script: tuple[Action, ...], bounds: EventCounts, states_max: int) -> ExplorationReport:
     exploration = Exploration()
     start = exploration.play(exploration.initial_state(), *script)
-    exploration.bounds, exploration.reconfigurations = bounds, ((3,), (1, 2))
-    return exploration, start
-
-
-def explored(script: tuple[Action, ...], bounds: EventCounts, states_max: int) -> ExplorationReport:
-    exploration, start = prepared(script, bounds)
+    exploration.bounds = bounds
     return exploration.explore(start, states_max=states_max)
 
 
@@ -219,63 +213,24 @@ def the_leader_enrols_without_a_later_commit(patch: Patch) -> None:
     patch.setattr(Leader, "_enrol", enrol)
 
 
-SLOW_FOLLOWER, SLOW_LEADER = SCENARIOS["slow follower"].script, SCENARIOS["slow leader"].script
-SLOW_DISK_BUGS = [
-    (a_slow_server_applies_all_that_it_has_queued, ESTABLISHED, EventCounts(proposals=2, speed_changes=1), {"I4"}),
-    (
-        a_learner_acknowledges_what_it_has_applied,
-        ESTABLISHED,
-        EventCounts(proposals=1, speed_changes=1, ticks=1),
-        {"I11"},
-    ),
-    (a_learner_keeps_its_vote_ahead_of_its_disk, SLOW_FOLLOWER, EventCounts(follows=1), {"I11"}),
-    (the_leader_counts_a_learner_that_joins_ahead, SLOW_LEADER, EventCounts(follows=2), {"I1"}),
-    (the_leader_enrols_without_a_later_commit, SLOW_FOLLOWER, EventCounts(follows=1, proposals=1), {"I4"}),
-]
-"""These do harm only where a server runs ahead of its disk."""
-
 BUGS = [
-    *SLOW_DISK_BUGS,
-    (everybody_is_a_quorum, UP, EventCounts(leads=1, follows=1), {"I1"}),
-    (one_acknowledgement_commits, ESTABLISHED, EventCounts(proposals=1), {"I4"}),
-    (the_leader_counts_itself_before_its_disk, ESTABLISHED, EventCounts(proposals=1), {"I4"}),
-    (a_learner_acknowledges_before_its_disk, ESTABLISHED, EventCounts(proposals=1), {"I11"}),
-    (promises_are_not_put_on_disk, UP, EventCounts(leads=1, follows=1), {"I2"}),
-    (adopted_epochs_are_not_put_on_disk, UP, EventCounts(leads=1, follows=1), {"I1", "I12"}),
-    (
-        the_epoch_goes_on_disk_before_the_history,
-        (*ESTABLISHED, Action("crashes", 1), Action("proposes", 3), Action("crashes", 3), Action("starts", 3)),
-        EventCounts(leads=1, follows=2),
-        {"I12"},
-    ),
-    (
-        the_leader_does_not_compare_histories,
-        (*ESTABLISHED, Action("crashes", 1), Action("proposes", 3), Action("crashes", 3), Action("starts", 1)),
-        EventCounts(leads=1, follows=1, give_ups=1),
-        {"I4", "I14", "F1"},
-    ),
-    (
-        a_promise_does_not_keep_others_from_leading_that_epoch,
-        (*UP, Action("leads", 3), Action("follows", 1, 3)),
-        EventCounts(leads=1, follows=1, breaks=1),
-        {"I1"},
-    ),
-    (a_pending_configuration_has_no_say, ESTABLISHED, EventCounts(reconfigurations=1), {"I18"}),
-    (a_pending_configuration_decides_alone, ESTABLISHED, EventCounts(reconfigurations=1), {"I18"}),
-    (a_leader_believes_itself_established_too_early, UP, EventCounts(leads=1, follows=1), {"I1"}),
-    (
-        truncation_takes_one_segment_too_many,
-        (
-            *ESTABLISHED,
-            Action("proposes", 3),
-            Action("loses its link to", 1, 3, 0, is_lossy=True),
-            Action("loses its link to", 2, 3, 0, is_lossy=True),
-            Action("proposes", 3),
-            Action("leads", 2),
-            Action("follows", 1, 2),
-            Action("gives up", 3),
-        ),
-        EventCounts(follows=1),
-        {"I14"},
-    ),
+    (a_slow_server_applies_all_that_it_has_queued, "slow follower", {"I4"}),
+    (a_learner_acknowledges_what_it_has_applied, "slow disk", {"I11"}),
+    (a_learner_keeps_its_vote_ahead_of_its_disk, "slow follower", {"I11"}),
+    (the_leader_counts_a_learner_that_joins_ahead, "slow leader", {"I1"}),
+    (the_leader_enrols_without_a_later_commit, "slow follower", {"I4"}),
+    (everybody_is_a_quorum, "birth", {"I1"}),
+    (one_acknowledgement_commits, "broken link", {"I4"}),
+    (the_leader_counts_itself_before_its_disk, "broken link", {"I4"}),
+    (a_learner_acknowledges_before_its_disk, "broken link", {"I11"}),
+    (promises_are_not_put_on_disk, "birth", {"I2"}),
+    (adopted_epochs_are_not_put_on_disk, "birth", {"I1", "I12"}),
+    (the_epoch_goes_on_disk_before_the_history, "new leader", {"I12"}),
+    (the_leader_does_not_compare_histories, "new leader", {"F1", "I14", "I4"}),
+    (a_promise_does_not_keep_others_from_leading_that_epoch, "birth", {"I1"}),
+    (a_pending_configuration_has_no_say, "voter replaced", {"I18"}),
+    (a_pending_configuration_decides_alone, "voter replaced", {"I18"}),
+    (a_leader_believes_itself_established_too_early, "birth", {"I1"}),
+    (truncation_takes_one_segment_too_many, "deposed leader", {"I14"}),
 ]
+"""Each bug, a scenario that must find it, and the invariants that may report it."""

@@ -2,33 +2,30 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from random import Random
 
 import pytest
 
-from tests.tools.sim.exploration.bugs import BUGS, Patch, explored, prepared, the_leader_does_not_compare_histories
-from tools.sim.exploration.scenarios import WALK
-from tools.sim.exploration.world import Action, EventCounts
+from tests.tools.sim.exploration.bugs import BUGS, Patch, the_leader_does_not_compare_histories
+from tools.sim.exploration.scenarios import SCENARIOS, WALK
 
 
-@pytest.mark.parametrize(
-    ("bug", "script", "bounds", "invariants"), BUGS, ids=lambda value: getattr(value, "__name__", "")
-)
+@pytest.mark.parametrize(("bug", "scenario", "invariants"), BUGS, ids=lambda value: getattr(value, "__name__", ""))
 @pytest.mark.python_alone
 def test_a_bug_is_found(
     bug: Callable[[Patch], None],
-    script: tuple[Action, ...],
-    bounds: EventCounts,
+    scenario: str,
     invariants: set[str],
     monkeypatch: Patch,
 ) -> None:
     with monkeypatch.context() as patch:
         # Patch the bug in after the script, so that it is the search that finds it.
-        exploration, start = prepared(script, bounds)
+        exploration, start = SCENARIOS[scenario].begin()
         bug(patch)
         exploration.servers.clear_steps()
-        report = exploration.explore(start, states_max=20_000)
+        report = exploration.explore(start, states_max=sys.maxsize)
     assert report.violation is not None
     assert report.violation.partition(":")[0] in invariants, report.violation
     assert report.trace
@@ -56,8 +53,3 @@ def test_a_seed_reproduces_its_walk() -> None:
     assert first.violation is None
     assert first.trace == again.trace
     assert len(first.trace) > 100
-
-
-def test_the_same_start_states_pass_without_the_bugs() -> None:
-    for _, script, bounds, _ in BUGS:
-        assert explored(script, bounds, 1_000).violation is None

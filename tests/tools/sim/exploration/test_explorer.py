@@ -5,18 +5,16 @@ from __future__ import annotations
 import pytest
 
 from tests.tools.sim.exploration.bugs import ESTABLISHED, explored
-from tests.trials import trials
+from tools.sim import explore
 from tools.sim.exploration.explorer import Exploration
 from tools.sim.exploration.scenarios import SCENARIOS
 from tools.sim.exploration.world import Action, EventCounts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_no_interleaving_violates_an_invariant(name: str) -> None:
-    exploration, start = SCENARIOS[name].begin()
-    report = exploration.explore(start, states_max=trials(2_000))
-    assert report.violation is None, [str(action) for action in report.trace]
-    assert report.states >= trials(2_000)
+    assert explore.main([name]) == 0
 
 
 def test_a_server_that_needs_a_snapshot_is_explored_to_the_end() -> None:
@@ -34,7 +32,6 @@ def test_a_server_that_needs_a_snapshot_is_explored_to_the_end() -> None:
 def test_the_search_reaches_servers_that_apply_and_join_ahead_of_their_disks() -> None:
     exploration, start = SCENARIOS["slow follower"].begin()
     exploration.bounds = exploration.bounds._replace(crashes=0, proposals=1)
-    exploration.checks.clear()
     report = exploration.explore(start, states_max=30_000)
     assert report.is_complete, report.violation
     assert {"applied_ahead", "joined_ahead"} <= set(report.checks)
