@@ -1,19 +1,23 @@
 """`test-endurance --churn`: does a month's work of a small service on three servers, and judges their memory.
 
-The tool prints each server's anonymous memory after each day's work. The first half of the run fills the caches. A
-server is flat if, in the second half, it grows neither steadily nor by more than a few steps.
+The tool prints each server's anonymous memory after each day's work. That must stay within `MEMORY_MIB_MAX`.
 
-Exits with 0 if all servers were flat for at least a month's work, and with 1 if one was not, or if a request failed.
+The tool also looks for smaller leaks. For that it leaves out glibc's heaps for worker threads, which fill with freed
+memory for weeks. The first half of the run fills the caches. In the second half, the rest of a server's memory may grow
+neither steadily nor by more than a few steps.
+
+Exits with 0 if all servers kept both limits for at least a month's work. Exits with 1 if not, or if a request failed.
 Exits with 2 if less than a month's work was done.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from http.client import HTTPException
 from itertools import pairwise
 from pathlib import Path
@@ -29,13 +33,18 @@ MONTH_DAYS: Final = 30
 DAY_HOURS: Final = 24
 MONTH: Final = {**{kind: count * DAY_HOURS * MONTH_DAYS for kind, count in HOUR.items()}, "elections": MONTH_DAYS}
 
+MEMORY_MIB_MAX: Final = 100
 NOISE_MIB: Final = 2.0
 CHART_MIB_PER_MINUTE: Final = 0.1
 """The chart of the last hour's load fills by the clock, however much work is done."""
 STEPS_MIB: Final = 8.0
 """The C library keeps the memory of the largest job so far, which may come on any day."""
 
-HEAD: Final = "  day  minutes   sessions  anonymous MiB of each server"
+_THREAD_HEAP_BYTES: Final = 64 << 20
+
+HEAD: Final = (
+    "  day  minutes   sessions  anonymous MiB of each server, and the same without the heaps of worker threads"
+)
 
 
 class Sample(NamedTuple):
@@ -43,6 +52,7 @@ class Sample(NamedTuple):
 
     minutes: float
     anonymous_mib: Sequence[float]
+    without_thread_heaps_mib: Sequence[float]
 
 
 class ChurnVerdict(NamedTuple):
@@ -58,11 +68,15 @@ def verdict(hours: Sequence[Sample], done: Counter[str]) -> ChurnVerdict:
     work = f"{percent} % of a month's work"
     if percent < 100:
         return ChurnVerdict(2, f"too short to judge: {work} is done")
-    starts = range(len(hours) // DAY_HOURS // 2 * DAY_HOURS - DAY_HOURS, len(hours) - DAY_HOURS + 1, DAY_HOURS)
-    days = [hours[start : start + DAY_HOURS] for start in starts]
+    all_days = [hours[start : start + DAY_HOURS] for start in range(0, len(hours) - DAY_HOURS + 1, DAY_HOURS)]
+    largest_mib = max(max(_medians(hour.anonymous_mib for hour in day)) for day in all_days)
+    if largest_mib > MEMORY_MIB_MAX:
+        return ChurnVerdict(1, f"memory grows: a server has reached {_figures([largest_mib], MEMORY_MIB_MAX)}")
+    days = all_days[len(all_days) // 2 - 1 :]
+    daily_mib = [_medians(hour.without_thread_heaps_mib for hour in day) for day in days]
     began, ended = (min(day[-1].minutes, MINUTES) for day in (days[0], days[-1]))
     allowed = NOISE_MIB + CHART_MIB_PER_MINUTE * (ended - began)
-    changes = [[after - before for before, after in pairwise(mib)] for mib in zip(*map(_medians, days), strict=True)]
+    changes = [[after - before for before, after in pairwise(mib)] for mib in zip(*daily_mib, strict=True)]
     steady, total = [median(each) * len(each) for each in changes], [sum(each) for each in changes]
     found = (
         f"in the second half of {work}, the servers grew steadily by {_figures(steady, allowed)},"
@@ -77,9 +91,21 @@ def _figures(growths_mib: Sequence[float], allowed_mib: float) -> str:
     return f"{', '.join(f'{growth:.1f}' for growth in growths_mib)} MiB (allowed: {allowed_mib:.1f})"
 
 
-def _medians(hours: Sequence[Sample]) -> list[float]:
+def _medians(hours_mib: Iterable[Sequence[float]]) -> list[float]:
     """Return each server's typical memory, without the peaks of checkpoints and history reads."""
-    return [median(column) for column in zip(*(each.anonymous_mib for each in hours), strict=True)]
+    return [median(column) for column in zip(*hours_mib, strict=True)]
+
+
+def without_thread_heaps_mib(pid: int) -> float:
+    """Return a process's anonymous memory outside the heaps that glibc keeps for threads other than the main one."""
+    smaps = Path(f"/proc/{pid}/smaps").read_text()
+    total_kib = 0
+    for start, kib, flags in re.findall(r"(?ms)^([0-9a-f]+)-.*?^Anonymous: +(\d+).*?^VmFlags:(.*?)$", smaps):
+        # glibc aligns such a heap to its largest size, and maps it with MAP_NORESERVE.
+        is_thread_heap = int(start, 16) % _THREAD_HEAP_BYTES == 0 and "nr" in flags.split()
+        if not is_thread_heap:
+            total_kib += int(kib)
+    return total_kib / 1024
 
 
 def _work(service: SmallService, hours: int, minutes_max: float, rate: float) -> Iterator[Sample]:
@@ -92,7 +118,11 @@ def _work(service: SmallService, hours: int, minutes_max: float, rate: float) ->
         if rate:
             time.sleep(max(0, began_s + service.done["sessions"] / rate - time.monotonic()))
         minutes = (time.monotonic() - began_s) / 60
-        yield Sample(minutes, [server.memory().anonymous_mib for server in servers])
+        yield Sample(
+            minutes,
+            [server.memory().anonymous_mib for server in servers],
+            [without_thread_heaps_mib(server.pid) for server in servers],
+        )
         if minutes >= minutes_max:
             return
 
@@ -106,7 +136,10 @@ def run(days: float, minutes_max: float, rate: float, work_dir: Path | None, rep
             for sample in _work(service, round(days * DAY_HOURS), minutes_max, rate):
                 hours.append(sample)
                 if len(hours) % DAY_HOURS == 0:
-                    memory = "".join(f"{mib:>8.1f}" for mib in _medians(hours[-DAY_HOURS:]))
+                    columns = _medians(
+                        [*hour.anonymous_mib, *hour.without_thread_heaps_mib] for hour in hours[-DAY_HOURS:]
+                    )
+                    memory = "".join(f"{mib:>8.1f}" for mib in columns)
                     day, sessions = len(hours) // DAY_HOURS, service.done["sessions"]
                     print(f"{day:>5} {sample.minutes:>8.1f} {sessions:>10,}{memory}", flush=True)
             service.wait_for_expiries()

@@ -263,9 +263,7 @@ def small_service(home: Path) -> Iterator[SmallService]:
         for number, own in enumerate(ports):
             member = ensemble.member(number)
             flags = ["--secure-client-host=127.0.0.1", f"--secure-client-port={own.tls}", f"--admin-port={own.http}"]
-            # glibc's heap for each thread fills for weeks, which would hide a leak, or pass for one.
-            environment = {**member.program.environment, "MALLOC_ARENA_MAX": "1"}
-            member.program = replace(member.program, command=[*member.program.command, *flags], environment=environment)
+            member.program = replace(member.program, command=[*member.program.command, *flags])
             member.start()
         ensemble.wait_until_serving()
         yield SmallService(ensemble, ports, authority, home, stack)

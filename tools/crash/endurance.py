@@ -8,8 +8,9 @@ The tool starts its own server in a temporary directory. Each connection creates
 full speed or at a given rate. With a rate, latency counts from when a request was due, so that a stalled server is also
 charged for the requests that it delayed (no coordinated omission).
 
-Exits with 0 if the last minute's p99 is at most 1.5 times the second minute's, disk use stayed within its budget, and
-memory did not grow in the second half. Otherwise it exits with 1, or with 2 if the run is too short to judge.
+The verdict compares the medians of the run's thirds, so that no single minute decides. The tool exits with 0 if the
+last third's p99 is at most 1.5 times the first third's, disk use stayed within its budget, and memory did not grow
+after the middle third. Otherwise it exits with 1, or with 2 if the run is too short to judge.
 
 With --churn, the tool checks the memory of an ensemble whose clients come and go instead; see `churn`.
 """
@@ -25,6 +26,7 @@ from dataclasses import asdict, dataclass
 from itertools import count
 from pathlib import Path
 from random import Random
+from statistics import median
 from typing import Final
 
 from tools.bench.workloads.session import Counts, PlainSession
@@ -118,9 +120,9 @@ class EnduranceVerdict:
     """The evaluation of a whole run.
 
     Attributes:
-        p99_growth: the last minute's p99 divided by the second minute's.
+        p99_growth: the median p99 of the run's last third, divided by that of its first third.
         disk_mib, budget_mib: the peak disk use, and its limit.
-        memory_growth: anonymous memory in the last minute divided by that in the middle of the run.
+        memory_growth: the median anonymous memory of the last third, divided by that of the middle third.
     """
 
     p99_growth: float
@@ -138,19 +140,24 @@ class EnduranceVerdict:
         """Format the verdict."""
         flat = "flat" if self.is_flat else "it grows"
         return (
-            f"p99 of the last minute / of the second one: {self.p99_growth:.2f} (goal: at most {P99_GROWTH_MAX})\n"
+            f"median p99 of the last third / of the first: {self.p99_growth:.2f} (goal: at most {P99_GROWTH_MAX})\n"
             f"disk: {self.disk_mib:,.0f} MiB at most, of a budget of {self.budget_mib:,.0f} MiB\n"
-            f"anonymous memory of the last minute / in the middle: {self.memory_growth:.2f} ({flat})"
+            f"median anonymous memory of the last third / of the middle: {self.memory_growth:.2f} ({flat})"
         )
 
 
 def verdict(minutes: Sequence[Minute], budget_mib: float) -> EnduranceVerdict:
     """Evaluate a run of at least three minutes."""
-    second, middle, last = minutes[1], minutes[len(minutes) // 2], minutes[-1]
+    third = len(minutes) // 3
+    first = minutes[1 : third + 1]  # In the very first minute, the tree is still filling.
+    middle = minutes[third:-third]
+    last = minutes[-third:]
+    p99_growth = median(each.p99_ms for each in last) / median(each.p99_ms for each in first)
     # Use anonymous memory. Resident memory includes the mapped log, which grows until history reaches its limit.
-    growth = last.anonymous_mib / middle.anonymous_mib
-    is_flat = last.anonymous_mib <= middle.anonymous_mib * MEMORY_GROWTH_MAX + MEMORY_SLACK_MIB
-    p99_growth = last.p99_ms / second.p99_ms
+    middle_mib = median(each.anonymous_mib for each in middle)
+    last_mib = median(each.anonymous_mib for each in last)
+    growth = last_mib / middle_mib
+    is_flat = last_mib <= middle_mib * MEMORY_GROWTH_MAX + MEMORY_SLACK_MIB
     return EnduranceVerdict(p99_growth, max(minute.disk_mib for minute in minutes), budget_mib, growth, is_flat)
 
 
@@ -175,7 +182,7 @@ def main(arguments: Sequence[str]) -> int:
     if options.churn:
         return churn.run(options.days, options.minutes, options.rate, options.work_dir, options.json)
     if round(options.minutes * 60 / options.interval) < 3:
-        print("endurance: run at least three minutes: the last one is compared with the second", file=sys.stderr)
+        print("endurance: run at least three minutes: the thirds of the run are compared", file=sys.stderr)
         return 2
     minutes = []
     try:

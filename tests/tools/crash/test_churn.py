@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+import os
 from collections import Counter
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from tools.crash import endurance
-from tools.crash.churn import DAY_HOURS, MONTH, MONTH_DAYS, Sample, verdict
+from tools.crash.churn import DAY_HOURS, MEMORY_MIB_MAX, MONTH, MONTH_DAYS, Sample, verdict, without_thread_heaps_mib
 from tools.crash.churn_clients import HOUR
 from tools.harness.servers.under_test import CHECKOUT
 
@@ -18,7 +20,8 @@ HOURS = DAY_HOURS * MONTH_DAYS
 
 
 def month(third_server_mib: Callable[[int], float], minutes: float = 10.0) -> list[Sample]:
-    return [Sample(minutes * hour / HOURS, (60.0, 60.0, third_server_mib(hour))) for hour in range(HOURS)]
+    hours_mib = [(60.0, 60.0, third_server_mib(hour)) for hour in range(HOURS)]
+    return [Sample(minutes * hour / HOURS, mib, mib) for hour, mib in enumerate(hours_mib)]
 
 
 @pytest.mark.heavy
@@ -51,7 +54,7 @@ def test_one_server_that_keeps_150_bytes_of_each_session_fails() -> None:
 
 @pytest.mark.parametrize(("every_days", "code"), [(8, 0), (3, 1)])
 def test_a_few_steps_pass_and_are_reported_but_many_fail(every_days: int, code: int) -> None:
-    found = verdict(month(lambda hour: 60 + 5 * (hour // (every_days * DAY_HOURS))), Counter(MONTH))
+    found = verdict(month(lambda hour: 50 + 5 * (hour // (every_days * DAY_HOURS))), Counter(MONTH))
     assert found.code == code
     assert found.text.endswith(f"in all by 0.0, 0.0, {25 if code else 10}.0 MiB (allowed: 10.5)")
 
@@ -59,6 +62,26 @@ def test_a_few_steps_pass_and_are_reported_but_many_fail(every_days: int, code: 
 @pytest.mark.parametrize(("minutes", "code"), [(10, 1), (60, 0), (600, 1)])
 def test_the_load_chart_excuses_growth_only_by_the_clock_and_in_the_first_hour(minutes: float, code: int) -> None:
     assert verdict(month(lambda hour: 60 + 6 * hour / HOURS, minutes), Counter(MONTH)).code == code
+
+
+@pytest.mark.parametrize(("heaps_mib", "code"), [(35, 0), (45, 1)])
+def test_the_heaps_of_threads_may_fill_but_only_within_the_bound(heaps_mib: int, code: int) -> None:
+    hours = month(lambda hour: 60 + heaps_mib * hour / HOURS)
+    hours = [hour._replace(without_thread_heaps_mib=(60, 60, 60)) for hour in hours]
+    assert verdict(hours, Counter(MONTH)).code == code
+
+
+@pytest.mark.own_process
+def test_the_main_threads_memory_is_told_from_a_workers() -> None:
+    def allocate_64_mib() -> list[bytes]:
+        return [os.urandom(16 << 10) for _ in range(4096)]
+
+    before_mib = without_thread_heaps_mib(os.getpid())
+    with ThreadPoolExecutor() as pool:
+        kept = pool.submit(allocate_64_mib).result()
+    assert without_thread_heaps_mib(os.getpid()) < before_mib + 16
+    kept += allocate_64_mib()
+    assert without_thread_heaps_mib(os.getpid()) > before_mib + 48
 
 
 @pytest.mark.parametrize("kind", MONTH)
@@ -79,3 +102,7 @@ def test_the_manual_gives_the_counts_of_a_month() -> None:
     page = (CHECKOUT / "zkstore/manual/verification.md").read_text()
     for kind, count in MONTH.items():
         assert f"| {kind} | {count:,} |" in page
+
+
+def test_the_manual_gives_the_bound_that_is_tested() -> None:
+    assert f"stays below {MEMORY_MIB_MAX} MiB" in (CHECKOUT / "zkstore/manual/sizing.md").read_text()
