@@ -7,6 +7,7 @@
     python -m tools simulate --slips --seeds 300
     python -m tools simulate --starts --seeds 300
     python -m tools simulate --lasting --seeds 300
+    python -m tools simulate --mixed --seeds 1000 --applied-min 3
     python -m tools simulate --seed 4711 --trace
     python -m tools simulate --replay failure.json --trace
 
@@ -14,8 +15,9 @@ A seed determines the servers, disks, networks, clocks, clients and fault plan. 
 it fails in the same way. It is then saved for `--replay`, and printed with its trace. With `--recipes`, real clients
 take locks and keep mirrors.
 
-Exits with 0 if all seeds passed, 1 if one failed, and 2 if the case cannot be read. Ctrl-C stops all workers and
-reports the results so far; the exit code is then 130, unless a seed failed.
+Exits with 0 if all seeds passed, and with 1 if one failed. Exits with 2 if the case cannot be read, or if an invariant
+has applied in fewer seeds than `--applied-min`. Ctrl-C stops all workers and reports the results so far; the exit code
+is then 130, unless a seed failed.
 """
 
 from __future__ import annotations
@@ -25,9 +27,10 @@ import json
 import os
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any, Final, TextIO
@@ -53,16 +56,19 @@ _CLEAR_LINE: Final = "\r\x1b[K"
 class SeedRun:
     """A picklable callable that runs one seed."""
 
-    servers: int | None
-    is_bare: bool
+    servers: int | None = None
+    is_bare: bool = False
     has_recipes: bool = False
     has_disk_faults: bool = False
     has_slips: bool = False
     has_lasting_faults: bool = False
     has_starts: bool = False
+    is_mixed: bool = False
 
     def case(self, seed: int) -> Case:
         """Return the case for a seed."""
+        if self.is_mixed:
+            return _MIX[seed % len(_MIX)](seed)
         if self.has_lasting_faults:
             return lasting_fault(planning.make(seed), Random(f"lasting fault of case {seed}"))
         if self.has_slips:
@@ -77,6 +83,19 @@ class SeedRun:
     def __call__(self, seed: int) -> Outcome:
         """Build the seed's case and run it."""
         return simulation.run(self.case(seed))
+
+
+_MIX: Final[Sequence[Callable[[int], Case]]] = (
+    *[SeedRun().case] * 3,
+    *[SeedRun(has_lasting_faults=True).case] * 2,
+    SeedRun(has_disk_faults=True).case,
+    SeedRun(has_slips=True).case,
+    SeedRun(has_starts=True).case,
+    SeedRun(has_recipes=True).case,
+    SeedRun(is_bare=True).case,
+    partial(planning.make, is_rare=True),
+)
+"""The kinds of plans that `--mixed` takes in turn. Their number is prime, so that it shares no period with a plan."""
 
 
 @dataclass
@@ -96,17 +115,20 @@ class Results:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Simulate or replay, and print the results. Return 1 if a seed failed, else 130 if interrupted."""
+    """Simulate or replay, print the results, and return the exit code."""
     parser = _parser()
     options = parser.parse_args(arguments)
     if options.recipes and (options.bare or options.servers not in (None, 3)):
         parser.error("--recipes runs three whole servers; leave out --bare and --servers")
-    has_plan = options.slips or options.lasting or options.starts
+    has_plan = options.slips or options.lasting or options.starts or options.mixed
     if has_plan and (options.bare or options.recipes or options.disks or options.servers):
         parser.error(
-            "--starts, --slips and --lasting have their own plans; leave out --bare, --recipes, --disks and --servers"
+            "--mixed, --starts, --slips and --lasting have their own plans;"
+            " leave out --bare, --recipes, --disks and --servers"
         )
     if options.replay is not None or options.seed is not None:
+        if options.applied_min:
+            parser.error("--applied-min counts seeds; use it with --seeds or --minutes")
         return _replay(options)
     results = _run_seeds(options)
     failures = [_report_failure(failure, options) for failure in results.failures]
@@ -116,7 +138,13 @@ def main(arguments: Sequence[str]) -> int:
         print("\n".join(_as_text(results, failures)))
     if failures:
         return 1
-    return _INTERRUPTED if results.was_interrupted else 0
+    if results.was_interrupted:
+        return _INTERRUPTED
+    if rare := results.tally.rarely_applied(options.applied_min):
+        sys.stdout.flush()
+        print(f"these have applied in fewer than {options.applied_min} seeds: {_counted(rare)}", file=sys.stderr)
+        return 2
+    return 0
 
 
 def _run_seeds(options: argparse.Namespace) -> Results:
@@ -144,8 +172,16 @@ def _run_seeds(options: argparse.Namespace) -> Results:
 
 
 def _seed_run(options: argparse.Namespace) -> SeedRun:
-    plans = options.recipes, options.disks, options.slips, options.lasting, options.starts
-    return SeedRun(options.servers, options.bare, *plans)
+    return SeedRun(
+        options.servers,
+        is_bare=options.bare,
+        has_recipes=options.recipes,
+        has_disk_faults=options.disks,
+        has_slips=options.slips,
+        has_lasting_faults=options.lasting,
+        has_starts=options.starts,
+        is_mixed=options.mixed,
+    )
 
 
 def _cpu_s() -> float:
@@ -202,6 +238,10 @@ def _parser() -> argparse.ArgumentParser:
     plans.add_argument("--lasting", action="store_true", help="let one server half fail, and check while that lasts")
     plans.add_argument("--slips", action="store_true", help="let an operator make a mistake with one server")
     plans.add_argument("--starts", action="store_true", help="only plans that wipe disks and edit lines at random")
+    plans.add_argument("--mixed", action="store_true", help="take all kinds of plans in turn")
+    parser.add_argument(
+        "--applied-min", type=int, default=0, metavar="N", help="require each invariant to apply in N seeds or more"
+    )
     parser.add_argument("--trace", action="store_true", help="print the whole trace")
     parser.add_argument("--json", action="store_true", help="report as JSON")
     parser.add_argument("--failures", type=int, default=1, metavar="N", help="stop after N failures (default 1)")
@@ -289,6 +329,7 @@ def _as_json(results: Results, failures: list[dict[str, Any]]) -> dict[str, Any]
         "slowest_to_serve_s": tally.slowest_us / 1e6,
         "happened": dict(tally.faults),
         "checks": dict(tally.checks),
+        "applied_in_seeds": dict(tally.applied_in),
         "plans": dict(tally.plans),
     }
 
@@ -309,6 +350,7 @@ def _as_text(results: Results, failures: list[dict[str, Any]]) -> Iterator[str]:
     yield f"plans      {_counted(tally.plans)}"
     yield f"happened   {_counted(tally.faults)}"
     yield f"checks     {_counted(tally.checks)}"
+    yield f"in seeds   {_counted(tally.applied_in)}"
 
 
 def _counted(counts: Any) -> str:

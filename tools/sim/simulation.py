@@ -6,7 +6,8 @@ import logging
 from collections import Counter
 from dataclasses import dataclass, field
 
-from tools.harness.checkers.invariants import Violation
+from tools.harness.checkers.invariants import INVARIANTS, Violation
+from tools.harness.checkers.verdict import RECIPE_RULES, RULES
 from tools.harness.plans.case import Case
 from tools.harness.plans.lasting import LASTING
 from tools.harness.plans.shrink import shrunk
@@ -107,7 +108,7 @@ def _signature(violation: Violation) -> str:
 
 @dataclass(slots=True)
 class Tally:
-    """Totals over many outcomes."""
+    """Totals over many outcomes. `applied_in` has, for each invariant, the number of runs in which it has applied."""
 
     runs: int = 0
     simulated_us: int = 0
@@ -117,6 +118,7 @@ class Tally:
     slowest_seed: int = 0
     faults: Counter[str] = field(default_factory=Counter)
     checks: Counter[str] = field(default_factory=Counter)
+    applied_in: Counter[str] = field(default_factory=Counter)
     plans: Counter[str] = field(default_factory=Counter)
 
     def add(self, outcome: Outcome) -> None:
@@ -130,4 +132,11 @@ class Tally:
             self.slowest_us, self.slowest_seed = outcome.served_us, outcome.case.seed
         self.faults.update(outcome.faults)
         self.checks.update(outcome.checks)
+        self.applied_in.update(name for name, count in outcome.checks.items() if count)
         self.plans[outcome.case.plan] += 1
+
+    def rarely_applied(self, runs_min: int) -> dict[str, int]:
+        """Return the invariants and rules that have applied in fewer runs than that, each with its number of runs."""
+        names = [*INVARIANTS, *RULES, *RECIPE_RULES]
+        names.remove("code")  # It stands for any exception, so it has no check to count.
+        return {name: self.applied_in[name] for name in names if self.applied_in[name] < runs_min}

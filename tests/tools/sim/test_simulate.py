@@ -38,6 +38,20 @@ def test_the_report_can_be_json(capsys: pytest.CaptureFixture[str]) -> None:
     assert report["checks"]["I1"] > 0
 
 
+def test_a_run_in_which_an_invariant_has_hardly_applied_is_no_success(capsys: pytest.CaptureFixture[str]) -> None:
+    assert simulate.main(["--seeds", "2", "--bare", "--servers", "3", "--applied-min", "2"]) == 2
+    heading, _, rare = capsys.readouterr().err.strip().partition(": ")
+    assert heading == "these have applied in fewer than 2 seeds"
+    assert {"S1 0", "reads 0", "one holder 0"} <= set(rare.split(", "))
+    assert "I5" not in rare
+
+
+def test_mixed_seeds_have_the_plans_that_ordinary_ones_lack() -> None:
+    cases = [simulate.SeedRun(is_mixed=True).case(seed) for seed in range(60)]
+    assert {"a fault lasts", "an operator errs", "clean changes of leader"} <= {case.plan for case in cases}
+    assert any(case.recipe for case in cases)
+
+
 def test_several_processes_report_what_one_does(capsys: pytest.CaptureFixture[str]) -> None:
     reports = []
     for jobs in ("1", "2"):

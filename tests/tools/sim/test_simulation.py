@@ -96,7 +96,7 @@ def test_nothing_is_violated_and_every_rule_is_checked(runs: int) -> None:
 def test_no_client_notices_clean_changes_of_leader() -> None:
     outcome = simulation.run(replace(clean_changes(planning.make(0), Random(0)), socket_bytes=2 << 10))
     assert outcome.violations == ()
-    assert all(outcome.checks[name] for name in FAILOVER)
+    assert all(outcome.checks[name] for name in FAILOVER.keys() - {"S5", "S9"})  # Those need long faults, or slowness.
     assert outcome.faults["role Lead"] > 3
     assert outcome.faults["full sockets"] > 0
 

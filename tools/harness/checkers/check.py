@@ -62,9 +62,9 @@ def check(history: RunHistory, tolerances: Tolerances) -> Verdict:
     _check_timeliness(history, tolerances, verdict)
     _check_service(history, tolerances, verdict)
     _check_outstanding_requests(history, tolerances, verdict)
-    verdict.counts["sessions"] += 1
     # Count per epoch: if a leader is lost before it replies, the client's server repeats the request to the next one.
     for epoch, created in history.sessions_created.items():
+        verdict.counts["sessions"] += 1
         if created > history.session_requests:
             text = f"{created} sessions for {history.session_requests} requests for one"
             verdict.violate("sessions", epoch << 32, text)
@@ -105,7 +105,7 @@ def _check_own_writes(
     for channel in session.connections:
         for item in () if channel.is_read_only else channel.received:  # A server in that mode cannot sync.
             if isinstance(item, Call) and item.opcode not in (Opcode.PING, Opcode.AUTH) and item.zxid != -1:
-                verdict.counts["own writes"] += 1
+                verdict.counts["own writes"] += written_zxid > 0
                 if item.zxid < written_zxid:
                     verdict.violate("own writes", item.zxid, f"{item!r} overtook its own write at {written_zxid:#x}")
         for call in channel.calls:
@@ -217,10 +217,10 @@ def _check_eventual_expiry(
     """Check that an abandoned session expires in time, counting from the last fault at the earliest."""
     if session.silent_us < 0:
         return
-    verdict.counts["expiry at last"] += 1
     end_us = history.ended_us if closing is None else closing.applied_us
     since_us = max(session.silent_us, session.created_us, history.calm_us + tolerances.settle_us)
     latest_us = since_us + int(session.timeout_us * (1 + tolerances.clock_error)) + 2 * tolerances.tick_us
+    verdict.counts["expiry at last"] += history.ended_us > latest_us + history.report_us
     if end_us > latest_us + history.report_us:
         verdict.violate(
             "expiry at last",
@@ -241,7 +241,9 @@ def _check_timeliness(history: RunHistory, tolerances: Tolerances, verdict: Verd
         for item in channel.received:
             if not isinstance(item, Call) or item.opcode in WRITES or channel.is_read_only:
                 continue
-            verdict.counts["timeliness"] += 1
+            # Early in a run, not even the empty tree is too stale.
+            if ends and item.called_us > history.segment_ends_us[0] + tolerances.behind_us:
+                verdict.counts["timeliness"] += 1
             following = bisect_right(first_zxids, item.zxid)
             if following == len(first_zxids):
                 continue
@@ -261,7 +263,7 @@ def _check_service(history: RunHistory, tolerances: Tolerances, verdict: Verdict
         for item in channel.received
         if isinstance(item, Call) and item.opcode in WRITES and item.called_us >= since_us
     ]
-    verdict.counts["service at last"] += 1
+    verdict.counts["service at last"] += bool(answered) or asked_until_us > since_us + tolerances.serve_us
     if answered:
         verdict.served_us = min(answered) - since_us
     late = verdict.served_us > tolerances.serve_us

@@ -188,9 +188,9 @@ class Comparison:
         if call.opcode == Opcode.CLOSE_SESSION and call.connection.session.began_local and key[0] not in self.begun:
             verdict.seen["local sessions that were closed"] += 1
             return
-        verdict.counts["survival"] += 1
         if applied is None and call.opcode == Opcode.CLOSE_SESSION and (key[0], call.zxid) in self.closed_by_leader:
             return  # A large session ends in steps. A new leader takes the last ones without knowing the xid.
+        verdict.counts["survival"] += 1
         if applied is None or applied[0] != call.zxid:
             verdict.violate("survival", call.zxid, f"{call!r}: the history has it at {applied and hex(applied[0])}")
             return

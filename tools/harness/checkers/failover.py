@@ -2,6 +2,8 @@
 
 The checks know nothing of leases. They compare what the clients saw with the periods in which the machines and the
 network were in order, which `sim.world.health` records.
+
+A check is counted only after its exemptions, where a server that broke the rule would have failed it.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
-from tools.harness.checkers.history import ClientSession, RecordedConnection, RunHistory
+from tools.harness.checkers.history import WRITES, Call, ClientSession, RecordedConnection, RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.plans.case import Case
 from zkstore.consensus.membership import Membership
@@ -53,6 +55,14 @@ class Period(NamedTuple):
     quiet_since_us: int = -1
 
 
+class ArrivedRead(NamedTuple):
+    """A read that had no earlier request to wait for. `was_held` says that its server made it wait for a quorum."""
+
+    session_id: int
+    at_us: int
+    was_held: bool
+
+
 def last_word_us(session: ClientSession, *, has_small_sockets: bool) -> int:
     """Return the last time at which a dead client may have kept its session alive."""
     last = session.connections[-1]
@@ -92,30 +102,39 @@ class FailoverChecker:
             end_us = self._history.ended_us if closing is None else closing.applied_us
             if session.silent_us >= 0:
                 self._check_not_late(session, end_us)
-            if closing is not None and not closing.cxid and not session.has_sent_close:
+            has_expired = closing is not None and not closing.cxid and not session.has_sent_close
+            if closing is not None and has_expired:
                 self._check_not_early(session, end_us)
                 self._check_connections_lost(session, end_us)
                 self._check_time_to_move(session, closing.zxid >> 32, end_us)
-                if not may_lose_some:
-                    text = f"has expired at {end_us} us, and its client was alive"
-                    self._check("S2", not had_done_its_part(session, end_us), session, text)
+            if not may_lose_some and had_done_its_part(session, end_us):
+                self._check("S2", not has_expired, session, f"has expired at {end_us} us, and its client was alive")
 
     def check_connections_kept(self) -> None:
         """Check S4, for a run whose faults only ever take one server away."""
         for channel in self._history.connections:
-            session, lost_us = channel.session, channel.closed_us
-            before = self._during(min(channel.heard_us, lost_us - self._tick_us), lost_us)
-            self._observer.counts["S4"] += 1
-            if not channel.is_lost or not all(channel.server_id in period.sound for period in before):
+            if self._may_be_lost(channel):
                 continue
-            if session.habits.pings == "idle" and lost_us - channel.heard_us >= session.timeout_us * 2 // 3:
-                continue  # The client has not asked for a sign of life.
-            if self._was_patient(lost_us) and self._has_waited(channel, session.timeout_us // 3):
-                continue  # Rule 5 sends it away. On ZooKeeper it may have left by now too.
-            # If the leader is lost just as a session moves, nobody can tell whose writes the history has.
-            moving = self._during(channel.opened_us, channel.opened_us + self._commit_us)
-            was_moving = channel is not session.connections[0] and not all(period.epoch for period in moving)
-            self._check("S4", was_moving, session, f"has lost {channel!r} at {lost_us} us")
+            life = self._during(channel.opened_us, self._end_us(channel))
+            has_seen_election = life[0].latest_epoch < life[-1].latest_epoch
+            if channel.is_lost or has_seen_election:
+                text = f"has lost {channel!r} at {channel.closed_us} us"
+                self._check("S4", not channel.is_lost, channel.session, text)
+
+    def _may_be_lost(self, channel: RecordedConnection) -> bool:
+        """Return whether a connection is exempt from S4."""
+        session = channel.session
+        end_us = self._end_us(channel)
+        before = self._during(min(channel.heard_us, end_us - self._tick_us), end_us)
+        if not all(channel.server_id in period.sound for period in before):
+            return True
+        if session.habits.pings == "idle" and end_us - channel.heard_us >= session.timeout_us * 2 // 3:
+            return True  # The client has not asked for a sign of life.
+        if self._was_patient(end_us) and self._has_waited(channel, session.timeout_us // 3):
+            return True  # Rule 5 sends it away. On ZooKeeper it may have left by now too.
+        # If the leader is lost just as a session moves, nobody can tell whose writes the history has.
+        moving = self._during(channel.opened_us, channel.opened_us + self._commit_us)
+        return channel is not session.connections[0] and not all(period.epoch for period in moving)
 
     def check_abandoned_writes(self, applied: Mapping[tuple[int, int], tuple[int, int]]) -> None:
         """Check S5. A write was proposed no earlier than any write before it in the history was sent."""
@@ -124,36 +143,51 @@ class FailoverChecker:
         for key, (zxid, code) in applied.items():
             if (call := calls.get(key)) is None:
                 continue
-            channel, proposed_us = call.connection, max(proposed_us, call.called_us)
-            self._observer.counts["S5"] += 1
+            channel = call.connection
+            proposed_us = max(proposed_us, call.called_us)
             if code or not channel.has_sent_eof or proposed_us <= channel.closed_us + _CLIENT_TRIP_US:
                 continue
-            if self._was_blocked(channel.server_id, call.called_us, proposed_us):
-                continue
-            for period in self._periods:
-                # A write that is on a link arrives if the link survives, which it does for a little longer.
-                is_unread = period.since_us < call.called_us and (channel.server_id, "paused") in period.absent
-                limit_us = self._sync_us + (0 if is_unread else 5 * self._tick_us // 2)
-                until_us = period.since_us + int(limit_us * (1 + self._drift))
-                if not call.called_us <= until_us <= proposed_us:
-                    continue
-                absent = frozenset.intersection(*(each.absent for each in self._during(period.since_us, until_us)))
-                text = f"has left, and {call!r} was proposed as {zxid:#x} after {proposed_us} us; absent: {set(absent)}"
-                self._check("S5", channel.server_id not in dict(absent), channel.session, text)
+            if self._must_be_dropped(call, proposed_us):
+                text = f"has left, and {call!r} was proposed as {zxid:#x} after {proposed_us} us"
+                self._check("S5", False, channel.session, text)
+        # The rule has held for each write that had to be dropped, and is not in the history.
+        for key, call in calls.items():
+            is_abandoned = call.opcode in WRITES and call.returned_us < 0 and call.connection.has_sent_eof
+            if is_abandoned and key not in applied:
+                by_us = min(call.connection.closed_us + self._sync_us + 3 * self._tick_us, self._history.ended_us)
+                self._observer.counts["S5"] += self._must_be_dropped(call, by_us)
 
-    def check_local_reads(self, held: Sequence[tuple[int, int]]) -> None:
-        """Check S6, given the session and the time of each read that a server has made wait for a quorum."""
-        self._observer.counts["S6"] += 1
-        for session_id, at_us in held:
+    def _must_be_dropped(self, call: Call, by_us: int) -> bool:
+        """Return whether, by that time, the server of an abandoned write has been absent for too long to propose it."""
+        server_id = call.connection.server_id
+        if self._was_blocked(server_id, call.called_us, by_us):
+            return False
+        for period in self._periods:
+            # A write that is on a link arrives if the link survives, which it does for a little longer.
+            is_unread = period.since_us < call.called_us and (server_id, "paused") in period.absent
+            limit_us = self._sync_us + (0 if is_unread else 5 * self._tick_us // 2)
+            until_us = period.since_us + int(limit_us * (1 + self._drift))
+            if call.called_us <= until_us <= by_us:
+                absent = frozenset.intersection(*(each.absent for each in self._during(period.since_us, until_us)))
+                if server_id in dict(absent):
+                    return True
+        return False
+
+    def check_local_reads(self, reads: Sequence[ArrivedRead]) -> None:
+        """Check S6 for each read that has reached a server while nothing failed."""
+        for session_id, at_us, was_held in reads:
             session = self._history.sessions[session_id]
-            channel = next(each for each in reversed(session.connections) if each.opened_us <= at_us)
-            since_us, third_us = at_us - session.timeout_us // 3 - self._tick_us, session.timeout_us // 3
+            third_us = session.timeout_us // 3
             is_near = self._commit_us + self._drift * third_us < self._tick_us // 4
-            is_led = all(each.epoch and not each.has_late_news for each in self._during(since_us, at_us))
-            is_well = channel.server_id in self._working(since_us, at_us)
-            is_well = is_well and is_led and self._is_reachable(channel.server_id, since_us, at_us)
-            text = f"has waited for a quorum at {at_us} us, on {channel!r}"
-            self._check("S6", not (is_well and is_near and session.habits.pings_in_time), session, text)
+            if not is_near or not session.habits.pings_in_time:
+                continue
+            server_id = next(each.server_id for each in reversed(session.connections) if each.opened_us <= at_us)
+            since_us = at_us - third_us - self._tick_us
+            if not all(each.epoch and not each.has_late_news for each in self._during(since_us, at_us)):
+                continue
+            if server_id in self._working(since_us, at_us) and self._is_reachable(server_id, since_us, at_us):
+                text = f"has waited for a quorum at {at_us} us, on server {server_id}"
+                self._check("S6", not was_held, session, text)
 
     def _check_time_to_move(self, session: ClientSession, epoch: int, end_us: int) -> None:
         """Check that the successor of a silent leader has given the session syncLimit and its timeout.
@@ -183,7 +217,6 @@ class FailoverChecker:
 
         That time begins no earlier than syncLimit after the last election.
         """
-        self._observer.counts["S1"] += 1
         said_us = last_word_us(session, has_small_sockets=self._has_small_sockets)
         allowed_us = int((session.timeout_us + self._tick_us) * (1 + self._drift)) + self._commit_us
         starts_us = sorted(each + extra_us for each in self._starts_us for extra_us in (0, self._sync_us))
@@ -191,23 +224,24 @@ class FailoverChecker:
             due_us = since_us + allowed_us
             epochs = {period.epoch for period in self._during(since_us - self._sync_us, due_us)}
             is_excused = len(epochs) > 1 or any(period.has_late_news for period in self._during(since_us, due_us))
-            if due_us < end_us and epochs != {0} and not is_excused and self._working(since_us, due_us):
+            if due_us < self._history.ended_us and epochs != {0} and not is_excused and self._working(since_us, due_us):
                 text = f"is silent since {said_us} us, was due at {due_us} us, and lives until {end_us} us"
-                self._check("S1", False, session, text)
+                self._check("S1", end_us <= due_us, session, text)
                 return
 
     def _check_not_early(self, session: ClientSession, end_us: int) -> None:
         """Check that nothing reached a working server during the last timeout, unless the expiry was under way."""
-        self._observer.counts["S2"] += 1
         since_us = end_us - int(session.timeout_us * (1 - self._drift))
         calls = [(call.called_us, channel.server_id) for channel in session.connections for call in channel.calls]
-        for sent_us, server_id in (*session.attempts, *calls):
+        for sent_us, server_id in sorted((*session.attempts, *calls), reverse=True):
             until_us = sent_us + self._tick_us + self._commit_us
-            if since_us < sent_us and until_us < end_us and self._is_reachable(server_id, sent_us, until_us):
-                is_led = all(period.epoch for period in self._during(sent_us, until_us))
-                has_reached = is_led and server_id in self._working(sent_us - self._tick_us, until_us)
+            if until_us >= end_us or not self._is_reachable(server_id, sent_us, until_us):
+                continue
+            is_led = all(period.epoch for period in self._during(sent_us, until_us))
+            if is_led and server_id in self._working(sent_us - self._tick_us, until_us):
                 text = f"has expired at {end_us} us; its client wrote to server {server_id} at {sent_us} us"
-                self._check("S2", not has_reached, session, text)
+                self._check("S2", sent_us <= since_us, session, text)
+                return
 
     def _check_connections_lost(self, session: ClientSession, end_us: int) -> None:
         """Check that the client had no connection left, and that a running server has sent it away in time."""
@@ -217,7 +251,7 @@ class FailoverChecker:
             server_id, heard_us = channel.server_id, channel.heard_us
             if self._was_blocked(server_id, heard_us, heard_us):
                 continue  # No server can help a reply that the network delivers late.
-            lost_us = channel.closed_us if channel.closed_us >= 0 else self._history.ended_us
+            lost_us = self._end_us(channel)
             text = f"has expired at {end_us} us; {channel!r} had a reply at {heard_us} us, and lasted to {lost_us} us"
             replies_us = [channel.opened_us, *(call.returned_us for call in channel.calls)]
             self._check("S3", max(replies_us) <= end_us + error_us, session, text)
@@ -226,6 +260,9 @@ class FailoverChecker:
                 self._check("S3", lost_us <= end_us + error_us, session, text)
             if session.habits.pings_in_time and is_running:
                 self._check("S2", lost_us + timeout_us // 3 <= end_us + error_us + self._tick_us // 4, session, text)
+
+    def _end_us(self, channel: RecordedConnection) -> int:
+        return channel.closed_us if channel.closed_us >= 0 else self._history.ended_us
 
     def _was_patient(self, at_us: int) -> bool:
         """Return whether the leader is silent, and not for the first time. It then gets syncLimit."""

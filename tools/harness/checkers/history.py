@@ -389,7 +389,7 @@ class RunHistory:
 
     def digest(self, server_id: int, zxid: int, digest: int) -> None:
         """Record a server's digest at the end of a segment, and compare it with the other servers' (I15)."""
-        self.counts["digests"] += 1
+        self.counts["digests"] += zxid in self.digests
         if self.digests.setdefault(zxid, digest) != digest:
             self.violate("digests", zxid, f"the digest of server {server_id} differs from another's")
 

@@ -105,7 +105,7 @@ class InvariantChecker:
 
     Attributes:
         violations: the violations, in the order found.
-        counts: how often each invariant was checked.
+        counts: how often each invariant has applied. A case that is exempt from a check does not count.
         committed: the end of each committed segment, in the order in which they were first applied.
         config: the membership after the last committed reconfig.
         on_reconfig: what is called when that has changed.
@@ -169,8 +169,10 @@ class InvariantChecker:
         if self._floor.get(server_id, 0) > end:
             self._floor[server_id] = end
         for segment in removed:
+            if segment.last_zxid <= end:
+                continue  # The segment was purged, not truncated.
             index = self._index.get(segment.last_zxid)
-            lost = segment.last_zxid > end and index is not None and self.committed[index][1] == segment.crc
+            lost = index is not None and self.committed[index][1] == segment.crc
             self._check("I14", not lost, server_id, segment.last_zxid, "a committed segment was removed")
 
     def wiped(self, server_id: int) -> None:
@@ -265,8 +267,9 @@ class InvariantChecker:
         elif isinstance(message, Vote) and message.state == LOOKING and message.leader == server_id:
             epoch, zxid = message.adopted_epoch, message.last_zxid
             # A wiped server may learn its former position from others. It may not vote, and discovery detects this.
-            holds = (epoch, zxid) <= (disk.adopted_epoch, disk.log.end[0]) or server_id in self._wiped
-            self._check("R6", holds, server_id, zxid, f"{message} promises more than is on disk")
+            if server_id not in self._wiped:
+                holds = (epoch, zxid) <= (disk.adopted_epoch, disk.log.end[0])
+                self._check("R6", holds, server_id, zxid, f"{message} promises more than is on disk")
             self._check("R3", epoch >= epoch_of(zxid), server_id, zxid, f"{message} is of a later epoch than it says")
 
     # --- roles ------------------------------------------------------------------------------------
@@ -286,16 +289,18 @@ class InvariantChecker:
         self._check("I1", self.config.has_quorum(adopted), server_id, 0, text)
         # A leader that was paused may learn of its quorum when a later epoch has long begun.
         zxid, crc = next(point for point in reversed(self.committed) if epoch_of(point[0]) <= epoch)
-        at = self.disks[server_id].log.end_at_or_before(zxid)
-        holds = at == (zxid, crc) or self.disks[server_id].log.start[0] > zxid
-        self._check("I4", holds, server_id, zxid, f"the leader of epoch {epoch} does not have what was committed")
+        log = self.disks[server_id].log
+        if log.start[0] <= zxid:
+            holds = log.end_at_or_before(zxid) == (zxid, crc)
+            self._check("I4", holds, server_id, zxid, f"the leader of epoch {epoch} does not have what was committed")
 
     def followed(self, server_id: int, epoch: int, leader: int) -> None:
         """Check a server that starts to follow or observe `leader`."""
         holds = self.leaders.get(epoch) == leader
         self._check("I13", holds, server_id, 0, f"server {leader} is followed and does not lead epoch {epoch}")
-        holds = self.disks[server_id].adopted_epoch == epoch or server_id in self._without_vote
-        self._check("I12", holds, server_id, 0, f"epoch {epoch} is followed and not adopted")
+        if server_id not in self._without_vote:
+            holds = self.disks[server_id].adopted_epoch == epoch
+            self._check("I12", holds, server_id, 0, f"epoch {epoch} is followed and not adopted")
 
     def proposed(self, server_id: int, segment: Segment, new_config: Membership | None) -> None:
         """Check a segment that a leader proposes."""
@@ -374,8 +379,8 @@ class InvariantChecker:
 
     def digest(self, server_id: int, zxid: int, digest: int) -> None:
         """Check a server's digest at the end of a segment against the other servers'."""
+        self.counts["I15"] += zxid in self._digests
         known = self._digests.setdefault(zxid, digest)
-        self.counts["I15"] += 1
         if known != digest:
             self.violate("I15", server_id, zxid, f"the digest is {digest:#x}, another's {known:#x}")
 

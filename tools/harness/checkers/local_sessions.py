@@ -20,7 +20,6 @@ def check_local_refusal(history: RunHistory, session: ClientSession, clock_error
     """
     if session.refused_us < 0:
         return
-    verdict.counts["expiry not early"] += 1
     home = session.connections[0].server_id
     if session.refused_by != home or _closed_or_upgraded(session, history.upgrades):
         return
@@ -28,6 +27,7 @@ def check_local_refusal(history: RunHistory, session: ClientSession, clock_error
     asked_us = session.connections[0].requested_us
     if any(asked_us <= forgotten_us <= session.refused_us for forgotten_us in history.stopped_us.get(home, ())):
         return
+    verdict.counts["expiry not early"] += 1
     heard_us = max(session.heard_us)
     if session.refused_us < heard_us + int(session.timeout_us * (1 - clock_error)):
         verdict.violate(
@@ -60,7 +60,6 @@ def check_local_sessions(history: RunHistory, clock_error: float, late_us: int, 
             session = history.sessions.get(session_id)
             if session is None or session.silent_us < 0:
                 continue
-            verdict.counts["expiry at last"] += 1
             latest_us = max(session.silent_us, since_us) + int(session.timeout_us * (1 + clock_error)) + late_us
             if history.ended_us > latest_us:
                 verdict.violate(

@@ -48,20 +48,33 @@ class ProgressChecker:
             writes[channel.server_id] += [
                 (each.returned_us, each.called_us) for each in channel.calls if is_served(each)
             ]
+        for spans in writes.values():
+            spans.sort()
         for server_id, began_us, ended_us in self._history.connects:
-            self._observer.counts["S7"] += 1
-            count, since_us = 0, began_us + 2 * self._tick_us  # A lost report is repeated within that time.
+            since_us = began_us + 2 * self._tick_us  # A lost report is repeated within that time.
             # After a power cut, the client waits for a process that is gone.
-            until_us = min([ended_us, *(at for at in self._history.stopped_us.get(server_id, ()) if at > began_us)])
-            for old, new in pairwise(self._periods) if self._has_short_epochs and since_us < until_us else ():
+            stops_us = [at_us for at_us in self._history.stopped_us.get(server_id, ()) if at_us > began_us]
+            stop_us = min(stops_us, default=self._history.ended_us)
+            # The check applies if a client that was never let in would have failed it.
+            self._observer.counts["S7"] += self._has_many_in_a_row(writes[server_id], since_us, stop_us)
+            if self._has_many_in_a_row(writes[server_id], since_us, min(ended_us, stop_us)):
+                text = f"has answered many writes in a row while a client waited, from {began_us} to {ended_us} us"
+                self._observer.violate("S7", server_id, 0, text)
+
+    def _has_many_in_a_row(self, writes: Sequence[tuple[int, int]], since_us: int, until_us: int) -> bool:
+        """Return whether more writes than a connect may take have followed one another in that time."""
+        if since_us >= until_us:
+            return False
+        if self._has_short_epochs:
+            for old, new in pairwise(self._periods):
                 if new.since_us < until_us and new.latest_epoch > old.latest_epoch:
                     since_us = max(since_us, new.since_us)  # The writes that have waited can use up a whole epoch.
-            for returned_us, called_us in sorted(writes[server_id]) if since_us < until_us else ():
-                if since_us <= called_us and returned_us <= until_us:
-                    count, since_us = count + 1, returned_us
-            if count > _WRITES_PER_CONNECT:
-                text = f"has answered {count} writes in a row while a client waited, from {began_us} to {ended_us} us"
-                self._observer.violate("S7", server_id, 0, text)
+        count = 0
+        for returned_us, called_us in writes:
+            if since_us <= called_us and returned_us <= until_us:
+                count += 1
+                since_us = returned_us
+        return count > _WRITES_PER_CONNECT
 
     def check_lone_connects(self) -> None:
         """Check S7 by the clock, between faults. Once nobody gets in at a server, it has few writes to count."""
@@ -102,7 +115,7 @@ class ProgressChecker:
                 restart_us = max([since_us, *(each + self._sync_us for each in elections_us if each < end_us)])
                 said_us = last_word_us(session, has_small_sockets=case.socket_bytes > 0)
                 due_us = max(said_us, restart_us) + int((session.timeout_us + late_us) * drift)
-                self._observer.counts["S8"] += due_us < until_us
+                self._observer.counts["S8"] += since_us < end_us and due_us < until_us
                 if due_us < end_us:
                     text = f"is silent since {said_us} us, was due at {due_us} us, and lives at {end_us} us"
                     self._observer.violate("S8", 0, 0, f"session {session.session_id:#x} {text}")
@@ -112,9 +125,11 @@ class ProgressChecker:
         for since_us, until_us, _ in self._undisturbed() if self._is_tolerable else ():
             for closing in self._history.closings:
                 session, end_us = self._history.sessions.get(closing.session_id), closing.applied_us
-                if session is not None and since_us + session.timeout_us < end_us < until_us:
+                if session is None or not had_done_its_part(session, end_us):
+                    continue
+                if since_us + session.timeout_us < end_us < until_us:
                     self._observer.counts["S2"] += 1
-                    if not (closing.cxid or session.has_sent_close) and had_done_its_part(session, end_us):
+                    if not (closing.cxid or session.has_sent_close):
                         text = f"session {session.session_id:#x} has expired at {end_us} us, and its client was alive"
                         self._observer.violate("S2", 0, 0, text)
 
@@ -122,7 +137,7 @@ class ProgressChecker:
         """Check S9, unless the case's epochs are so short that they run out."""
         if self._is_tolerable and not self._has_short_epochs:
             for _, _, elections_us in self._undisturbed():
-                self._observer.counts["S9"] += 1
+                self._observer.counts["S9"] += bool(self._case.slowness)
                 if len(elections_us) > _ELECTIONS_MAX:
                     self._observer.violate("S9", 0, 0, f"without a fault, new leaders begin at {elections_us} us")
 

@@ -258,10 +258,10 @@ class Replay:
             prefix = next((path for path in asked if path and _NUMBER.fullmatch(change.path.removeprefix(path))), None)
             if not isinstance(change, CreateTxn) or change.path in asked or prefix is None:
                 continue
-            self._verdict.counts["sequences"] += 1
             parent = parent_of(change.path)
             if parent not in self._tree.records:
                 continue
+            self._verdict.counts["sequences"] += 1
             family = parent, self._tree.stat(parent).czxid
             number = int(change.path.removeprefix(prefix)) % _NUMBERS
             before = self._sequences.get(family, -1)

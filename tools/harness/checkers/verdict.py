@@ -74,7 +74,7 @@ class Verdict:
     """The violations of a run, in the order found, and its coverage counts.
 
     Attributes:
-        counts: how often each rule was checked.
+        counts: how often each rule has applied. A case that is exempt from a check does not count.
         seen: what occurred in the run: replies by opcode and code, kinds of txns, and events.
         applied: see `Replay`.
         behind_us: the greatest staleness of any read.

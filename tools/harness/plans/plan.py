@@ -20,13 +20,16 @@ from tools.harness.plans.typical import SICK_DISK, sick_disk
 from zkstore.limits import EPOCH_COUNTER_MAX
 
 
-def make(seed: int, servers: int | None = None, *, is_bare: bool = False, may_be_slow: bool = True) -> Case:
+def make(
+    seed: int, servers: int | None = None, *, is_bare: bool = False, may_be_slow: bool = True, is_rare: bool = False
+) -> Case:
     """Return the case for a seed.
 
     Args:
         servers: the number of voters, or None to let the seed choose.
         is_bare: run the servers without clients.
         may_be_slow: let the seed draw from `slowness` too, if there are clients.
+        is_rare: always draw one of the three plans that V4, D1 and S4 need. Otherwise few seeds have them.
     """
     random = Random(f"case {seed}")
     case = _ensemble(seed, servers, random)
@@ -51,13 +54,13 @@ def make(seed: int, servers: int | None = None, *, is_bare: bool = False, may_be
     case = replace(case, loses_servers=Random(f"losses of case {seed}").random() < 0.3)
     planned += _address_faults(case)
     random = Random(f"peace of case {seed}")
-    if not is_bare and random.random() < 0.03:
+    if not is_bare and random.random() < (1 / 3 if is_rare else 0.03):
         return mixed_versions.rolling_only(case, random)
     random = Random(f"sickness of case {seed}")
-    if not is_bare and servers in (None, 3) and random.random() < 0.03:
+    if not is_bare and servers in (None, 3) and random.random() < (1 / 2 if is_rare else 0.03):
         return sick_disk(case, random)
     random = Random(f"changes of case {seed}")
-    if not is_bare and servers is None and random.random() < 0.08:
+    if not is_bare and servers is None and random.random() < (1 if is_rare else 0.08):
         return failover.clean_changes(case, random)
     case = replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
     case = case if is_bare else failover.with_idle_phases(case, random)

@@ -75,6 +75,7 @@ class LockWorkload:
         self._sessions: dict[int, int] = {}  # by czxid
         self._owners: dict[str, str] = {}
         self._sections: list[CriticalSection] = []
+        self._entered_fences: set[int] = set()
         self._highest = self._highest_exclusive = 0
         self._woken: defaultdict[tuple[int, str], set[str]] = defaultdict(set)
 
@@ -85,6 +86,7 @@ class LockWorkload:
         self.context.counts["turns"] += 1
         self.context.trace_line(f"{section} enters")
         self._sections.append(section)
+        self._entered_fences.add(section.fence)
 
     def left(self, section: CriticalSection) -> None:
         """Record that a critical section has ended."""
@@ -147,15 +149,14 @@ class LockWorkload:
                 self._gone(self._live_znodes.pop(path), txn)
 
     def _gone(self, fence: int, txn: Txn) -> None:
-        if fence in self.broken:
+        if fence in self.broken or fence not in self._entered_fences:
             return
         section = next((each for each in self._sections if each.fence == fence), None)
         if isinstance(txn, DeleteTxn):
             self.context.check("own znode", section is None, f"the znode of {section} was deleted")
-        else:
-            is_excused = section is None or section.is_shielded or section.program.was_paused_recently
+        elif section is None or not (section.is_shielded or section.program.was_paused_recently):
             self.context.check(
-                "cancelled", is_excused, f"the session of {section} has ended, and its critical section still runs"
+                "cancelled", section is None, f"the session of {section} has ended, and its critical section still runs"
             )
 
     def unfinished(self) -> Iterator[tuple[str, str]]:

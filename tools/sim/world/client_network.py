@@ -13,6 +13,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Final, Protocol
 
+from tools.harness.checkers.failover import ArrivedRead
 from tools.harness.clients.client import ConnectionHandler, FrameLink
 from tools.sim.world.clock import Scheduler
 
@@ -94,7 +95,7 @@ class ClientNetwork:
     Attributes:
         counts: the numbers of connections made, of those broken by `cut`, of chunks delivered to servers, and of the
             times that a socket was full.
-        held_reads: the session and the time of each read that a server has made wait for a quorum.
+        reads: each read that has reached a server, and had no earlier request to wait for.
     """
 
     def __init__(self, scheduler: Scheduler, random: Random, socket_bytes: int = 0) -> None:
@@ -106,7 +107,7 @@ class ClientNetwork:
         self._blocked: dict[int, int] = {}
         self._number = 0
         self.counts = dict.fromkeys(("connections", "cut", "bursts", "full"), 0)
-        self.held_reads: list[tuple[int, int]] = []
+        self.reads: list[ArrivedRead] = []
 
     @property
     def now_us(self) -> int:

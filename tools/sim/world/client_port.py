@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from tools.harness.checkers.failover import ArrivedRead
 from tools.sim.world.client_network import ClientNetwork
 from zkstore.net.clients.client_socket import is_owed_replies
 from zkstore.protocol.opcodes import WRITES, Opcode
@@ -103,8 +104,8 @@ class SimulatedClientPort:
             reading = [each for each, data in arrivals if _begins_with_read(each, data)]
             self._replica.receive_all(arrivals)
             network = self._client_network
-            network.held_reads += [
-                (each.session_id, network.now_us) for each in reading if each.flow.hold is Hold.QUORUM
+            network.reads += [
+                ArrivedRead(each.session_id, network.now_us, was_held=each.flow.hold is Hold.QUORUM) for each in reading
             ]
         self._loop.finish(())
 

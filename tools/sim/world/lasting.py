@@ -33,11 +33,12 @@ class LastingWorld(World):
         self._sick: Node | None = None
         self._was_leader = False
         self._progress_us = 0
+        self._fault_us = 0
         self._commits: list[tuple[int, int]] = []  # (when it was first seen, zxid)
         self._step()
 
     def _inject(self, fault: Fault) -> None:
-        self._progress_us = self.scheduler.now_us
+        self._fault_us = self._progress_us = self.scheduler.now_us
         if not isinstance(fault, fx.Lasting):
             super()._inject(fault)
         elif (node := self.find(fault.server)) is not None and len(self.nodes) >= 3 and not self.is_calm:
@@ -97,23 +98,26 @@ class LastingWorld(World):
         since_us = now_us - 2 * self._sync_us
         if self._progress_us < since_us:
             self.observer.violate("I22", 0, zxid, f"no commit since {self._progress_us} us: {self._state()}")
-        self.observer.counts["I22"] += 1
+        self.observer.counts["I22"] += since_us > self._fault_us
         old_zxid = next((each for seen_us, each in reversed(self._commits) if seen_us < since_us), 0)
         for node in self.nodes.values():
-            if node.host is not None and node.host.peer.state.role != LOOKING and not node.is_paused:
+            if old_zxid and node.host is not None and node.host.peer.state.role != LOOKING and not node.is_paused:
                 self._check("I23", node.host.applied[0] >= old_zxid, node, f"serves without {old_zxid:#x}")
             node.do(lambda host: host.write(1, self._write_bytes))
         self.scheduler.call_in(1000 * self.case.tick_ms // _WRITES_PER_TICK, self._step)
 
     def role_changed(self, node: Node, effect: Lead | Follow | Look) -> None:
         super().role_changed(node, effect)
+        if not self._may_change_role(node):
+            self.observer.violate("I24", node.server_id, 0, f"has changed its role: {effect}")
+
+    def _may_change_role(self, node: Node) -> bool:
         if self._kind == lasting.SHORT_OUTAGE:
-            may_change = self._was_leader and self.nodes.keys().isdisjoint(self.case.disconnecting)
-        else:
-            may_change = self._kind != lasting.DEAF or node is self._sick
-        self._check("I24", may_change, node, f"has changed its role: {effect}")
+            return self._was_leader and self.nodes.keys().isdisjoint(self.case.disconnecting)
+        return self._kind != lasting.DEAF or node is self._sick
 
     def _heal_all(self) -> None:
+        self.observer.counts["I24"] += sum(not self._may_change_role(node) for node in self.nodes.values())
         node = self._sick
         has_lasted = self.scheduler.now_us >= 8 * self._sync_us  # A shrunk case may be shorter.
         if node is not None and node.host is not None and has_lasted:

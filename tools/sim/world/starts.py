@@ -179,8 +179,9 @@ class StartWorld(OperatorWorld):
         self._note_forcing(node)
         if serves(node):
             writes, owed = written(node) - self._given_up, self._owed(ensemble_id)
-            holds = writes <= owed or owed <= writes or ensemble_id in self.may_fork
-            self.check("F5", holds, node.server_id, 0, f"takes writes, and lacks {sorted(owed - writes)}")
+            if owed and ensemble_id not in self.may_fork:
+                holds = writes <= owed or owed <= writes
+                self.check("F5", holds, node.server_id, 0, f"takes writes, and lacks {sorted(owed - writes)}")
             for path in writes - self._acknowledged.keys():
                 self._acknowledged[path] = ensemble_id, node.host.peer.state.epoch
 
@@ -209,9 +210,10 @@ class StartWorld(OperatorWorld):
             voters = self.config_of(node).voters
             if self._have_lines_changed and not any(self.nodes[one].disk.log.end.zxid for one in voters):
                 self.may_fork.add(node.disk.log.ensemble_id)  # Its lines name only empty servers, so it begins anew.
-            lost = self._owed(node.disk.log.ensemble_id, effect.epoch) - _on_disk(node)
-            holds = not lost or node.disk.log.ensemble_id in self.may_fork
-            self.check("F5", holds, node.server_id, 0, f"leads without the acknowledged writes {sorted(lost)}")
+            owed = self._owed(node.disk.log.ensemble_id, effect.epoch)
+            lost = owed - _on_disk(node)
+            if owed and node.disk.log.ensemble_id not in self.may_fork:
+                self.check("F5", not lost, node.server_id, 0, f"leads without the acknowledged writes {sorted(lost)}")
 
     def can_spare(self, node: Node) -> bool:
         return True

@@ -23,7 +23,7 @@ from tools.harness.clients import reconfig
 from tools.harness.clients.workloads import Workload
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
 from tools.harness.plans.failover import CLEAN_CHANGES
-from tools.harness.plans.faults import ClientsBlocked, ClientsCut, Fault, Offer, Replace, Reset, Resign, Roll
+from tools.harness.plans.faults import ClientsBlocked, ClientsCut, Fault, Offer, Pause, Replace, Reset, Resign, Roll
 from tools.harness.plans.mixed_versions import is_rolling_only
 from tools.harness.plans.typical import SICK_DISK
 from tools.sim.world.client_network import ClientNetwork
@@ -56,6 +56,7 @@ TIMEOUTS_MS: Final = (1_000, 2_000, 4_000)
 _NUMBERED: Final = (b"/queue", b"/members", b"/tree")
 """Clients create sequential znodes below these paths."""
 
+_STALE_MARGIN_US: Final = 5_000_000  # Slow links and disks delay the news that a server lags.
 _WORK_ON_US: Final = 2_000_000
 _FINAL_READS_US: Final = 1_000_000
 _QUIET_TICKS: Final = 3
@@ -358,14 +359,34 @@ class ServingWorld(World):
             allowances = Tolerances(
                 tick_us=case.tick_ms * 1000,
                 clock_error=DRIFT_PPM_MAX / 1_000_000,
-                settle_us=SERVE_US_MAX // 2,
+                settle_us=self._settle_us(),
                 quiet_us=(case.sync_limit + _QUIET_TICKS) * case.tick_ms * 1000,
-                behind_us=SERVE_US_MAX,
+                behind_us=self._behind_us(),
                 serve_us=SERVE_US_MAX,
             )
             self.verdict = check(self.history, allowances)
             self._check_failover(self.verdict)
         self.counts["full sockets"] += self.client_network.counts["full"]
+
+    def _settle_us(self) -> int:
+        """Return how long after the last fault the sessions' timeouts may still start again.
+
+        This follows the run's own recovery. An allowance for the worst case would outlast the run, and check nothing.
+        """
+        case, history = self.case, self.history
+        worst_us = SERVE_US_MAX // 2
+        if case.slowness:
+            return worst_us  # S8 judges these runs.
+        recovered_us = max(history.calm_us, history.rested_us, *history.serving_us.values())
+        patience_us = (case.sync_limit + _QUIET_TICKS) * case.tick_ms * 1000
+        return min(worst_us, recovered_us - history.calm_us + patience_us + _WORK_ON_US)
+
+    def _behind_us(self) -> int:
+        """Return how stale a read may be. A server that lags stops serving (I23), but not while it is paused."""
+        case = self.case
+        paused_ms = sum(fault.for_ms for fault in case.faults if isinstance(fault, Pause))
+        lagging_ms = 2 * (case.sync_limit + case.init_limit) * case.tick_ms
+        return min(SERVE_US_MAX, 1000 * (paused_ms + lagging_ms) + _STALE_MARGIN_US)
 
     def _is_closing_a_session(self) -> bool:
         return any(tombstones_in(node.host.replica.tree.sessions) for node in self.nodes.values() if node.host)
@@ -385,7 +406,7 @@ class ServingWorld(World):
         if self._keeps_connections:
             progress.check_live_sessions()
             checker.check_sessions(may_lose_some=self.may_lose_sessions)
-            checker.check_local_reads(self.client_network.held_reads)
+            checker.check_local_reads(self.client_network.reads)
             if self.case.plan == CLEAN_CHANGES:
                 checker.check_connections_kept()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.tools.harness.checkers.stories import CREATE_A, DELETE_A, STORIES, Tell
-from tests.tools.harness.story import TICK_US, TIMEOUT_US, Story
+from tests.tools.harness.story import ALLOWANCES, TICK_US, TIMEOUT_US, Story
 from tools.harness.checkers.verdict import RULES
 from zkstore.model.txns import CLOSE_SESSION, DELETE, ERROR, CloseSessionTxn, DeleteTxn, ErrorTxn
 from zkstore.model.watches import EventType
@@ -44,6 +44,9 @@ def test_a_correct_history_passes_and_exercises_every_rule() -> None:
     watcher.vanish()
     story.pass_time(TIMEOUT_US + TICK_US)
     story.expire(watcher.session_id)
+    # A rule with a time limit applies only once that has passed.
+    story.pass_time(ALLOWANCES.behind_us)
+    story.session().read(Opcode.GET_DATA, b"/x")
     verdict = story.verdict()
     assert [str(violation) for violation in verdict.violations] == []
     assert verdict.unchecked_rules() == []

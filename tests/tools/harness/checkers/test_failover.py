@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.tools.harness.checkers.periods import CASE, CONFIG, CUT_OFF, NO_QUORUM, WELL
-from tools.harness.checkers.failover import FailoverChecker, Period
+from tools.harness.checkers.failover import ArrivedRead, FailoverChecker, Period
 from tools.harness.checkers.history import RunHistory, SessionClose
 from tools.harness.checkers.invariants import InvariantChecker
 from zkstore.protocol.opcodes import Opcode
@@ -92,5 +92,30 @@ def test_a_write_whose_client_has_left_is_not_proposed_after_a_long_pause(
 def test_a_read_may_wait_for_a_quorum_only_after_a_fault(period: Period, expected: list[str]) -> None:
     history, observer = RunHistory(report_us=0), InvariantChecker(CONFIG)
     history.connected(7, 3_000_000, b"", 1, 0, 0)
-    FailoverChecker(CASE, history, [period], observer).check_local_reads([(7, 900_000)])
+    FailoverChecker(CASE, history, [period], observer).check_local_reads([ArrivedRead(7, 900_000, was_held=True)])
     assert [violation.invariant for violation in observer.violations] == expected
+
+
+def applied(*periods: Period, ended_us: int = 60_000_000) -> set[str]:
+    """Return the invariants that apply to a client of server 1 that reads, abandons a write, and dies after 1 s."""
+    history, observer = RunHistory(report_us=0), InvariantChecker(CONFIG)
+    channel = history.connected(7, 3_000_000, b"", 1, 0, 0)
+    history.called(channel, 1, Opcode.SET_DATA, None, 100_000)
+    channel.closed_us = 1_000_000
+    channel.has_sent_eof = True
+    history.silenced(7, channel.closed_us)
+    history.ended(ended_us)
+    checker = FailoverChecker(CASE, history, periods, observer)
+    checker.check_sessions(may_lose_some=True)
+    checker.check_connections_kept()
+    checker.check_abandoned_writes({})
+    checker.check_local_reads([ArrivedRead(7, 50_000, was_held=False)])
+    return {name for name, count in observer.counts.items() if count}
+
+
+def test_a_check_counts_only_where_it_could_have_failed() -> None:
+    assert applied(NO_QUORUM) == set()
+    assert applied(WELL) == {"S1", "S6"}
+    assert applied(WELL, ended_us=2_000_000) == {"S6"}
+    assert applied(WELL, WELL._replace(since_us=500_000, epoch=2, latest_epoch=2)) == {"S1", "S4", "S6"}
+    assert applied(CUT_OFF._replace(absent=frozenset({(1, "paused")}))) == {"S1", "S5"}

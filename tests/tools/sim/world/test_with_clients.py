@@ -18,6 +18,7 @@ from tools.harness.plans.typical import typical
 from tools.sim.world.with_clients import ServingWorld
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.learning import LearnerRole
+from zkstore.replica.leases.expiry import Expiry
 from zkstore.replica.leases.keep_alive import NoLeases
 
 pytestmark = pytest.mark.request_path
@@ -55,6 +56,13 @@ def test_every_rule_is_checked(worlds: list[ServingWorld]) -> None:
         if all(counts.values()):
             return
     raise AssertionError(f"never looked at: {', '.join(rule for rule, count in counts.items() if not count)}")
+
+
+def test_a_run_lasts_long_enough_to_notice_sessions_that_never_expire(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Expiry, "wait_ms", lambda self, session_id: 1_000)
+    verdict = _run(1).verdict
+    assert verdict is not None
+    assert "expiry at last" in {violation.rule for violation in verdict.violations}
 
 
 def test_a_planned_reconfig_changes_the_members_of_whole_servers() -> None:
