@@ -73,6 +73,8 @@ require_extension() {
     .venv/bin/python -c 'from zkstore import native; assert native.is_used(), f"the C extension is not used: {native.load()}"'
 }
 
+install_from_pypi() { python3 -m pip --python .venv/bin/python install -qq -c .ci/constraints.txt "$@"; }
+
 # Usage: install_from_conda PROGRAM PACKAGE. This is for what Debian does not have.
 install_from_conda() {
     local prefix=$PWD/.venv/conda/$1

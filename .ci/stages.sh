@@ -1,9 +1,10 @@
-# The stages of `.ci/release`, in their order. A function `stage_NAME` is a stage, and the comment above it is its line in
-# `.ci/release --list`. Each takes under 40 minutes on two cores. `$commit` is the commit that is tested.
+# The stages of the release gate, in their order. A function `stage_NAME` is a stage, and the comment above it is its line
+# in `.ci/release --list`. Together they may take two hours on two cores; what does not fit belongs in rotation.sh.
+# `$commit` is the commit that is tested, and a stage draws its seeds from `$first_seed` on.
 source .ci/install.sh
 
-# Each commit has its own seeds, and a failure can be repeated.
-first_seed=$((16#${commit:0:7} * 10000))
+# These stages read the README or the manual, so they run again after a change to prose alone.
+reading_prose="change slow prose systemd migration chart debian"
 
 # The stages of one commit share an installation.
 prepare() {
@@ -20,8 +21,36 @@ tool() {
     .venv/bin/python -m tools "$@"
 }
 
+install_container_tools() {
+    command -v debootstrap >/dev/null && command -v podman >/dev/null && command -v runc >/dev/null ||
+        install_from_debian debootstrap podman runc
+}
+
+# Usage: cut_power SEED IMAGES
+cut_power() { tool test-power-cuts --seed "$1" --images "$2" --jobs "$(nproc)" --output build/failures; }
+
 # the gate for each change
 stage_change() { bash .ci/run; }
+
+# each scenario of consensus and leases, searched to its end, and each planted bug
+stage_searches() {
+    prepare
+    test_part searches -rP
+    ZKSTORE_COMPILED=false .venv/bin/python -m pytest tests/tools/sim/exploration
+}
+
+# the simulator's seeds that have once failed, and 1,000 fresh ones in which every invariant must apply
+stage_seeds() {
+    prepare
+    grep '^[0-9]' .ci/failed-seeds.txt | while read -r seed flags; do simulate $seed 1 $flags </dev/null; done
+    simulate $((first_seed + 7000)) 1000 --mixed --applied-min 3
+}
+
+# the package's tests that are too slow for each change
+stage_slow() { prepare; test_part slow; }
+
+# the tests that read the README or the manual, and that no other stage has
+stage_prose() { prepare; test_part prose; test_part prose-with-servers; }
 
 # the tests with real ensembles and others' programs that no other stage has
 stage_servers() { prepare; test_part servers; }
@@ -34,16 +63,16 @@ stage_tools() {
     test_part tools-with-servers
 }
 
-# ensembles with servers of each earlier release
+# ensembles with servers of the first and the last release, and ordinary programs beside the last release
 stage_releases() { prepare; test_part releases; }
 
 # the test suites of kazoo and tooz, and Curator's recipes
 stage_suites() { prepare; test_part suites; }
 
-# every command beside running programs, on three servers with Curator, and 500 fresh seeds on one server
+# every command beside running programs, on three servers with Curator, and 100 fresh seeds on one server
 stage_in-use() {
     prepare
-    export TESTS_IN_USE_SEEDS=$first_seed:$((first_seed + 500))
+    export TESTS_IN_USE_SEEDS=$first_seed:$((first_seed + 100))
     test_part in-use-ensembles
     test_part in-use
 }
@@ -57,8 +86,8 @@ stage_systemd() { prepare; test_part systemd; }
 # an operator's steps, drawn at random, on hosts with systemd
 stage_operator() { prepare; TESTS_DEPLOY_SEED=$first_seed test_part operator -n0; }
 
-# 15 drawn migrations from ZooKeeper, back and forth, on hosts with systemd: one for each of the operator's mistakes
-stage_migration() { prepare; TESTS_MIGRATION_SEEDS=$first_seed:$((first_seed + 15)) test_part migration -n0; }
+# two drawn migrations from ZooKeeper, back and forth, on hosts with systemd
+stage_migration() { prepare; TESTS_MIGRATION_SEEDS=$first_seed:$((first_seed + 2)) test_part migration -n0; }
 
 # the Helm chart on a real Kubernetes API server
 stage_chart() {
@@ -102,24 +131,16 @@ stage_portability() {
 stage_newest() { bash .ci/newest; }
 
 # the README's commands and the container image on Debian 13
-stage_debian() {
-    prepare
-    command -v debootstrap >/dev/null && command -v podman >/dev/null && command -v runc >/dev/null ||
-        install_from_debian debootstrap podman runc
-    test_part debian -n0
-}
+stage_debian() { prepare; install_container_tools; test_part debian -n0; }
 
-# the disk images that power cuts can leave
-stage_power-cuts() { prepare; tool test-power-cuts --seed $first_seed --jobs "$(nproc)" --output build/failures; }
+# 2,000 disk images that power cuts can leave
+stage_power-cuts() { prepare; cut_power $first_seed 2000; }
 
 # a crash at each failpoint
 stage_crashes() { prepare; tool test-failpoints --action crash --output build/failures; }
 
-# a delay and an error at each failpoint
-stage_failpoints() {
-    prepare
-    for action in delay fail; do tool test-failpoints --action $action --output build/failures; done
-}
+# an error at each failpoint
+stage_failpoints() { prepare; tool test-failpoints --action fail --output build/failures; }
 
 # damaged files at a start, and under a running server
 stage_damage() {
@@ -128,47 +149,13 @@ stage_damage() {
     tool test-scrub --seed $first_seed
 }
 
-# 20 minutes of writes, in which latency, memory and disk use stay flat
-stage_endurance() { prepare; tool test-endurance --minutes 20; }
+# real servers under all kinds of faults, with a fresh seed
+stage_nemesis() { prepare; tool test-ensemble --seed $first_seed --seconds 90 --output build/failures; }
 
-# an ensemble's memory over a month's work
-stage_churn() { prepare; tool test-endurance --churn --minutes 120; }
-
-compare_a_third_of_the_faults() {
+# eight faults beside Apache ZooKeeper and the last release
+stage_faults() {
     prepare
-    local faults
-    faults=$(.venv/bin/python -c "from tools.crash.comparison.cli import FAULTS; print(*list(FAULTS)[$1::3], sep=',')")
-    tool compare-faults --only "$faults" --json "build/release/$commit/faults-$(($1 + 1)).json"
-}
-
-# the table of faults beside Apache ZooKeeper and the last release: the first third
-stage_faults-1() { compare_a_third_of_the_faults 0; }
-
-# the second third
-stage_faults-2() { compare_a_third_of_the_faults 1; }
-
-# the last third
-stage_faults-3() { compare_a_third_of_the_faults 2; }
-
-# 500 fresh seeds of the simulator
-stage_seeds-1() { prepare; simulate $first_seed 500; }
-
-# 500 more
-stage_seeds-2() { prepare; simulate $((first_seed + 1000)) 500; }
-
-# 1,000 fresh seeds with faults that last
-stage_seeds-lasting() { prepare; simulate $((first_seed + 2000)) 1000 --lasting; }
-
-# 500 fresh seeds with failing disks or an operator's mistakes
-stage_seeds-disks() {
-    prepare
-    simulate $((first_seed + 3000)) 250 --disks
-    simulate $((first_seed + 4000)) 250 --slips
-}
-
-# 500 fresh seeds with the client's recipes, or without clients
-stage_seeds-recipes() {
-    prepare
-    simulate $((first_seed + 5000)) 250 --recipes
-    simulate $((first_seed + 6000)) 250 --bare
+    local faults=leader-killed,leader-frozen,leader-partitioned,leader-disk-slow
+    faults+=,follower-frozen,follower-unplugged,follower-cut-from-leader,rolling-restart
+    tool compare-faults --only $faults --json "build/release/$commit/faults.json"
 }

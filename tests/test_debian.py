@@ -18,6 +18,8 @@ ENTER: Final = """
 mount --bind "$0" "$0" && cd "$0" && mount -t proc proc proc && mount --rbind /dev dev && mount --rbind /sys sys &&
 exec chroot --userspec=you:you . env -i -C /home/you/zkstore HOME=/home/you PATH=/usr/bin LANG=C.UTF-8 bash -ec "$1"
 """
+NEAR_THE_SYSTEM: Final = "tests/common tests/native tests/net tests/storage tests/testing tests/client/threads"
+"""The tests that depend most on the Python version, the system's libraries and the user."""
 AWAIT_SERVER: Final = f"timeout {DEADLINE_S} sh -c 'until .venv/bin/zkstore status 127.0.0.1:2181; do sleep 1; done'"
 
 
@@ -37,7 +39,10 @@ def while_serving(root: Path, serve: str, script: str) -> str:
 
 @pytest.mark.long
 @pytest.mark.skipif(not debian.can_bootstrap(), reason="needs root and debootstrap")
-def test_the_readmes_commands_serve_and_pass_the_tests_in_a_clone_of_the_last_commit(disk_path: Path) -> None:
+@pytest.mark.parametrize("tests", [pytest.param(NEAR_THE_SYSTEM, id="some"), pytest.param("", id="all")])
+def test_the_readmes_commands_serve_and_pass_the_tests_in_a_clone_of_the_last_commit(
+    disk_path: Path, tests: str
+) -> None:
     root = disk_path / "debian"
     clone = root / "home/you/zkstore"
     debian.bootstrap(root, "python3-pip", "git")
@@ -53,4 +58,4 @@ def test_the_readmes_commands_serve_and_pass_the_tests_in_a_clone_of_the_last_co
     run_in(root, re.findall("to install zkstore again, run `(.*)`", log)[0], is_online=True)
     assert "runs with the C extension" in while_serving(root, serve, ".venv/bin/zkstore shell get /threads | grep -x 8")
     run_in(root, install_for_tests, is_online=True)
-    run_in(root, run_tests, is_online=False)
+    run_in(root, f"{run_tests} {tests}", is_online=False)

@@ -1,7 +1,7 @@
 """Divides the tests between the two gates, `.ci/run` and `.ci/release`. `pytest --part=NAME` runs one part.
 
-A test belongs to the first part that takes it, and the last two parts take what is left. So only a `long` test can be
-in no gate. A part has either heavy tests or none: a busy core can cost an ensemble with a short tick its leader.
+A test belongs to the first part that takes it, and the last three parts take what is left, so every test is in a stage.
+A part has either heavy tests or none: a busy core can cost an ensemble with a short tick its leader.
 
 In a gate, a test that is skipped has failed, unless no installation could make it run.
 """
@@ -21,11 +21,17 @@ Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
 
 class Part(NamedTuple):
-    """The tests of these kinds whose ids, without `tests/`, begin with one of these regular expressions."""
+    """The tests of these kinds whose ids, without `tests/`, begin with one of these regular expressions.
+
+    If the part has a `marker`, its tests must have that too.
+    """
 
     kinds: Collection[Literal["light", "heavy", "long"]]
     patterns: Collection[str]
+    marker: str | None = None
 
+
+_MIDDLE_RELEASES: Final = "|".join(RELEASES[1:-1])
 
 PARTS: Final = {
     "ensembles": Part(
@@ -38,18 +44,68 @@ PARTS: Final = {
             "test_manual.py::.*readme",
         ],
     ),
-    "systemd": Part(["heavy", "long"], ["provisioning/test_service_page.py"]),
+    "systemd": Part(["heavy"], ["provisioning/test_service_page.py"]),
+    "systemd-changes": Part(["long"], ["provisioning/test_service_page.py"]),
     "operator": Part(["long"], ["provisioning/test_drawn_changes.py"]),
     "migration": Part(["long"], ["migration/"]),
     "in-use": Part(["long"], ["in_use/"]),
     "in-use-ensembles": Part(["heavy"], ["in_use/"]),
     "suites": Part(["heavy"], ["interop/test_kazoo_suite.py", "interop/test_tooz_suite.py", "interop/test_curator.py"]),
     "browsers": Part(["heavy"], ["web/in_browser/"]),
-    "releases": Part(["heavy"], ["released/"]),
+    "releases": Part(
+        ["heavy"],
+        [f"released/test_(up|down)grade.py::(?!.*({_MIDDLE_RELEASES}))", "released/(?!test_(up|down)grade.py)"],
+    ),
+    "releases-more": Part(["heavy", "long"], ["released/"]),
+    "debian-all": Part(["long"], [r"test_debian.py::.*\[all\]"]),
     "debian": Part(["long"], ["test_debian.py", "tools/image/test_image.py"]),
     "chart": Part(["long"], ["tools/image/test_chart_in_cluster.py"]),
+    "searches": Part(["long"], ["tools/sim/exploration/"]),
+    "clickhouse": Part(["long"], ["interop/test_clickhouse.py"]),
+    "long-client": Part(["long"], ["client/"]),
+    "long-servers": Part(["long"], ["interop/", "access/"]),
+    "long-crashes": Part(["long"], ["tools/crash/"]),
+    "long-simulator": Part(["long"], ["tools/sim/"]),
+    "prose": Part(
+        ["light"],
+        [
+            "tools/test_main.py",
+            "tools/crash/test_churn.py",
+            "tools/release/test_manual_site.py",
+            "tools/bench/test_distance.py",
+        ],
+    ),
+    "prose-with-servers": Part(
+        ["heavy"],
+        [
+            "test_manual.py",
+            "test_installation_advice.py",
+            "access/test_(cases|proxies).py",
+            "client/test_types.py",
+            "interop/test_client_examples.py",
+            "testing/servers/test_ordinary_tests.py",
+            "tools/crash/test_churn.py",
+            "tools/bench/test_distance.py",
+        ],
+    ),
+    # Each change keeps the thorough tests of storage, crashes, access, recipes and released formats.
+    "slow": Part(
+        ["light"],
+        [
+            "(admin|cli|common|native|net|offline|plugins|testing)/",
+            "test_(installation|regular_expressions).py",
+            "client/(threads/|test_loops.py|test_types.py)",
+            "in_use/test_large_writes.py::test_if_nothing_disturbs_it",
+            "interop/(?!test_(crash|restarts|process).py)",
+            "replica/test_connection_memory.py",
+            "server/(history|runtime)/",
+            "web/test_(assets|scripts).py",
+        ],
+        marker="thorough",
+    ),
     "tools": Part(["light"], ["tools/"]),
     "tools-with-servers": Part(["heavy"], ["tools/"]),
+    "long-rest": Part(["long"], [""]),
     "servers": Part(["heavy"], [""]),
     "package": Part(["light"], ["(?!tools/)"]),
 }
@@ -68,13 +124,15 @@ _UNAVOIDABLE_SKIPS: Final = (
 )
 
 
-def part_of(test_id: str, markers: Collection[str]) -> str | None:
-    """Return the part that takes a test, or None if it runs only by `pytest -m long`."""
+def part_of(test_id: str, markers: Collection[str]) -> str:
+    """Return the part that takes a test."""
     kind = "long" if "long" in markers else "heavy" if "heavy" in markers else "light"
     for name, part in PARTS.items():
+        if part.marker is not None and part.marker not in markers:
+            continue
         if kind in part.kinds and any(_matches(pattern, test_id) for pattern in part.patterns):
             return name
-    return None
+    raise pytest.UsageError(f"no part takes {test_id}; correct PARTS in {__file__}")
 
 
 def omits(name: str, file: str) -> bool:

@@ -1,7 +1,7 @@
 """Which tests a run takes. Markers decide; pyproject.toml says what each means.
 
 A plain `pytest` runs before every change, so it leaves out the `thorough` and the `heavy` tests. To run these, set
-`CI=true`, name their marker with `-m`, or name their file. The `long` tests run only with `-m long`.
+`CI=true`, name their marker with `-m`, or name their file. The `long` tests need `-m long`.
 A gate instead names one of the parts in `gates.py`.
 """
 

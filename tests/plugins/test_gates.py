@@ -17,7 +17,10 @@ from tests.plugins.small_suite import ROOT, output_of
 from tests.trials import require
 from tests.waiting import DEADLINE_S, wait_until
 
-SCRIPTS = "".join(re.sub(r"(?m)^\s*#.*", "", (ROOT / ".ci" / name).read_text()) for name in ("run", "stages.sh"))
+RUN, GATE, ROTATION = (
+    re.sub(r"(?m)^\s*#.*", "", (ROOT / ".ci" / name).read_text()) for name in ("run", "stages.sh", "rotation.sh")
+)
+READS_PROSE = re.compile(r"""\bmanual\.(page|source|__file__)|\.md["']""")
 
 SKIPPING = """
 import pytest
@@ -42,26 +45,82 @@ STAGES = """
 stage_one() { echo one >> build/ran; }
 stage_two-b() { echo two >> build/ran; $PLANTED; echo rest of two >> build/ran; }
 stage_three() { echo three >> build/ran; }
+reading_prose="three"
+"""
+
+ROTATING_STAGES = """
+stage_four() { echo four >> build/ran; echo $first_seed >> build/seeds; $PLANTED; }
+stage_five() { echo five >> build/ran; }
 """
 
 
-@pytest.mark.parametrize("markers", [[], ["thorough"], ["heavy"], ["thorough", "heavy"]])
-def test_every_test_that_is_not_long_is_in_a_part_that_collects_its_file(markers: list[str]) -> None:
+def parts_in(script: str) -> list[str]:
+    return re.findall(r"\btest_part ([\w-]+)", script)
+
+
+@pytest.mark.parametrize("markers", [[], ["thorough"], ["heavy"], ["thorough", "heavy"], ["long"], ["heavy", "long"]])
+def test_every_test_is_in_a_part_that_collects_its_file(markers: list[str]) -> None:
     files = [path.relative_to(ROOT).as_posix() for path in (ROOT / "tests").rglob("test_*.py")]
     for file in [*files, "tests/a_new_folder/test_new.py"]:
         part = gates.part_of(f"{file}::test_new", markers)
-        assert part is not None and not gates.omits(part, file), file
+        assert not gates.omits(part, file), file
 
 
-def test_the_gates_run_each_part_once_and_each_second_run() -> None:
-    assert sorted(re.findall(r"\btest_part ([\w-]+)", SCRIPTS)) == sorted(gates.PARTS)
-    assert sorted(re.findall(r"--again=([\w-]+)", SCRIPTS)) == sorted(selection.AGAIN)
+def test_each_part_is_in_a_stage_and_the_gates_run_none_twice() -> None:
+    assert set(parts_in(RUN + GATE + ROTATION)) == set(gates.PARTS)
+    assert len(set(parts_in(RUN + GATE))) == len(parts_in(RUN + GATE))
+
+
+def test_the_tests_that_a_part_skips_get_a_second_run() -> None:
+    assert sorted(re.findall(r"--again=([\w-]+)", GATE)) == sorted(selection.AGAIN)
+    assert re.search("ZKSTORE_COMPILED=false .* -m 'long and python_alone'", ROTATION)
+
+
+def files_that_read_prose() -> dict[str, str]:
+    """Return the source of each test file that reads a page, itself or through modules that hold no tests."""
+    sources = {path.relative_to(ROOT).as_posix(): path.read_text() for path in (ROOT / "tests").rglob("*.py")}
+    del sources["tests/plugins/test_gates.py"]
+    readers = [file for file, source in sources.items() if READS_PROSE.search(source)]
+    for reader in readers:  # The list grows by the importers of each module.
+        package, _, module = reader.removesuffix(".py").replace("/", ".").rpartition(".")
+        if not module.startswith("test_"):
+            imports = re.compile(rf"from {re.escape(package)}(\.{module} import| import .*\b{module}\b)")
+            readers += [file for file, source in sources.items() if file not in readers and imports.search(source)]
+    return {file: sources[file] for file in readers if "/test_" in file}
+
+
+def test_a_test_that_reads_prose_is_in_a_stage_that_runs_again_when_prose_changes() -> None:
+    reading_prose = re.findall('reading_prose="(.*)"', GATE)[0].split()
+    other_stages = [stage for stage in GATE.split("\nstage_") if stage.partition("(")[0] not in reading_prose]
+    other_parts = parts_in("".join(other_stages))
+    readers = files_that_read_prose()
+    assert {"tests/test_manual.py", "tests/migration/test_story.py"} <= readers.keys()
+    misplaced = set()
+    for file, source in readers.items():
+        of_file = "".join(re.findall("(?m)^pytestmark.*", source))
+        for definition in source.split("\n\n\n"):
+            if test := re.search(r"def (test_\w+)", definition):
+                markers = re.findall(r"mark\.(\w+)", of_file + definition)
+                # A `pytest.param` can give a marker to some cases only.
+                variants = [markers, [], ["heavy"]] if "mark.heavy" in source and "marks=" in source else [markers]
+                if any(gates.part_of(f"{file}::{test[1]}", variant) in other_parts for variant in variants):
+                    misplaced.add(file)
+    assert not misplaced, "add these files to the part prose or prose-with-servers"
+
+
+def test_the_names_of_released_stages_still_work() -> None:
+    released = (
+        "change servers tools releases suites browsers systemd operator chart python-alone portability newest debian"
+        " power-cuts crashes failpoints damage endurance churn faults-1 faults-2 faults-3"
+        " seeds-1 seeds-2 seeds-lasting seeds-disks seeds-recipes"
+    )
+    assert [name for name in released.split() if f"\nstage_{name}()" not in GATE + ROTATION] == []
 
 
 def test_the_release_gate_knows_every_stage_and_describes_it() -> None:
     listed = subprocess.check_output(["bash", ROOT / ".ci/release", "--list"], text=True).splitlines()
     defined = subprocess.check_output(
-        ["bash", "-c", "commit=0; source .ci/stages.sh; compgen -A function stage_"], cwd=ROOT, text=True
+        ["bash", "-c", "source .ci/stages.sh; source .ci/rotation.sh; compgen -A function stage_"], cwd=ROOT, text=True
     )
     assert sorted(f"stage_{line.split()[0]}" for line in listed) == sorted(defined.split())
     assert all(len(line.split()) > 2 for line in listed)
@@ -90,7 +149,7 @@ def test_a_skip_fails_in_a_gate_unless_no_installation_could_avoid_it(
 
 
 class Clone:
-    """A repository with the real `.ci/release`, and three stages that only note that they ran."""
+    """A repository with the real `.ci/release`, and stages that only note that they ran."""
 
     def __init__(self, folder: Path) -> None:
         require("git", "flock")
@@ -98,6 +157,7 @@ class Clone:
         (folder / ".ci").mkdir(parents=True)
         shutil.copy(ROOT / ".ci/release", folder / ".ci")
         (folder / ".ci/stages.sh").write_text(STAGES)
+        (folder / ".ci/rotation.sh").write_text(ROTATING_STAGES)
         (folder / ".gitignore").write_text("build/\n")
         self.git("init", "-q")
         self.commit()
@@ -106,9 +166,11 @@ class Clone:
         settings = ("-c", "user.name=test", "-c", "user.email=test@example.org", "-c", "commit.gpgsign=false")
         return subprocess.check_output(["git", *settings, *arguments], cwd=self.folder, text=True).strip()
 
-    def commit(self) -> None:
+    def commit(self, changed: str = "code.py") -> None:
+        with (self.folder / changed).open("a") as file:
+            file.write("another line\n")
         self.git("add", "--all")
-        self.git("commit", "-q", "--allow-empty", "-m", "A change")
+        self.git("commit", "-q", "-m", "A change")
 
     def start(self, *stages: str, planted: str = "true") -> subprocess.Popen[str]:
         command, environ = ["bash", ".ci/release", *stages], os.environ | {"PLANTED": planted}
@@ -146,6 +208,39 @@ def test_a_failed_stage_stays_failed_until_the_commit_changes(clone: Clone, plan
     assert clone.ran() == ["one", "two", "three"]
     clone.commit()
     assert clone.release("two-b") == (2, "is incomplete. Passed: two-b. Failed: none. Not run: one three.")
+
+
+def test_after_a_change_to_prose_alone_only_the_stages_that_read_it_run_again(clone: Clone) -> None:
+    assert clone.release()[0] == 0
+    (clone.folder / "manual").mkdir()
+    clone.commit("manual/page.md")
+    assert clone.release("one") == (2, "is incomplete. Passed: one two-b. Failed: none. Not run: three.")
+    assert clone.release()[0] == 0
+    assert clone.ran() == ["one", "two", "rest of two", "three", "three"]
+    clone.commit("code.py")
+    clone.commit("README.md")
+    assert clone.release("three") == (2, "is incomplete. Passed: three. Failed: none. Not run: one two-b.")
+
+
+def test_the_rotation_begins_with_the_stage_that_has_waited_longest(clone: Clone) -> None:
+    clone.release("four")
+    clone.commit()
+    assert clone.release("--rotation")[1].startswith("is incomplete. Passed: four five. Failed: none.")
+    assert clone.ran() == ["four", "five", "four"]
+
+
+def test_a_failure_in_the_rotation_blocks_later_commits_until_the_same_seeds_pass(clone: Clone) -> None:
+    clone.release("four", planted="false")
+    clone.commit()
+    assert clone.release("one", "two-b", "three") == (
+        1,
+        "failed. Passed: one two-b three. Failed: four. Not run: none.",
+    )
+    assert clone.release() == (0, "passed. Passed: one two-b three four. Failed: none. Not run: none.")
+    clone.commit()
+    clone.release("four")
+    failed, repeated, fresh = (clone.folder / "build/seeds").read_text().split()
+    assert failed == repeated != fresh
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
