@@ -11,6 +11,7 @@ import trio
 from kazoo.client import KazooClient
 
 from tests.waiting import DEADLINE_MS, DEADLINE_S, wait_until
+from tools.harness import raw_client
 from zkstore.client import connect, connect_blocking
 from zkstore.errors import ConnectionLossError
 from zkstore.model.paths import CONFIG
@@ -59,6 +60,15 @@ def test_a_fault_decides_about_the_write_and_the_session(zk_server: Server, zk_p
         assert (session_id not in zk_server.sessions) == zk_proxy.has_expired == fault.startswith("expired")
         assert (client.retry(client.exists, "/a-0000000007") is None) == (fault in ("request-lost", "expired-before"))
     assert zk_server.run(lambda now: now is not service) == (fault == "server-crash")
+
+
+def test_a_request_that_follows_a_close_gets_no_fault(zk_proxy: Proxy) -> None:
+    zk_proxy.inject(Fault.REPLY_LOST, "create /late #1", is_required=False)
+    with raw_client.RawClient(int(zk_proxy.address.partition(":")[2])) as client:
+        client.handshake()
+        assert client.call(raw_client.request(1, Opcode.CLOSE_SESSION) + raw_client.create(2, b"/late")).code == 0
+        assert client.is_closed_by_server()
+    assert [request.point for request in zk_proxy.requests] == ["close #1"]
 
 
 def test_a_request_is_chosen_by_kind_path_and_occurrence(zk_proxy: Proxy) -> None:

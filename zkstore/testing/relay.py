@@ -145,6 +145,9 @@ class Relay:
             if request.fault is not None:
                 return request, partial(self._send, request, operations, frame)
             self._send(request, operations, frame)
+            if opcode == Opcode.CLOSE_SESSION:
+                # No server executes what follows, so it must not become a point for a fault.
+                self._requests.copy_to(self._server)
 
     def _split(self, frame: bytes) -> tuple[int, bytes]:
         end = self._xid_end
