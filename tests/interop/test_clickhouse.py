@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
-from contextlib import nullcontext, redirect_stdout, suppress
+from contextlib import ExitStack, nullcontext, redirect_stdout, suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -193,10 +193,11 @@ def test_clickhouse_gets_watch_events_below_a_root_and_with_an_identity(
     with connect_blocking(server.hosts) as client:
         client.create("/root")
     settings = {"use_xid_64": use_xid_64, "root": "/root", "identity": "ch:secret"}
-    with (
-        engine(tmp_path / "one", server.hosts, **settings) as one,
-        engine(tmp_path / "two", server.hosts, **settings) as two,
-    ):
+    with ExitStack() as engines:
+        one = engines.enter_context(engine(tmp_path / "one", server.hosts, **settings))
+        # All engines have the same server UUID. Two that start at once both try to create its znode, and one fails.
+        assert one.query("SELECT name FROM system.named_collections") == ""
+        two = engines.enter_context(engine(tmp_path / "two", server.hosts, **settings))
         assert two.query("SELECT name FROM system.named_collections") == ""
         one.query("CREATE NAMED COLLECTION shared AS a = 1")
         wait_until(lambda: two.query("SELECT name FROM system.named_collections") == "shared")

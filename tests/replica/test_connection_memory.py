@@ -139,8 +139,7 @@ def test_greedy_clients_hold_no_more_than_the_limit_and_a_neighbour_is_served(co
     if connections > 1:  # A single connection cannot reach the limit with these loads.
         rounds |= {half_a_request: 40, identities: 30}
     else:
-        # The server stops reading from a connection whose output is full, so unread mirrors stay below the limit.
-        rounds[idle_mirrors] = rounds.pop(mirrors)
+        rounds[idle_mirrors] = 200
     for load, times in rounds.items():
         world = limited()
         tracemalloc.start()
@@ -161,7 +160,10 @@ def held_after(world: World, load: Load, connections: int, rounds: int) -> int:
         world.run_disk()
         world.segments.clear()
         world.pass_time(10)
-    assert world.replica.notices or any(client.is_ended for client in greedy), f"{load} has not reached the limit"
+    has_reached_limit = bool(world.replica.notices) or any(client.is_ended for client in greedy)
+    # A single client that reads no replies meets another limit first: its requests wait while its output is full.
+    has_full_output = connections == 1 and greedy[0].connection.out_bytes > limits.OUTPUT_BYTES_MAX
+    assert has_reached_limit or has_full_output, f"{load} has not reached the limit"
     assert neighbour.get_data(b"/", watch=True).code == OK
     assert neighbour.create(b"/news").code == OK
     assert neighbour.events() == [(1, b"/news")]
