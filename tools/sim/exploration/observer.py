@@ -161,10 +161,10 @@ class ModelObserver:
         adopters = {adopter for adopted, adopter in known.adopted if adopted == epoch}
         if not Majority(self._voters_at(known.committed)).has_quorum(adopters):
             _violate("I1", f"server {server} leads epoch {epoch}, which is on the disks of {sorted(adopters)} only")
-        if not _begins_with(log, known.committed):
-            _violate(
-                "I4", f"server {server} leads epoch {epoch} with {_text(log)}; committed: {_text(known.committed)}"
-            )
+        # A leader may hear of its quorum only after a later epoch has committed txns. It can then commit nothing.
+        owed = tuple(point for point in known.committed if epoch_of(point[0]) <= epoch)
+        if not _begins_with(log, owed):
+            _violate("I4", f"server {server} leads epoch {epoch} with {_text(log)}; committed: {_text(owed)}")
         self.knowledge = known._replace(leaders=known.leaders | {(epoch, server)})
 
     def followed(self, server: int, epoch: int, leader: int) -> None:

@@ -78,9 +78,16 @@ SCENARIOS: Final = {
     ),
     # Letting a leader give up as well makes the state space too large. Random walks cover that case.
     "two new leaders": Scenario(
-        "two successive new leaders, each with one follower, during two proposals",
-        _ESTABLISHED,
-        EventCounts(proposals=2, crashes=1, leads=2, follows=2),
+        "two successive new leaders, each with one follower, after a proposal that only the old leader has",
+        (
+            *_ESTABLISHED,
+            Action("loses its link to", 1, 3, link=0, is_lossy=True),
+            Action("loses its link to", 2, 3, link=0, is_lossy=True),
+            Action("proposes", 3),
+            Action("crashes", 3),
+            Action("starts", 3),
+        ),
+        EventCounts(proposals=1, crashes=1, leads=2, follows=2),
     ),
     "two new leaders of all": Scenario(
         "two successive new leaders during a proposal, and every server may follow",

@@ -80,3 +80,13 @@ def test_valid_steps_are_recorded() -> None:
     assert seen.knowledge.committed == (ZERO, A1, A2)
     seen.wrote(1, DISK, DISK._replace(adopted_epoch=2))
     assert (2, 1) in seen.knowledge.adopted
+
+
+def test_a_leader_must_have_the_commits_of_earlier_epochs_but_not_of_later_ones() -> None:
+    of_epoch_3 = (3 << 32 | 1, 31)
+    known = ObserverState(committed=(ZERO, A1, of_epoch_3), adopted=frozenset({(2, 1), (2, 2)}))
+    seen = ModelObserver(frozenset({1, 2, 3}), known)
+    with pytest.raises(InvariantViolation, match="I4"):
+        seen.led(server=1, epoch=2, log=(ZERO,))
+    seen.led(server=1, epoch=2, log=(ZERO, A1))
+    assert seen.knowledge.leaders == {(2, 1)}
