@@ -87,10 +87,11 @@ class SeedRun:
 
 _MIX: Final[Sequence[Callable[[int], Case]]] = (
     *[SeedRun().case] * 3,
-    *[SeedRun(has_lasting_faults=True).case] * 2,
+    *[SeedRun(has_lasting_faults=True).case] * 3,
     SeedRun(has_disk_faults=True).case,
     SeedRun(has_slips=True).case,
     SeedRun(has_starts=True).case,
+    lambda seed: starts.wiped_majority(planning.make(seed), Random(f"steps of case {seed}")),
     SeedRun(has_recipes=True).case,
     SeedRun(is_bare=True).case,
     partial(planning.make, is_rare=True),

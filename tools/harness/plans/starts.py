@@ -76,3 +76,20 @@ def random_steps(case: Case, random: Random) -> Case:
         calm_ms=at_ms + 2_000,
         faults=tuple(steps),
     )
+
+
+def wiped_majority(case: Case, random: Random) -> Case:
+    """Return a case in which a wiped majority begins anew while the others are down, and may then have to give way.
+
+    Random steps lead there too rarely to test F6.
+    """
+    case = random_steps(case, random)
+    wiped = tuple(sorted(random.sample(case.voters, len(case.voters) // 2 + 1)))
+    steps = (
+        Step(at_ms=0, kind=WRITE, servers=case.servers),
+        Step(at_ms=2_000, kind=WRITE, servers=()),
+        Step(at_ms=2_200, kind=STOP, servers=tuple(server for server in case.servers if server not in wiped)),
+        Step(at_ms=2_500, kind=WIPE, servers=wiped),
+        Step(at_ms=random.randrange(4_000, 5_000), kind=WRITE, servers=random.choice(((), wiped))),
+    )
+    return replace(case, faults=steps, calm_ms=5_000)

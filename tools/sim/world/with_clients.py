@@ -23,7 +23,19 @@ from tools.harness.clients import reconfig
 from tools.harness.clients.workloads import Workload
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
 from tools.harness.plans.failover import CLEAN_CHANGES
-from tools.harness.plans.faults import ClientsBlocked, ClientsCut, Fault, Offer, Pause, Replace, Reset, Resign, Roll
+from tools.harness.plans.faults import (
+    ClientsBlocked,
+    ClientsCut,
+    DiskSlow,
+    DiskStall,
+    Fault,
+    Offer,
+    Pause,
+    Replace,
+    Reset,
+    Resign,
+    Roll,
+)
 from tools.harness.plans.mixed_versions import is_rolling_only
 from tools.harness.plans.typical import SICK_DISK
 from tools.sim.world.client_network import ClientNetwork
@@ -382,11 +394,11 @@ class ServingWorld(World):
         return min(worst_us, recovered_us - history.calm_us + patience_us + _WORK_ON_US)
 
     def _behind_us(self) -> int:
-        """Return how stale a read may be. A server that lags stops serving (I23), but not while it is paused."""
+        """Return how stale a read may be. A server that lags stops serving (I23), but later if it or its disk stalls."""
         case = self.case
-        paused_ms = sum(fault.for_ms for fault in case.faults if isinstance(fault, Pause))
+        stalled_ms = sum(fault.for_ms for fault in case.faults if isinstance(fault, Pause | DiskSlow | DiskStall))
         lagging_ms = 2 * (case.sync_limit + case.init_limit) * case.tick_ms
-        return min(SERVE_US_MAX, 1000 * (paused_ms + lagging_ms) + _STALE_MARGIN_US)
+        return min(SERVE_US_MAX, 1000 * (stalled_ms + lagging_ms) + _STALE_MARGIN_US)
 
     def _is_closing_a_session(self) -> bool:
         return any(tombstones_in(node.host.replica.tree.sessions) for node in self.nodes.values() if node.host)
