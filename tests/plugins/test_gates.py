@@ -80,6 +80,7 @@ def files_that_read_prose() -> dict[str, str]:
     """Return the source of each test file that reads a page, itself or through modules that hold no tests."""
     sources = {path.relative_to(ROOT).as_posix(): path.read_text() for path in (ROOT / "tests").rglob("*.py")}
     del sources["tests/plugins/test_gates.py"]
+    del sources["tests/released/test_programs.py"]  # Its heavy tests read only the pages of the last release.
     readers = [file for file, source in sources.items() if READS_PROSE.search(source)]
     for reader in readers:  # The list grows by the importers of each module.
         package, _, module = reader.removesuffix(".py").replace("/", ".").rpartition(".")
