@@ -394,7 +394,7 @@ class ServingWorld(World):
         return min(worst_us, recovered_us - history.calm_us + patience_us + _WORK_ON_US)
 
     def _behind_us(self) -> int:
-        """Return how stale a read may be. A server that lags stops serving (I23), but later if it or its disk stalls."""
+        """Return how stale a read may be. A server that lags stops serving (I23), but a stall can delay that."""
         case = self.case
         stalled_ms = sum(fault.for_ms for fault in case.faults if isinstance(fault, Pause | DiskSlow | DiskStall))
         lagging_ms = 2 * (case.sync_limit + case.init_limit) * case.tick_ms
