@@ -1,5 +1,7 @@
 """The state that all roles share: the disk queue, the configuration, the commit point and the pending effects.
 
+An *effect* is an action that this pure code asks its *owner*, the server or the simulator, to carry out.
+
 Disk effects form a single queue, and they are carried out even if the role that requested them has ended. So `end` is
 where the log will end once the queue is drained, and `durable` is where it ends on disk now. A server votes only
 when the queue is empty, so that a vote or a promise describes a log that is on disk.
@@ -85,7 +87,7 @@ class Core:
     Attributes:
         effects: The effects that the owner has not taken yet.
         promised_epoch, adopted_epoch, ensemble_id: The values on disk.
-        enrolment: FRESH, LOST or ENROLLED, as on disk.
+        enrolment: FRESH, LOST or ENROLLED, as on disk. It decides whether this server may vote (see `enrolment`).
         end: The end of the log once the disk queue is drained.
         durable: The end of the log on disk.
         backlog_bytes: The size of the disk queue. While it is large, the owner should stop reading from the leader.
@@ -104,7 +106,7 @@ class Core:
         slow_disk_handovers: How often this server has handed over its leadership because of its disk.
         established_peers: The other servers that belong to an ensemble. They prevent founding one.
         abilities: The protocol versions of the other servers by id.
-        epoch_starts: The lineage of the log, including the disk queue.
+        epoch_starts: Where each epoch starts in the log, including the disk queue (see `lineage`).
         forked: The servers whose history has forked from this one.
         highest_promise: The highest epoch that other servers may have used. This server must lead a higher one.
         evidence: What this server knows about whether its peers are alive.
@@ -140,7 +142,7 @@ class Core:
         self.pending: PendingConfig | None = None
         self.local_members = settings.local_members
         self.given_up_zxid = -1
-        self.config_changes = 0
+        self.config_changes = 0  # It grows with each change of `config` or `pending`, so that `Peer` notices.
         self.leaving: str | None = None
         self.first_choice: int | None = None
         self.verdict = Verdict.NONE
@@ -281,6 +283,7 @@ class Core:
         self._ends.append(segment.last_zxid)
         if counter_of(segment.first_zxid) == 1:
             self.epoch_starts = lineage.with_segment(self.epoch_starts, segment)
+        # `new_tuple` is a faster way to write `Append(segment)`.
         self._enqueue(new_tuple(Append, (segment,)), self.end, len(segment.data))
 
     def truncate(self, point: LogPosition) -> None:
@@ -465,7 +468,7 @@ class Core:
         )
 
     def takes_lineages(self, server_id: int) -> bool:
-        """Return whether the releases of both this server and `server_id` know the messages' optional fields."""
+        """Return whether the releases of both this server and `server_id` know optional fields like `lineage`."""
         ability = self.abilities.get(server_id)
         return ability is not None and ability.takes_lineages and self.settings.ability.takes_lineages
 
@@ -482,8 +485,8 @@ class Core:
             known = self.forked.by_id.get(server_id)
             self.forked.compare(server_id, self.lineage, other, self.running_ms, leads=leads)
             if known is not None and not other.last_zxid and known.empty_epoch <= self.promised_epoch + EPOCH_GAP_MAX:
-                # The forked server has given way, and is now empty. Its former clients cannot connect to a server with
-                # a lower zxid than they have seen, so our epoch must overtake the one that it had.
+                # The forked server has set its data aside, and is empty. Its former clients cannot connect to a server
+                # with a lower zxid than they have seen, so our epoch must overtake the one that it had.
                 self.highest_promise = max(self.highest_promise, known.empty_epoch)
             self.count_own_writes()
         return server_id in self.forked.by_id

@@ -1,5 +1,8 @@
 """The effects that consensus requests from its owner. A `Peer` appends them to `effects`, to be taken in order.
 
+The *owner* is the server or the simulator. A *link* is a numbered connection between a leader and a learner. *Gossip*
+travels on separate connections, which all members keep to each other.
+
 The owner carries out disk effects one at a time in that order, though it may combine consecutive appends. It reports
 each through `Peer.on_disk_done` only once it is durable. All other effects are carried out at once and never wait for
 the disk.
@@ -19,7 +22,7 @@ from zkstore.protocol.segment import Segment
 class Gossip(NamedTuple):
     """Send a vote to a server, best effort. A newer vote replaces an older one that is still unsent.
 
-    The owner removes the vote's lineage if the handshake shows that the server does not take one.
+    The owner removes the vote's `lineage` if the handshake shows that the receiver's release does not know that field.
     """
 
     to: int
@@ -209,7 +212,7 @@ class Look(NamedTuple):
 
 
 class SetEnsembleVersion(NamedTuple):
-    """Record the ensemble's new version where an older release checks it, before any later write.
+    """Before any later write, record the ensemble's new version in the file `format`, which older releases check.
 
     The log contains, or is about to contain, the switch to this version. For `overflowed_zxid`, see `model.tree`.
     """
@@ -235,13 +238,19 @@ class ProposeNoop(NamedTuple):
 
 
 class Confirmed(NamedTuple):
-    """A quorum has confirmed this leader since `Peer.confirm` returned `ticket`. Syncs up to it may complete."""
+    """A quorum has confirmed this leader since `Peer.confirm` returned `ticket`.
+
+    The clients' `sync` requests that wait for this ticket, or for a lower one, may complete.
+    """
 
     ticket: int
 
 
 class LogLine(NamedTuple):
-    """A line for the server's diagnostic log, such as a step of an election. `event` also lists it in `status`."""
+    """A line for the server's diagnostic log, such as a step of an election.
+
+    If `event` is not empty, the line is also recorded as an event of that kind, which `zkstore status` lists.
+    """
 
     text: str
     is_warning: bool = False

@@ -45,7 +45,7 @@ NON_VOTERS_MAX: Final = 64
 
 
 class Candidate(NamedTuple):
-    """A possible leader. The greater tuple is the better one. The zxid is the end of its log on disk (R6)."""
+    """A possible leader. The greater tuple is the better one. The zxid is the end of its log on disk."""
 
     adopted_epoch: int
     last_zxid: int
@@ -53,7 +53,7 @@ class Candidate(NamedTuple):
 
 
 NOBODY: Final = Candidate(-1, 0, 0)
-"""The vote of a server that cannot be a candidate and knows of no other candidate."""
+"""The vote of a server that cannot be a candidate and knows of no other. A negative epoch identifies it."""
 
 
 class ElectionSettings(NamedTuple):
@@ -111,7 +111,7 @@ class FastLeaderElection:
         self._contenders: set[int] = set()
         # The last reply to each server, so that two servers that disagree do not reply to each other forever.
         self._last_replies: dict[int, tuple[Vote, Vote]] = {}
-        self._gone: set[int] = set()
+        self._gone: set[int] = set()  # the voters whose votes are not awaited, see `start`
         self._heard: set[int] = set()
         self._is_established = self._is_cut_off = self._has_just_started = False
         self._resend_ms = 0
@@ -226,6 +226,7 @@ class FastLeaderElection:
         """
         assert self.decision is not None, "a server that looks is not established"
         self._is_established = True
+        # Receivers recognise the vote for an established leader by the zxid 0.
         self._vote = Candidate(epoch, 0, self.decision.leader)
         self._send_vote(self._voters | self._observers)
 
@@ -453,7 +454,7 @@ class FastLeaderElection:
         return self.server_id in self._voters
 
     def _staggered(self, interval_ms: int) -> int:
-        """Offset the interval by server id, so that servers started together do not stay in lockstep."""
+        """Add 0 to 7 sixteenths to the interval, by server id, so that servers started together drift apart."""
         return interval_ms + interval_ms * (self.server_id % 8) // 16
 
 

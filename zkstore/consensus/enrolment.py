@@ -42,7 +42,10 @@ FOUNDING: Final = "servers that are all new"
 
 
 def declared(enrolment: int, *, is_of_ensemble: bool, has_history: bool) -> int:
-    """Return the enrolment state that a server reports in its Join."""
+    """Return the enrolment state that a server reports in its Join.
+
+    That is the stored `enrolment`, except that a FRESH server with an ensemble's id and some txns reports LEARNING.
+    """
     return LEARNING if enrolment == FRESH and is_of_ensemble and has_history else enrolment
 
 

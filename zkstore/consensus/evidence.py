@@ -11,7 +11,10 @@ from zkstore.consensus.settings import PeerSettings
 from zkstore.native import compiled, use_compiled
 
 _REMEMBERED_TIMEOUTS: Final = 4
-"""For how many link timeouts a stuck link is remembered. A client whose write hangs tries the next follower by then."""
+"""For how many link timeouts a stuck link is remembered.
+
+By then, a client whose write hangs has tried the next follower, which shows whether that link gets stuck too.
+"""
 
 
 @compiled
@@ -86,13 +89,19 @@ class Evidence:
         self._stuck_ms = {}
 
     def reconnecting(self, running_ms: int) -> set[int]:
-        """Return the followers without a link that still count as alive, because they may be dialling again."""
+        """Return the followers without a link that still count as alive, because they may be dialling again.
+
+        A follower counts for one tick after its link has ended, but not once its whole silence has lasted `silence_ms`.
+        """
         tick_ms, limit_ms = self._settings.tick_ms, self._settings.silence_ms
         lost = self._lost.items()
         return {each for each, (at_ms, silent_ms) in lost if running_ms - at_ms < min(tick_ms, limit_ms - silent_ms)}
 
     def lost_in_silence(self, running_ms: int) -> set[int]:
-        """Return the followers whose silent links have just ended. Either side, or its kernel, may give up first."""
+        """Return the followers whose silent links have ended within the last tick.
+
+        Half of `sync_ms` counts as silence, because the follower or a kernel may close the link before our timeout.
+        """
         since_ms = running_ms - self._settings.tick_ms
         long_ms = self._settings.sync_ms // 2
         return {each for each, (at_ms, silent_ms) in self._lost.items() if at_ms >= since_ms and silent_ms >= long_ms}

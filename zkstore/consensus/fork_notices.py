@@ -1,5 +1,7 @@
 """Sends this server's lineage to forked peers, so that both sides of a fork reach the same conclusion (see `forks`).
 
+A *fork* means that two servers' histories have diverged. A *lineage* outlines a history: where each epoch starts.
+
 This module also decides when a server *gives way*: it sets its own history aside, and fetches the other side's. A
 server does so only if its whole log has no client's write, and one of these holds:
 
@@ -43,7 +45,8 @@ class ForkNotices:
         is_rival = leads and state.is_established and state.leader is not None
         if (is_forked or is_rival) and vote.lineage is not None:
             self._confront(sender, vote.lineage)
-        return is_forked or (vote.adopted_epoch >= 0 and vote.leader in state.forked.by_id)
+        names_candidate = vote.adopted_epoch >= 0
+        return is_forked or (names_candidate and vote.leader in state.forked.by_id)
 
     def tick(self, possible_peers: Set[int]) -> None:
         """Send the forked peers our current count of writes, and give way if that is due.
@@ -100,7 +103,10 @@ class ForkNotices:
         return state.running_ms - state.leaderless_since_ms >= wait_ms
 
     def _confront(self, server_id: int, other: Lineage) -> None:
-        """Send our lineage to a server with another history if that is due. A leader then also asserts its history."""
+        """Send our lineage to a server with another history if that is due.
+
+        A leader then also makes sure that its own history prevails, for example by committing a no-op.
+        """
         was_sent = self._tell(server_id)
         if was_sent and self._state.leader is not None:
             self._state.leader.outlive(server_id, other)

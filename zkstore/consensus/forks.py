@@ -1,8 +1,8 @@
 """Forks: histories that went on outside their ensemble. A server ignores the votes and the epoch of such a peer.
 
 Zab trusts the highest epoch, which is safe only among logs of one history. So every Vote, Join and NewEpoch carries its
-sender's `lineage`, and `find` compares it with the receiver's. The two then tell each other how many clients' writes
-each has that the other lacks.
+sender's `lineage`, which lists where each epoch starts in its log, and `find` compares it with the receiver's. The two
+then tell each other how many clients' writes each has that the other lacks.
 
 For example, production is in epoch 5 when its disks are copied to staging, which goes on to epoch 9. If a staging disk
 returns to production, plain Zab would elect it, and erase production's newer writes. Its lineage shows that it began
@@ -33,6 +33,7 @@ MEMORY_MS: Final = 10_000
 """How long a fork is remembered after the peer's last message. Both sides send their lineages far more often."""
 
 REPEAT_MS_MAX: Final = 1_000
+"""The longest interval at which a server repeats its lineage to a forked peer."""
 
 EPOCH_GAP_MAX: Final = 1 << 24
 """How far a peer's promised epoch may be ahead of ours.
@@ -93,7 +94,10 @@ def _can_follow(omitted: Lineage, forced: Lineage, start: EpochStart) -> bool:
 
 
 def _has_returned_from_copy(newer: Lineage, older: Lineage) -> bool:
-    """Return whether `newer` has committed a copy's addresses, while its `server.N` lines name `older`'s members."""
+    """Return whether `newer` has run in a copy of `older`'s ensemble, and was then put back into the original.
+
+    Such a server has committed the copy's addresses, while its `server.N` lines name `older`'s members again.
+    """
     is_pointed_back = newer.is_moving and not older.is_moving and newer.members_crc == older.members_crc != 0
     return is_pointed_back and newer.config_version > older.config_version > 0
 
@@ -120,6 +124,7 @@ def forced_start(log: Lineage, other: Lineage) -> EpochStart | None:
         if not start.sets_members or start in other.starts:
             continue
         zxid = lineage.first_zxid(start)
+        # Treat the epoch's first txn as committed, to ask whether `other` has it. None would mean "unknown".
         is_lacking = lineage.has_commits_of(other, log._replace(committed_zxid=zxid)) is False
         # A server that catches up can know the members before its log reaches the txn that has set them.
         has_skipped = is_lacking and zxid <= min(log.committed_zxid, other.last_zxid)

@@ -37,6 +37,7 @@ def with_segment(starts: EpochStarts, segment: Segment) -> EpochStarts:
     epoch = epoch_of(segment.first_zxid)
     try:
         txn = segments.txns(segment)[0]
+        # Only an ensemble's first members, or forced ones, have the start of their epoch as their version.
         sets_members = isinstance(txn, ReconfigTxn) and membership.parse(txn.data).version == zxids.make(epoch, 0)
     except (ConfigError, DamageError, FormatTooNewError):
         return starts  # The state machine reports such a segment.
@@ -58,7 +59,7 @@ def recover(stored: EpochStarts, log: SegmentChain, after_zxid: int = 0) -> Epoc
         wanted_zxid = zxids.make(epoch_of(zxid), 1)
         if not known_zxid < wanted_zxid <= zxid:
             break
-        found = log.read(wanted_zxid - 1, 0)
+        found = log.read(wanted_zxid - 1, 0)  # A limit of 0 bytes reads one segment.
         if not found or found[0].first_zxid != wanted_zxid:
             break
         starts = with_segment(starts, found[0])

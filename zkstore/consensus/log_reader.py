@@ -58,7 +58,8 @@ class RecoveredLog(Protocol):
 def commit_point(log: RecoveredLog, clean_zxid: int, marked_zxid: int) -> int:
     """Return the zxid up to which a starting member applies its log.
 
-    `clean_zxid` and `marked_zxid` are from the files `clean` and `committed`, and 0 without them.
+    `clean_zxid` is from the file `clean`, which a clean shutdown writes. `marked_zxid` is from the file `committed`, in
+    which a running member notes what it has applied. Each is 0 if its file is missing.
 
     A segment's `digest_zxid` was committed when the segment was proposed, so the log itself proves that much.
 

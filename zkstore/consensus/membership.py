@@ -34,10 +34,14 @@ WEIGHT_MAX: Final = 1 << 31
 _ENSEMBLE_VERSION: Final = "# ensembleVersion="
 _ENSEMBLE_VERSION_MAX: Final = 1 << 31
 
+# "zk1", "10.0.0.1" or "[fe80::1%eth0]"
 _HOST: Final = r"(?:\[[0-9A-Fa-f:.%\w]+\]|[^\s:\[\]|;,=]+)"
+# "zk1:2888:3888" or "zk1:2888:3888:observer"
 _PEER: Final = re.compile(rf"(?P<host>{_HOST}):(?P<peer>\d{{1,5}}):(?P<election>\d{{1,5}})(?::\s*(?P<role>\w*)\s*)?")
+# "2181", ":2181" or "zk1:2181"
 _CLIENT: Final = re.compile(rf"(?:(?P<host>{_HOST})?:)?(?P<port>\d{{1,5}})")
 _NUMBER: Final = re.compile(r"[0-9]{1,19}")
+# A group's ids with other separators than colons, as in "1,2,3" or "1 2 3"
 _OTHER_LIST: Final = re.compile(r"[0-9]+(?:[\s,;]+[0-9]+)+")
 _EXPECTED: Final = "give host:peerPort:electionPort[:role];[clientHost:]clientPort, as in zk1:2888:3888;2181"
 _LOOPBACK_NAMES: Final = frozenset({"localhost", "localhost.localdomain", "ip6-localhost", "ip6-loopback"})
@@ -144,7 +148,7 @@ class Membership:
 
     @cached_property
     def members_crc(self) -> int:
-        """A checksum of the members, groups and weights. It is never 0."""
+        """A checksum of the members, groups and weights. It is never 0, which in a message means "no members"."""
         return crc32("\n".join(self.lines()).encode()) or 1
 
     # --- text -------------------------------------------------------------------------------------
@@ -342,6 +346,7 @@ def _number(text: str, most: int, label: str) -> int:
 
 
 def _version(key: str, value: str, label: str) -> int:
+    # A zxid has up to 16 hex digits, and must fit a signed 64-bit integer.
     if key != "version" or not re.fullmatch("[0-9a-fA-F]{1,16}", value) or int(value, 16) >= 1 << 63:
         raise ConfigError(
             f"{label}: {key}={value} is not a version; write version= and a zxid in hex, such as 100000000"

@@ -1,4 +1,7 @@
-"""Counts the clients' writes that only one side of a fork has. The counts come from the log, and are not stored."""
+"""Counts the clients' writes that only one side of a fork has. The counts come from the log, and are not stored.
+
+A *fork* means that two servers' histories have diverged (see `forks`).
+"""
 
 from __future__ import annotations
 
@@ -25,8 +28,11 @@ def is_write(txn: Txn) -> bool:
     """
     if txn.kind in (CREATE_SESSION, CLOSE_SESSION, ERROR) or (txn.kind in (DELETE, RECONFIG) and not txn.session_id):
         return False
+    # With the setting closeRoot, the first leader makes three built-in znodes read-only. Those txns have no cxid, and
+    # are the first change of each ACL.
     if isinstance(txn, SetAclTxn) and (txn.cxid, txn.acl, txn.aversion) == (0, READ_ACL, 1):
-        return txn.path not in (ROOT, parent_of(QUOTA_ROOT), QUOTA_ROOT)  # The first leader does this for closeRoot.
+        return txn.path not in (ROOT, parent_of(QUOTA_ROOT), QUOTA_ROOT)
+
     return getattr(txn, "path", None) != LAST_BACKUP
 
 
@@ -64,7 +70,8 @@ class WriteCounter:
             for segment in log.read(after_zxid, _SLICE_BYTES):
                 if segment.last_zxid > stored_zxid:
                     break
-                txns = segments.txns(segment)[max(0, after_zxid + 1 - segment.first_zxid) :]
+                skipped = max(0, after_zxid + 1 - segment.first_zxid)  # the segment's txns up to `after_zxid`
+                txns = segments.txns(segment)[skipped:]
                 times_ms = [txn.time_ms for txn in txns if self._counts(txn)]
                 if times_ms and not self._writes:
                     self._since_ms = times_ms[0]

@@ -14,11 +14,14 @@ Invariants:
   old leader after it has made a promise to a new one.
 - A server starts an election only while its disk is idle, so a crash cannot take back the log that its vote describes.
 - Winning an election allows nothing yet. Writes are served only once the role is *established*: a quorum has adopted
-  the epoch, and this server is in sync.
+  the epoch, and this server is in sync. A standalone server is established at once. So is a sole voter that finds no
+  disk space for its epoch, but that server serves only reads until the epoch is stored.
 
 For example, a follower's link breaks. Its `Learner` calls `Core.leave`, and `_end_role` emits `Look`. Once the disk has
 finished its writes, `_elect` starts the election. Votes arrive in `on_vote` until there is a decision, and `_take_role`
 creates a `Leader` or a new `Learner`. That role emits `Lead` or `Follow` when it is established.
+
+The *owner* is the server or the simulator. Names such as I2 refer to the invariants that the manual lists.
 """
 
 from __future__ import annotations
@@ -448,8 +451,8 @@ class Peer:
         """Propose the next segment. Call this only while `can_propose` is true.
 
         Args:
-            claims: The claims by link, as named in `Relay`, and not by server. Forwarding tickets are numbered per
-                link, so a ticket from a server's earlier link must not be claimed on a later one.
+            claims: Which txns answer the requests that each learner has forwarded. The key is the link from `Relay`,
+                and not the server, because each link numbers its forwarded requests anew.
             new_config: The resulting configuration, if the segment's only txn is a reconfiguration.
         """
         leader: Leader | None = self.state.leader
@@ -459,7 +462,10 @@ class Peer:
             self._advance()
 
     def confirm(self) -> int:
-        """Ask a quorum to confirm leadership (R17). Success is a `Confirmed` with this ticket or a later one."""
+        """Ask a quorum to confirm that this server still leads, and return the check's number, its *ticket*.
+
+        Success is a `Confirmed` with this ticket or a later one.
+        """
         assert self.state.leader is not None and self.state.leader.is_established, "only a leader is confirmed"
         ticket = self.state.leader.heartbeats.confirm()
         self._advance()
@@ -741,6 +747,7 @@ class Peer:
         state = self.state
         if self._failures <= 1:
             return 0
+        # 1, 3, 7, 15... times RETRY_MS.
         pause_ms = RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1)
         # A server that has just forced new members may be the only one with data. During a long pause, the empty
         # servers would elect one of themselves again and again.

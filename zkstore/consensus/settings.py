@@ -119,7 +119,7 @@ class PeerSettings(NamedTuple):
 
     @property
     def silence_ms(self) -> int:
-        """How long to wait for another server.
+        """How long to wait for a silent server: `sync_ms`, plus a margin, so that a shorter outage breaks no link.
 
         An outage may begin just before a heartbeat is due, and TCP notices its end only at the next retransmission.
         """

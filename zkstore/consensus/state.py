@@ -28,6 +28,7 @@ from zkstore.protocol.messages import (
 )
 
 _HANDSHAKE_STARTS_MAX: Final = 24
+"""How many of the log's newest epoch starts a handshake carries (see `lineage`)."""
 
 
 class LearnerStatus(NamedTuple):

@@ -24,6 +24,7 @@ from zkstore.consensus.reasons import Reason
 from zkstore.protocol.messages import LEADING, LOOKING, Vote
 
 _PATIENT_SYNC_LIMITS: Final = 15
+"""A server stays patient for at least this many times `sync_ms`."""
 
 
 class Suspicion:
@@ -50,7 +51,7 @@ class Suspicion:
             self._on_back(vote.sender, was_dead=vote.round == 1)  # A new process begins with the first round.
 
     def on_left(self, learner: Learner) -> None:
-        """Remember a silent leader that this server leaves sooner than ZooKeeper's would."""
+        """Remember a silent leader if this server leaves it before `sync_ms`, which ZooKeeper would have waited."""
         core, heard_ms = self._core, self._core.evidence.leader_heard_ms
         if self._listens(learner) and core.settings.suspicion_ms <= core.running_ms - heard_ms < core.settings.sync_ms:
             core.evidence.silent_leaders[learner.leader] = heard_ms
@@ -99,6 +100,7 @@ class Suspicion:
             silent_ms = core.running_ms - heard_ms + paused_ms
             was_patient = heard_ms < core.evidence.patient_until_ms
             if isinstance(role, Leader) and silent_ms >= core.settings.sync_ms:
+                # Even patient followers do not wait this long, so the leader's patience ends.
                 core.evidence.patient_until_ms = 0
             elif isinstance(role, Leader) and silent_ms >= core.settings.suspicion_ms and was_patient:
                 # The followers prolong their patience now. The leader keeps up, to pass it on to servers that join.

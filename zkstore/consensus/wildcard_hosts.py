@@ -2,6 +2,8 @@
 
 Operators put such a host in a server's own line so that it listens on all interfaces. Each server then has different
 lines. The peers know the server's real address from their own lines, and report it to that server.
+
+In this module, `named` is the membership that a server's `server.N` lines name.
 """
 
 from __future__ import annotations
@@ -38,7 +40,11 @@ def on_one_machine(named: Membership) -> Membership:
 
 
 def lacks_routable_address(named: Membership, server_id: int) -> bool:
-    """Return whether a server's line fails to say where servers on other machines reach it."""
+    """Return whether a server's line fails to say where servers on other machines reach it.
+
+    That is so if it has a wildcard. A loopback address counts only if some line has a routable address, because
+    otherwise all servers run on one machine.
+    """
     line = named.by_id[server_id]
     if all(is_routable(address.host) for address in line.addresses):
         return False

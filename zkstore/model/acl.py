@@ -151,6 +151,7 @@ class _Index:
         self.acl = acl
         self._for_anyone = 0
         self._by_identity: defaultdict[tuple[str, str], int] = defaultdict(int)
+        # (address width, host bits) -> network prefix -> permissions
         self._by_network: defaultdict[tuple[int, int], defaultdict[int, int]] = defaultdict(lambda: defaultdict(int))
         for perms, scheme, acl_id in acl:
             if scheme in _USER_SCHEMES:
@@ -482,10 +483,13 @@ def _is_in_network(identity_id: str, acl_id: str) -> bool:
 
 # Only the syntax of a distinguished name (`CN=a, O=b`) is checked, not its attribute types.
 # The pattern is unambiguous and its quantifiers are possessive, so rejecting a name takes linear time.
+# A value is quoted, as in `"a, b"`, or has its separators escaped, as in `a\, b`.
 _VALUE = r'(?:"(?:[^"\\]++|\\.)*"\s*+|(?:[^,;+"\\<>]++|\\.)*)'
+# `CN=a`, `2.5.4.3=a` or `OID.2.5.4.3=a`
 _ATTRIBUTE = rf"\s*+(?:[A-Za-z][A-Za-z0-9-]*+|(?:OID\.)?[0-9]++(?:\.[0-9]++)*)\s*+=\s*+{_VALUE}"
 _DISTINGUISHED_NAME: Final = re.compile(rf"{_ATTRIBUTE}(?:[,;+]{_ATTRIBUTE})*")
 
+# `alice@EXAMPLE.ORG` or `zookeeper/zk1@EXAMPLE.ORG`
 _KERBEROS_NAME: Final = re.compile(r"[^/@]*+(?:/[^/@]*+)?@[^/@]*+")
 
 

@@ -3,6 +3,7 @@
 The leader, the learners and recovery all use these functions, so equal logs produce equal trees. A txn that does not
 fit the tree indicates a bug or corruption. It raises an ordinary Python exception, and the caller stops.
 
+A *record* is a znode as one bytes object: its data and Stat (the *image*), followed by any *extras*, such as its ACL.
 Most functions return the znode's new record, from which the reply takes its Stat. This is the write path's inner loop,
 so records are spliced as bytes instead of being decoded.
 """
@@ -165,7 +166,7 @@ def apply(tree: Tree, zxid: i64, txn: Txn) -> None:
 
 @compiled
 def apply_segment(tree: Tree, first_zxid: i64, txns: Sequence[Txn]) -> None:
-    """Apply a whole segment and seal the tree. Zxids are not consecutive across epochs."""
+    """Apply a whole segment, and update the tree's digest. At a new epoch, `first_zxid` may skip zxids."""
     assert first_zxid > tree.zxid, f"segment at {first_zxid:#x} does not follow {tree.zxid:#x}"
     tree.deferred_writes.begin()
     for index, txn in enumerate(txns):

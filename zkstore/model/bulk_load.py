@@ -2,6 +2,8 @@
 
 This work dominates the startup time for a large tree. So as long as neighbouring znodes are similar, the helpers use
 built-in operations over hundreds of znodes at once instead of a Python loop.
+
+A *record* is a znode as bytes: the data's length, the data, the Stat, and any *extras*, such as an ACL (see `record`).
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from zkstore.model.integers import pack_int32, unpack_int32
 from zkstore.model.record import IMAGE_OVERHEAD
 from zkstore.model.stat import OWNER_FROM_END
 
+# Gets the 8 bytes of the Stat's ephemeralOwner from a record without extras.
 _OWNER_BYTES: Final = itemgetter(slice(-OWNER_FROM_END, -OWNER_FROM_END + 8))
 _NO_OWNER: Final = bytes(8)
 _FIRST: Final = itemgetter(0)
@@ -22,7 +25,7 @@ _SECOND: Final = itemgetter(1)
 _SPLIT: Final = methodcaller("rpartition", b"/")
 
 _ALIKE_BYTES_MAX: Final = 4096  # Larger records are not worth copying.
-_FEW: Final = 64
+_FEW: Final = 64  # A batch with several parents is tried again in parts of this many paths.
 
 
 def special_paths(paths: Sequence[bytes], records: Sequence[bytes], lengths: Sequence[int]) -> list[bytes]:
@@ -53,6 +56,7 @@ def _are_plain_alike(records: Sequence[bytes], lengths: Sequence[int]) -> bool:
     joined = b"".join(records)
     # These are (offset, byte) pairs. The owner's offsets are negative, because they count from the record's end.
     wanted = chain(enumerate(pack_int32(record_bytes - IMAGE_OVERHEAD)), enumerate(_NO_OWNER, -OWNER_FROM_END))
+    # The slice takes the byte at one offset from every record.
     return all(joined[at % record_bytes :: record_bytes].count(byte) == count for at, byte in wanted)
 
 

@@ -30,7 +30,9 @@ RATE_MAX: Final = 10_000_000
 _DURATION_S_MAX: Final = 3650 * 86_400
 _TARGET_CHARACTERS_MAX: Final = 2_000
 _USER_SCHEMES: Final = ("digest", "sasl", "x509")
+# What is meant as a session id: "0x1f" or "31", but also "1f" and "0xzz", for which `parse_long` words the error.
 _NUMBER: Final = re.compile(r"-?(0[xX]\w*|[0-9][0-9a-fA-F]*)")
+# "10.0.0.7:51234" or "[::1]:51234"
 _WITH_PORT: Final = re.compile(r"(?P<ipv4>[0-9.]+):[0-9]+|\[(?P<ipv6>.+)\]:[0-9]+")
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -173,11 +175,12 @@ def _parse_subtree(text: str) -> Target:
 def network_of(text: str) -> Network | None:
     """Parse an address or a network, or return None. An IPv4 address that is mapped into IPv6 becomes plain IPv4."""
     try:
+        # Drop an IPv6 zone, such as the %eth0 in fe80::1%eth0/64.
         network = ipaddress.ip_network(re.sub("%[^/]*", "", text), strict=False)
     except ValueError:
         return None
     if isinstance(network, ipaddress.IPv6Network) and (mapped := network.network_address.ipv4_mapped) is not None:
-        return ipaddress.IPv4Network((mapped, network.prefixlen - 96))
+        return ipaddress.IPv4Network((mapped, network.prefixlen - 96))  # 96 bits precede the IPv4 address.
     return network
 
 

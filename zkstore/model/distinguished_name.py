@@ -17,13 +17,14 @@ from typing import Final, NamedTuple
 
 from zkstore.errors import ProtocolError
 
+# DER tags.
 _INTEGER: Final = 0x02
 _UTC_TIME: Final = 0x17
 _EXPLICIT_VERSION: Final = 0xA0
 _EXTENSIONS: Final = 0xA3
 _URI_TAG: Final = 0x86
-_ALTERNATIVE_NAME: Final = "2.5.29.17"
-_URI: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*+:[!-~]++")
+_ALTERNATIVE_NAME: Final = "2.5.29.17"  # the OID of the extension subjectAltName
+_URI: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*+:[!-~]++")  # as in spiffe://example.org/app
 _STRING_TAGS: Final = frozenset({0x0C, 0x13, 0x14, 0x16, 0x1B, 0x1C, 0x1E})  # UTF8, Printable, T61, IA5, etc.
 _ESCAPED: Final = frozenset(',=+<>#;"\\')
 
@@ -61,7 +62,7 @@ def name_of(certificate: bytes) -> str:
     another certificate may have that URI too.
     """
     subject = subject_of(certificate)
-    if subject.strip(","):
+    if subject.strip(","):  # A subject whose parts are all empty has only commas.
         return subject
     import hashlib  # Imported late, because clients also use this module.
 
@@ -93,6 +94,7 @@ def summary_of(certificate: bytes) -> CertificateSummary:
         text = not_after.content.decode("ascii")
         if not_after.tag == _UTC_TIME:  # RFC 5280: a year of two digits lies between 1950 and 2049.
             text = ("19" if text >= "50" else "20") + text
+        # The text is YYYYMMDDHHMMSSZ now.
         not_after_s = datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp()
         return CertificateSummary(_name(subject), _name(issuer), int(not_after_s) * 1000, name_of(outer.whole))
     except (ValueError, IndexError):
@@ -174,11 +176,12 @@ def _dotted(content: bytes) -> str:
         if byte < 0x80:
             numbers.append(number)
             number = 0
-    first = min(numbers[0] // 40, 2)
+    first = min(numbers[0] // 40, 2)  # That number is 40 * first + second, and the first part is 0, 1 or 2.
     return ".".join(map(str, [first, numbers[0] - 40 * first, *numbers[1:]]))
 
 
 def _escape(text: str) -> str:
+    """Escape a value's special characters, and the blanks at its start and end."""
     escaped = "".join(f"\\{char}" if char in _ESCAPED else char for char in text).replace("\0", "\\00")
     bare = escaped.strip(" \r")
     if not bare:

@@ -11,12 +11,16 @@ import reprlib
 from typing import Final
 
 _CONTROLS: Final = r"\x00-\x1f\x7f-\x9f"
+# Bidirectional controls, the line and paragraph separators, and surrogates.
 _OTHERS: Final = r"\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff"
 
 _ON_A_LINE: Final = re.compile(f"[{_CONTROLS}{_OTHERS}]")
 _CONTROL: Final = re.compile(f"[{_CONTROLS}]")
+# A control character other than tab, LF and CR.
 _NO_TEXT: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
+# Any unsafe character, except for a tab or a line ending.
 _IN_LINES: Final = re.compile(rf"(?!\r?\n|\t)[{_CONTROLS}{_OTHERS}]")
+# The same, but also except for the ESC that begins a colour code, such as ESC[1;31m.
 _BESIDE_COLOURS: Final = re.compile(rf"(?!\r?\n|\t|\x1b\[[0-9;]*m)[{_CONTROLS}{_OTHERS}]")
 
 _SHOWN_CHARACTERS_MAX: Final = 200

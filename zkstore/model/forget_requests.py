@@ -39,7 +39,7 @@ class ForgetRequest(NamedTuple):
 
 
 class ForgetReport(NamedTuple):
-    """One server's result; see `storage.forgetting.ForgetResult`. With `is_alone`, there are no other reports."""
+    """One server's result; see `storage.forgetting.ForgetResult`. With `is_alone`, no other server will report."""
 
     versions: int = 0
     was_there: bool = True

@@ -21,9 +21,9 @@ SCRATCH_BYTES: Final = 32
 
 _PLACEHOLDER: Final = b"(forgotten)"
 AMBIGUOUS_PLACEHOLDER: Final = _PLACEHOLDER[:1]
-"""The placeholder for one byte. It may well be a real value, such as the number 40."""
+"""The placeholder for one byte. It may well be a real value, such as the number 40, whose byte is `(`."""
 _OWN: Final = b"/zookeeper"
-_BEFORE: Final = 0
+_BEFORE: Final = 0  # stands for the zxid of a version that is older than the log
 
 
 def placeholder(data: bytes) -> bytes:
@@ -137,7 +137,7 @@ class SupersededVersions:
     @property
     def still_there(self) -> list[bytes]:
         """The sorted paths whose current data equals a version that is to be erased."""
-        return sorted(path for path, (_, data) in self._live.items() if data in self._past.get(path, ()))
+        return sorted(path for path, (_, data_hash) in self._live.items() if data_hash in self._past.get(path, ()))
 
     def present_at(self, zxid: int) -> bool:
         """Return whether the tree at `zxid` held any data that is to be erased."""
@@ -167,7 +167,7 @@ class SupersededVersions:
 
     def _end(self, path: bytes, live: tuple[int, int], zxid: int) -> None:
         """Record that the txn `zxid` supersedes a znode's `live` version."""
-        since_zxid, data = live
+        since_zxid, data_hash = live
         is_scratch = path.startswith(SCRATCH)
         self.any_found |= not is_scratch
         self._ranges.append(_ZxidRange(since_zxid, zxid))
@@ -176,7 +176,7 @@ class SupersededVersions:
                 self.scratches += 1
             else:
                 self.count += 1
-            self._past.setdefault(path, set()).add(data)
+            self._past.setdefault(path, set()).add(data_hash)
 
     def _without(self, zxid: int, part: int, change: txns.Change) -> txns.Change:
         """Return the change with a placeholder for its data, unless that data is the znode's current version."""

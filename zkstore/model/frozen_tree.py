@@ -16,7 +16,7 @@ from zkstore.model.paths import ROOT, parent_of
 from zkstore.model.record import acl_of, stat_of
 from zkstore.model.tree import Tree
 
-_SAVED_BYTES: Final = 300
+_SAVED_BYTES: Final = 300  # the estimated memory of a saved znode, beside its path and record
 
 MayRead = Callable[[tuple[Acl, ...]], bool]
 
@@ -57,6 +57,7 @@ class FrozenTree:
         yield
         unseen, self._unseen = self._unseen, []
         for previous in unseen:
+            # These are the changed paths in the subtree that have no saved record yet.
             for path in filterfalse(self.saved.__contains__, filter(self.covers, previous)):
                 record = self.saved[path] = previous[path]
                 self.size_bytes += _SAVED_BYTES + len(path) + len(record or b"")
@@ -99,7 +100,7 @@ class FrozenTree:
 
     def readable(self, paths: list[bytes], may_read: MayRead) -> list[bytes]:
         """Return the paths whose znodes a client may read."""
-        # Any other znode has no extras and is unchanged, so it has the open ACL.
+        # `special` has all znodes whose ACL is not open. A znode that is neither there nor changed needs no check.
         unusual = [*filter(self._tree.special.__contains__, paths), *filter(self.saved.__contains__, paths)]
         closed = {path for path in unusual if not may_read(self.acl(path))}
         return list(filterfalse(closed.__contains__, paths)) if closed else paths

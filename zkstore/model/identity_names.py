@@ -63,6 +63,7 @@ def has_bare_password(digest_id: str) -> bool:
 def is_hash(text: str) -> bool:
     """Return whether the part of a digest id after the colon can be a hash. Otherwise it is probably a password."""
     try:
+        # These are the sizes in bytes of SHA-1, and of the hashes with 256, 384 and 512 bits.
         return len(base64.b64decode(text, validate=True)) in (20, 32, 48, 64)
     except ValueError:
         return False

@@ -16,10 +16,10 @@ unpack_int32: Final = INT32.unpack_from
 INT32_MIN: Final = -(1 << 31)
 INT32_MAX: Final = (1 << 31) - 1
 
-_WHOLE: Final = re.compile(r"\s*[+-]?[0-9]{1,30}\s*")
-_HEXADECIMAL: Final = re.compile(r"-?0[xX][0-9a-fA-F]{1,32}")
-_DECIMAL: Final = re.compile(r"0+|-?[1-9][0-9]{0,31}")
-_BARE_HEXADECIMAL: Final = re.compile(r"[0-9a-fA-F]{1,16}")
+_WHOLE: Final = re.compile(r"\s*[+-]?[0-9]{1,30}\s*")  # "7", " -7 " or "+007"
+_HEXADECIMAL: Final = re.compile(r"-?0[xX][0-9a-fA-F]{1,32}")  # "0x1f" or "-0x1f"
+_DECIMAL: Final = re.compile(r"0+|-?[1-9][0-9]{0,31}")  # "0", "31" or "-31", but not "031"
+_BARE_HEXADECIMAL: Final = re.compile(r"[0-9a-fA-F]{1,16}")  # "1f" or "031"
 
 
 def hex_text(number: int) -> str:

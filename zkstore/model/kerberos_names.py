@@ -14,9 +14,13 @@ from typing import Final, NamedTuple
 
 from zkstore.errors import AuthFailedError
 
+# `alice@EXAMPLE.ORG` or `zookeeper/zk1@EXAMPLE.ORG`. The groups are the name, the host and the realm.
 _PRINCIPAL: Final = re.compile(r"([^/@]*)(?:/([^/@]*))?@([^/@]*)")
+# `DEFAULT` or `RULE:[2:$1@$0](hdfs@EXAMPLE.ORG)s/.*/hdfs/g`. The groups are the fields of `Rule`, in order.
 _RULE: Final = re.compile(r"\s*(?:DEFAULT|RULE:\[(\d+):([^\]]*)\](?:\(([^)]*)\))?(?:s/([^/]*)/([^/]*)/(g?))?)")
+# `$1` in a rule's template.
 _PARAMETER: Final = re.compile(r"\$(\d+)")
+# In a replacement: an escaped character such as `\$`, or a group's number such as `$1`.
 _REFERENCE: Final = re.compile(r"\\(?P<escaped>.)|\$(?P<group>\d)", re.DOTALL)
 
 
@@ -58,7 +62,7 @@ class NameRules(NamedTuple):
                 break
         else:
             return principal
-        if re.search("[/@]", short):
+        if re.search("[/@]", short):  # The rule has not produced a simple name.
             return principal
         with_host = "" if host is None or self.removes_host else f"/{host}"
         with_realm = "" if self.removes_realm else f"@{realm}"
@@ -68,7 +72,7 @@ class NameRules(NamedTuple):
 def parse_rules(text: str) -> tuple[Rule, ...]:
     """Parse rules as in krb5.conf and Hadoop: `RULE:[2:$1@$0](hdfs@EXAMPLE.ORG)s/.*/hdfs/ DEFAULT`.
 
-    Raises ValueError for invalid syntax.
+    Raises ValueError for invalid syntax. Its text names what was expected, for the caller to put into a sentence.
     """
     rules = []
     start = 0

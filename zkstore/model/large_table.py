@@ -20,10 +20,10 @@ from zkstore.native import compiled, i64, use_compiled
 V = TypeVar("V")
 
 _SHARDS: Final = 64
-_HASH_MASK: Final = 0x3FFFFFFF
+_HASH_MASK: Final = 0x3FFFFFFF  # makes a hash small and non-negative
 _SHRUNK_DIVISOR: Final = 8  # A table at this fraction of its limit becomes a plain dict again.
 _SPARSE_BYTES_PER_PATH: Final = 200  # A dict above this is sparse. One that has just grown takes up to 120.
-_FEW: Final = 64
+_FEW: Final = 64  # A dict may have this many paths' worth of extra room, so that small ones are not rebuilt.
 
 Table: TypeAlias = "dict[bytes, V] | LargeTable[V]"
 PathList: TypeAlias = "Table[None]"
@@ -45,6 +45,7 @@ class LargeTable(Mapping[bytes, V]):
         shards: list[dict[bytes, V]] = [] if is_ordered else [{} for _ in range(_SHARDS)]
         self.parts: list[dict[bytes, V]] = [first, *shards]
         self._shard_by_hash: list[dict[bytes, V]] = []
+        # The first shard gets 64 of the hash slots, the next one 65, and so on.
         for share, shard in enumerate(shards, _SHARDS):
             self._shard_by_hash += [shard] * share
         self._count: i64 = len(first)
@@ -102,6 +103,7 @@ class LargeTable(Mapping[bytes, V]):
         part = self._part_of(path)
         del part[path]
         self._count -= 1
+        # New paths refill the shards of an unordered table, so only its first dict is compacted.
         if (part is self.parts[0] or not self._shard_by_hash) and (not part or is_sparse(part)):
             self._compact(part)
 

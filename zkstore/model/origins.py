@@ -19,7 +19,7 @@ AS_BEFORE: Final = 0
 
 _IDENTITIES_MAX: Final = 8
 _ID_LETTERS_MAX: Final = 200
-_HASH_LETTERS_MAX: Final = 88
+_HASH_LETTERS_MAX: Final = 88  # the longest hash, of 512 bits, in base64
 
 
 class Origin(NamedTuple):
@@ -59,7 +59,10 @@ def without_passwords(origin: Origin) -> Origin:
 
 
 def _stored_id(scheme: str, name: str) -> str:
-    """Return an identity's id as a note stores it: truncated, and without a bare password."""
+    """Return an identity's id as a note stores it: truncated, and without a bare password.
+
+    If a client logs in with "secret" instead of "user:secret", its digest id has that *bare password* as the user name.
+    """
     kept = name[:_ID_LETTERS_MAX]
     # If the truncation may have cut the hash, `has_bare_password` cannot tell. Such an id is hidden to be safe.
     may_lack_hash = len(kept) == _ID_LETTERS_MAX and len(kept.partition(":")[2]) <= _HASH_LETTERS_MAX

@@ -29,8 +29,10 @@ PROTECTED: Final = frozenset({ROOT, b"/zookeeper", b"/zookeeper/quota", CONFIG})
 """Znodes that every tree has and that cannot be deleted."""
 
 _SLASH: Final = 0x2F
+# Exactly ten digits at the end, as in "lock-0000000007".
 _NUMBERED: Final = re.compile(rb"(?<![0-9])[0-9]{10}\Z")
 
+# Control characters, surrogates, the private use area, and everything from U+FFF0 on.
 # Strict UTF-8 decoding has already rejected lone surrogates.
 _ILLEGAL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff\U00010000-\U0010ffff]")
 

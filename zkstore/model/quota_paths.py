@@ -26,7 +26,10 @@ def find(children: Mapping[bytes, Iterable[bytes]]) -> dict[bytes, None]:
 
 
 def governed_by(path: bytes) -> bytes | None:
-    """Return the path that a limits or stats znode describes. Return None for other znodes, and if that path is /."""
+    """Return the path that a limits or stats znode describes. Return None for other znodes, and if that path is /.
+
+    For example, /zookeeper/quota/app/zookeeper_limits describes /app.
+    """
     if not (path.startswith(QUOTA_ROOT) and path.endswith((LIMITS_NAME, STATS_NAME))):
         return None
     governed = parent_of(path)[len(QUOTA_ROOT) :]
@@ -34,9 +37,10 @@ def governed_by(path: bytes) -> bytes | None:
 
 
 def is_exempt_from_undo(path: bytes, *, is_there_still: bool) -> bool:
-    """Return whether undo must skip a znode: everything under /zookeeper, except the quotas that users set.
+    """Return whether `history.undo` must skip a znode: everything under /zookeeper, except the quotas that users set.
 
-    A stats znode is created and deleted with its quota. While it exists, the servers maintain it.
+    A stats znode is created and deleted with its quota. If it still exists (`is_there_still`), it is skipped too,
+    because the servers maintain its data.
     """
     if path.startswith(QUOTA_ROOT + ROOT):
         return is_there_still and path.endswith(STATS_NAME)

@@ -39,6 +39,7 @@ class Quota(NamedTuple):
 def parse(text: bytes | None) -> Quota:
     """Parse a znode's data. Malformed fields mean no limit, because there is no client to report an error to."""
     values: dict[bytes, int] = {}
+    # With hard limits, the text looks like "count=-1,bytes=-1=;byteHardLimit=100;countHardLimit=5".
     for item in (text or b"").replace(b"=;", b";").replace(b";", b",").split(b","):
         key, _, value = item.partition(b"=")
         value = value.strip().rstrip(b"=")
@@ -80,6 +81,7 @@ def usage(tree: Tree, path: bytes) -> Quota | None:
 def _parse_head(tree: Tree, path: bytes) -> Quota | None:
     """Parse only the first bytes of a quota znode's data. Return None if the znode does not exist."""
     record = tree.records.get(path)
+    # A record begins with its data's length in 4 bytes, and the data follows.
     return None if record is None else parse(record[4 : 4 + min(_PARSED_BYTES_MAX, int32_at(record, 0))])
 
 
@@ -158,11 +160,13 @@ def _adjust(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
 
 @compiled
 def _put_usage(tree: Tree, stats_path: bytes, text: bytes) -> None:
+    """Replace a stats znode's data, and keep its mzxid, mtime and version."""
     record: bytes = tree.image(stats_path)
     end = records_.image_end(record)
     mzxid = int64_at(record, end - MZXID_FROM_END)
     mtime_ms = int64_at(record, end - MTIME_FROM_END)
     tree.put_data(stats_path, text, mzxid, mtime_ms, int32_at(record, end - VERSION_FROM_END))
+    # The old data had `end - IMAGE_OVERHEAD` bytes.
     _add_to_totals(tree, stats_path, 0, len(text) + records_.IMAGE_OVERHEAD - end)
 
 

@@ -31,9 +31,10 @@ IMAGE_OVERHEAD: Final[i64] = INT32.size + STAT_BYTES
 OVERFLOWED_END: Final = 0xC3
 """The last byte of a record whose counter has overflowed: msgpack's true. Few other records end with it."""
 
-_KINDS_SHARED: Final = 1024
+_KINDS_SHARED: Final = 1024  # how many distinct extras, and distinct ACLs, are cached
 _SHARED_BYTES_MAX: Final = 1024  # Larger extras are not cached, so that little memory outlives their znodes.
 
+# As in ZooKeeper, a znode's *stored owner* is 0, its session's id, or a value that marks a container or a TTL znode.
 CONTAINER_OWNER: Final = -0x8000000000000000
 TTL_OWNER_MARK: Final = 0xFF
 TTL_MS_MAX: Final = 0xFFFFFFFFFF
@@ -136,6 +137,7 @@ def _shared(packed: bytes) -> Extras:
 
 def _unpacked(packed: bytes, acl_of: Callable[[AclEntries], tuple[Acl, ...]]) -> Extras:
     owner, entries, *more = msgpack.unpackb(packed, use_list=False)
+    # These bounds are those of a signed 64-bit integer.
     if type(owner) is not int or not CONTAINER_OWNER <= owner < -CONTAINER_OWNER:
         raise ValueError(f"an owner is {owner!r:.40}")
     return Extras(owner, acl_of(entries), *more)
@@ -192,7 +194,7 @@ def ttl_owner(ttl_ms: int) -> int:
 def ttl_ms_of(owner: int) -> int | None:
     """Return the TTL in a stored owner, or None if the owner is of another kind."""
     unsigned = owner & 0xFFFFFFFFFFFFFFFF
-    if unsigned >> 40 == TTL_OWNER_MARK << 16:
+    if unsigned >> 40 == TTL_OWNER_MARK << 16:  # Above the TTL's 40 bits come 16 zero bits, and then the mark.
         return unsigned & TTL_MS_MAX
     return None
 

@@ -27,6 +27,7 @@ CHECKS_PER_EXPIRY: Final = 16
 """The sessions examined in one call per allowed expiry. Moving a session is much cheaper than closing one."""
 
 _IDLE_CHECKS_MAX: Final = 100
+"""`first_expiry_ms` assumes that a bucket with more sessions than this has one that expires."""
 
 _SPREAD: Final = 40503
 """Multiplying by this spreads consecutive numbers across 16 bits."""
@@ -75,6 +76,7 @@ def tombstones_in(records: Mapping[int, SessionRecord]) -> dict[int, int]:
 
 def without_tombstones(records: Mapping[int, SessionRecord]) -> Mapping[int, SessionRecord]:
     """Return the clients' sessions among a tree's records, for counting and listing. Any thread may call this."""
+    # A tombstone has the timeout 0. Usually there is none, and nothing needs to be copied.
     if all(map(attrgetter("timeout_ms"), records.values())):
         return records
     return {number: each for number, each in dict(records).items() if closing_session_id(*each) is None}
@@ -246,6 +248,7 @@ class SessionTracker:
     @compiled
     def _deadline_ms(self, session: TrackedSession) -> int:
         since_ms = session.touched_ms
+        # An outage moves the last touch forward by its length, but not past the outage's end.
         for until_ms, length_ms in self._outages:
             since_ms = max(since_ms, min(until_ms, session.touched_ms + length_ms))
         return ((since_ms + session.timeout_ms) // self._tick_ms + 1) * self._tick_ms

@@ -1,6 +1,6 @@
 """Counts the znodes of a subtree and the size of their data, for a new quota.
 
-Znodes store no totals, and every server must reach the same count at the same txn, so this cannot be done in slices.
+Znodes store no totals, and every server must reach the same count at the same txn, so the count cannot pause.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int32_at
 
 _SCANNED_PER_WALKED: Final = 16
-"""Once a subtree exceeds this fraction of the tree, a scan of all records replaces the walk. Little work is wasted."""
+"""Once a walk has found more than 1/16 of the tree's znodes, it is given up for a scan of all records."""
 
 
 class SubtreeTotals:
@@ -27,6 +27,7 @@ class SubtreeTotals:
 
     def __init__(self, records: Table[bytes], children: Table[PathList], tops: Iterable[bytes]) -> None:
         self.by_top: dict[bytes, tuple[int, int]] = {}
+        # The longest paths come first, so that an outer subtree can reuse the totals of those within it.
         for top in sorted(dict.fromkeys(tops), key=len, reverse=True):
             self.by_top[top] = count(records, children, top, self.by_top)
         self._tops = PathTrie(self.by_top)
@@ -54,7 +55,7 @@ def count(
             bytes_ += known_bytes
             continue
         znodes += 1
-        bytes_ += max(0, int32_at(records[path], 0))
+        bytes_ += max(0, int32_at(records[path], 0))  # A record begins with its data's length, or -1 for null.
         below = children.get(path)
         if below:
             if len(found) + len(below) > walked_max:

@@ -7,6 +7,7 @@ changed znode, for two purposes:
 - The tree's digest is updated incrementally, at a cost proportional to the number of changed znodes.
 - A checkpoint writes only the changed znodes. It reads them from a `capture` while the tree keeps changing.
 
+A *record* is a znode as one bytes object: its data and Stat (the *image*), followed by any *extras*, such as its ACL.
 A table by path is a plain dict until it becomes large; see `large_table`.
 """
 
@@ -41,6 +42,8 @@ ACLS_HELD_MAX: Final = 16
 DIGEST_MASK: Final = 0xFFFFFFFFFFFFFFFF
 """A tree's digest is a sum modulo 2**64."""
 
+# A znode whose parent is deeper than this goes into `Tree._deep`. Each level takes at least 2 bytes of a path, so a
+# comparison of the path's length with twice this number is a quick first test.
 _SHALLOW_DEPTH_MAX: Final = 64
 _SLICE: Final = 256
 _UNCAPTURED_MAX: Final = 16_384
@@ -146,6 +149,7 @@ class Tree:
     def new(cls) -> Tree:
         """Return the tree of an empty server, with ZooKeeper's four reserved znodes."""
         tree = cls()
+        # The negative versions are those that a new ZooKeeper server shows.
         for path, cversion, aversion, num_children, acl in (
             (b"/", -1, 0, 1, OPEN_ACL),
             (b"/zookeeper", -2, 0, 2, OPEN_ACL),
@@ -253,7 +257,7 @@ class Tree:
         if b"/" not in records:
             raise DamageError("there is no root znode")
         self.children = cast("Table[PathList]", children)
-        del children[b"/"][b"/"]
+        del children[b"/"][b"/"]  # The loaders list the root as its own child.
         if not children[b"/"]:
             del children[b"/"]
         for parent in sorted([path for path in children if len(path) > 2 * _SHALLOW_DEPTH_MAX], key=len):
@@ -415,6 +419,7 @@ class Tree:
             return
         count: i64 = len(self._dirty)
         self._dirty[path] = after
+        # A new znode that was dirty already has been deleted and created again, so a checkpoint may have it.
         if before is None and len(self._dirty) > count:
             if len(self._uncaptured) >= _UNCAPTURED_MAX:
                 self._uncaptured.clear()

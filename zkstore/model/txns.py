@@ -57,8 +57,9 @@ class CloseSessionTxn(NamedTuple):
 
 
 class CreateTxn(NamedTuple):
-    """Creates a znode under its final name. `acl` is None for the open ACL, and `owner` is the stored owner.
+    """Creates a znode under its final name. `acl` is None for the open ACL.
 
+    `owner` is 0, an ephemeral's session id, or the value that marks a container or a TTL znode (see `record`).
     Its kind is CREATE or CREATE_OVERFLOWING.
     """
 

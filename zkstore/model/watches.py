@@ -79,6 +79,7 @@ _DELETED: Final = EventType.NODE_DELETED
 _DATA_CHANGED: Final = EventType.NODE_DATA_CHANGED
 _CHILDREN_CHANGED: Final = EventType.NODE_CHILDREN_CHANGED
 
+# The *modes* of a watch. They are bits, because one watcher can watch a path in several modes.
 _STANDARD: Final = 1
 _PERSISTENT: Final = 2
 _RECURSIVE: Final = 4
@@ -190,7 +191,7 @@ class _Table(Generic[W]):
         top: bytes
         for top in reversed(self.recursive_paths.at_or_above(path)):
             above: dict[W, None] = self.recursive_at[top]
-            if len(top) == len(path):
+            if len(top) == len(path):  # This is `path` itself, whose watchers `fire` returns.
                 continue
             if len(above) >= self.crowd_min:
                 crowds.append(above)

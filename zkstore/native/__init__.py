@@ -36,7 +36,7 @@ VARIABLE: Final = "ZKSTORE_COMPILED"
 FAILURE_FILE: Final = "build-failure.txt"
 """A failed build leaves this file in the binary's place, because pip hides its output. It has a state and the error."""
 
-_ROOT: Final = __file__.rsplit(os.sep, 3)[0]
+_ROOT: Final = __file__.rsplit(os.sep, 3)[0]  # the directory that contains zkstore/
 
 
 class ExtensionState(StrEnum):
@@ -107,6 +107,7 @@ def load() -> Loaded:
     except Exception as error:  # noqa: BLE001 - A foreign binary can raise anything, and zkstore runs without it.
         return Loaded(ExtensionState.BROKEN, None, str(error))
     # Compiled code keeps the classes that it saw first, so it cannot serve a second import of the package.
+    # The first import leaves its `load` function in the extension, and a second import has another one.
     if vars(extension).setdefault("loaded_by", load) is not load:
         return Loaded(ExtensionState.BROKEN, None, "zkstore was imported twice in this process")
     return Loaded(ExtensionState.USED, extension)

@@ -1,4 +1,7 @@
-"""Builds the C extension: translates each compiled module, runs Cython and the C compiler in parallel, and links."""
+"""Builds the C extension: translates each compiled module, runs Cython and the C compiler in parallel, and links.
+
+A *unit* is a group of modules that becomes one C file (see `units`).
+"""
 
 from __future__ import annotations
 
@@ -53,7 +56,7 @@ def build(
 ) -> Path:
     """Build in `directory`, and return the binary's path. Units that are in the `cache` are not built again.
 
-    With `checks_overflow`, a word that overflows raises OverflowError. That is slower, and meant for tests.
+    With `checks_overflow`, an `i64` that overflows raises OverflowError. That is slower, and meant for tests.
     Raises SyntaxError, or CalledProcessError, whose `stdout` has the reason.
     """
     cython = (*_CYTHON, "-X", f"overflowcheck={checks_overflow}")
@@ -129,7 +132,7 @@ def _run(command: list[str], cwd: Path | None = None, stdin: str = "") -> str:
 def _keys(sources: dict[Path, units.Unit | None], tools: str) -> dict[Path, str]:
     """Return a hash of all that each object file depends on. That includes the declarations of the earlier units."""
     shared = sha256(tools.encode())
-    for path in sorted(Path(__file__).parent.glob("[!.]*")):
+    for path in sorted(Path(__file__).parent.glob("[!.]*")):  # all but hidden files
         if path.suffix in (".py", ".h"):
             shared.update(path.read_bytes())
     keys = {}

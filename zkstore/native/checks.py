@@ -1,4 +1,4 @@
-"""Finds the marked code that would mean something else if it were compiled. `translation` has the rules."""
+"""Finds the code marked `@compiled` that would mean something else in C. `translation` has the rules."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ _UNSUPPORTED: Final = {
     ast.Yield: "`yield`",
     ast.YieldFrom: "`yield`",
 }
+# These names depend on the Python frame, class or module around the code, which compiled code does not keep.
 _NEED_A_FRAME: Final = {
     "__class__",
     "__file__",

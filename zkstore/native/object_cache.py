@@ -38,7 +38,7 @@ def read(entry: Path) -> bytes | None:
         content = file.read(BYTES_MAX)
         if _is_private(os.fstat(file.fileno())) and checksum == _checksum(entry, content):
             with suppress(OSError):
-                os.utime(entry)
+                os.utime(entry)  # `write` takes the modification time for the last use.
             return content
     return None
 
@@ -61,4 +61,5 @@ def _checksum(entry: Path, content: bytes) -> bytes:
 
 
 def _is_private(status: os.stat_result) -> bool:
+    """Return whether this user owns the file, and neither its group nor others may write to it."""
     return status.st_uid == os.geteuid() and not status.st_mode & 0o022

@@ -91,7 +91,7 @@ INLINE int has_at(PyObject *data, PyObject *part, i64 at) {
 SHARED int is_plain_path(PyObject *path) {
     if (!size_of(path) || AT(path)[0] != '/') return 0;
     for (const char *at = AT(path), *end = at + size_of(path); at < end; at++) {
-        if ((unsigned char)(*at - 0x20) > 0x5e) return 0;
+        if ((unsigned char)(*at - 0x20) > 0x5e) return 0; /* outside printable ASCII, 0x20 to 0x7e */
         if (*at == '/' && (at + 1 == end || at[1] == '/' || at[1] == '.')) return 0;
     }
     return 1;
@@ -147,6 +147,8 @@ SHARED PyObject *names(PyObject *paths, i64 name_at, i64 size) {
     return made;
 }
 
+/* Offsets in a Stat: czxid 0, mzxid 8, ctime 16, mtime 24, version 32, cversion 36, aversion 40, ephemeralOwner 44,
+   dataLength 52, numChildren 56, pzxid 60. The "counts" are its last COUNTS_BYTES, from cversion on. */
 SHARED PyObject *new_image(PyObject *data, i64 zxid, i64 time_ms, i64 owner) {
     REQUIRE(fits_int32(size_of(data)), NULL);
     PyObject *made = NEW(4 + size_of(data) + STAT_BYTES);
@@ -198,6 +200,9 @@ SHARED i64 packed_bound(PyObject *value, int depth) {
     else if (value != Py_None && !PyLong_Check(value)) return -1;
     return fits_int32(size) ? HEAD_BYTES_MAX + size : -1;
 }
+
+/* msgpack's tags: 0x90 short array, 0xa0 short string, 0xc0 nil, 0xc2 false, 0xc3 true. Tags for growing sizes begin
+   at 0xc4 for bytes, 0xcc for unsigned and 0xd0 for signed integers, 0xd9 for strings, and 0xdb + 1 for arrays. */
 
 /* Write the tag `first + order`, and a number in 2 ** order bytes. This needs room for HEAD_BYTES_MAX. */
 INLINE char *put_head(char *at, int first, int order, i64 number) {

@@ -28,8 +28,8 @@ _Tuple = TypeVar("_Tuple", bound=tuple[object, ...])
 _pack_int32: Final = Struct(">i").pack
 _unpack_int32: Final = Struct(">i").unpack_from
 _unpack_int64: Final = Struct(">q").unpack_from
-_pack_reply: Final = Struct(">iiqi").pack
-_pack_new_stat: Final = Struct(">qqqq12xqi4xq").pack
+_pack_reply: Final = Struct(">iiqi").pack  # the frame's length, and then 16 bytes: xid, zxid and error code
+_pack_new_stat: Final = Struct(">qqqq12xqi4xq").pack  # The padding sets the three versions and numChildren to 0.
 # A setData changes mzxid, mtime, version and data length. The other fields of the Stat are copied as bytes.
 _unpack_kept: Final = Struct(">8s8x8s8x4x16s4x12s").unpack_from
 _pack_set_stat: Final = Struct(">8sq8sqi16si12s").pack
@@ -65,6 +65,7 @@ def has_at(data: bytes, part: bytes, at: i64) -> bool:
 def is_plain_path(path: bytes) -> bool:
     """Return whether a path is absolute and printable ASCII, and has no name that is empty or begins with a dot."""
     has_plain_names = path[-1:] != b"/" and path.find(b"//") < 0 and path.find(b"/.") < 0
+    # `translate` deletes the printable bytes, so nothing may be left.
     return path[:1] == b"/" and has_plain_names and not path.translate(None, _PRINTABLE)
 
 
@@ -85,6 +86,7 @@ def reply_frame(xid: i64, zxid: i64, code: i64, body: bytes) -> bytes:
 
 def names_bytes(paths: dict[bytes, None], name_at: i64) -> i64:
     """Return the size of what `names` returns for these paths."""
+    # The count takes 4 bytes, and so does each name's length.
     return 4 + sum(map(len, paths)) + (4 - name_at) * len(paths)
 
 
@@ -198,5 +200,5 @@ def wake_and_wait(sink: i64, source: i64, timeout_ms: i64) -> bool:
     poller.register(source, select.POLLIN)
     if sink >= 0:
         with suppress(BlockingIOError):  # A full pipe is readable already.
-            os.write(sink, (1).to_bytes(8, sys.byteorder))
+            os.write(sink, (1).to_bytes(8, sys.byteorder))  # An eventfd takes a number of 8 bytes.
     return bool(poller.poll(timeout_ms) and os.read(source, 4096))

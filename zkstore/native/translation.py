@@ -390,6 +390,7 @@ class _Translator:
                     if isinstance(each, ast.AnnAssign):
                         kinds.setdefault(ast.unparse(each.target), each.annotation)
                     elif isinstance(each, ast.Assign):
+                        # `self.x = parameter` has the parameter's type, and `self.x = Class(...)` has that class.
                         kind = parameters.get(ast.unparse(each.value), getattr(each.value, "func", None))
                         kinds.setdefault(ast.unparse(each.targets[0]), kind)
         return {slot: self._type(kinds.get(f"self.{slot}")) for slot in ast.literal_eval(assignments["__slots__"])}
@@ -408,7 +409,7 @@ class _Translator:
             # Cython turns these into slots of the type, and wants no declaration. So it would infer every type.
             if numbers := [name for name, kind in kinds.items() if kind == "object"]:
                 self._refuse((node.lineno, f"the Python variable `{numbers[0]}` in a property or a special method"))
-            self._lines[node.lineno - 2] = "    @property" if is_property else ""
+            self._lines[node.lineno - 2] = "    @property" if is_property else ""  # the line above the `def`
             return
         if kinds:
             yield f"@cython.locals({', '.join(f'{each}={kind}' for each, kind in kinds.items())})"
@@ -490,6 +491,7 @@ class _Translator:
             yield _Edit.of(call.func, name)
             yield from self._child_edits(call, local, skipped=call.func)
             return
+        # This needs a NamedTuple of at least two fields, all of which are passed by position.
         if len(call.args) == len(_tuple_fields(callee.node)) > 1 and ast.Starred not in map(type, call.args):
             # Record(a, b) becomes new_tuple(Record, (a, b)).
             self._paths.add(callee.source.path)
@@ -542,6 +544,7 @@ class _Translator:
         if not isinstance(call.func, ast.Attribute) or call.func.attr != "unpack_from" or self._is_local(call, local):
             return []
         found = self._resolve(call.func.value)
+        # This matches a definition that ends in, for example, Struct('>iq4xi'), and captures the codes iq4xi.
         layout = found and re.search(r"Struct\('>((?:[iq]|\d*x)+)'\)$", ast.unparse(found.node))
         has_calls = any(isinstance(each, ast.Call) for argument in call.args for each in ast.walk(argument))
         if not found or not layout or has_calls or len(call.args) != 2 or call.lineno != call.end_lineno:

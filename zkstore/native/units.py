@@ -35,6 +35,7 @@ class Unit(NamedTuple):
 def join(translated: dict[str, Translated]) -> list[Unit]:
     """Return units of about equal size, given the translation of each module."""
     uses = {module: sorted({origin for origin, _ in each.uses}) for module, each in translated.items()}
+    # A module's size is its number of words, where a word in a declaration counts three times.
     sizes = {module: len(each.code.split()) + 3 * len(each.declarations.split()) for module, each in translated.items()}
     groups: dict[int, list[str]] = {}
     done = 0
@@ -59,6 +60,7 @@ def _unit(modules: list[str], translated: dict[str, Translated], homes: dict[str
         code += part.code + "\n" * (LINES_PER_MODULE - lines)
     declarations = as_text(cimports) + "".join(part.declarations for part in parts)
     slots = [slot for part in parts for slot in part.slots]
+    # The call takes the place of the last blank line, so that it stays within the last module's lines.
     return Unit(homes[modules[0]], modules, code[:-1] + "expose_slots()\n", declarations, slots)
 
 
@@ -72,21 +74,25 @@ def _shortened(c_code: str) -> str:
     # An error need not record its file, because `_with_real_lines` derives the file from the line number.
     c_code = c_code.replace("{ __PYX_MARK_ERR_POS(f_index, lineno) goto", "{ __pyx_lineno = lineno; goto")
     # Mark each function's error exit as cold, instead of giving a branch hint at every condition.
+    # So the macros `likely(x)` and `unlikely(x)` are redefined as plain `(!!(x))`.
     c_code = re.sub(r"(#define (?:un)?likely\(x\)) .*", r"\1 (!!(x))", c_code)
     c_code = c_code.replace("_error:;\n", "_error: COLD;\n")
     # Release references by a call instead of an inline macro, for arguments from Python code and after an error.
     c_code = c_code.replace("Py_XDECREF(values[", "release(values[")
+    # The pattern matches the run of `__Pyx_XDECREF(...)` lines that follows an error label.
     return re.sub(r"COLD;\n( *__Pyx_XDECREF.*\n)+", lambda run: run[0].replace("__Pyx_XDECREF", "release"), c_code)
 
 
 def _slot_table(c_code: str, unit: Unit) -> str:
     """Return the C table for `expose_slots`. Cython's own getters and setters would make the code a fifth longer."""
+    # Cython declares each class as `*__pyx_ptype_7zkstore_6native_6_unit0_NAME;`. Map NAME to all after "ptype_".
     mangled = {name: whole for whole, name in re.findall(r"\*__pyx_ptype_(\w+?_unit\d+_(\w+));", c_code)}
     types = {name: f"&__pyx_mstate_global_static.__pyx_ptype_{whole}" for name, whole in mangled.items()}
     rows = ""
     for owner, slot, kind in unit.slots:
         kinds = f"0, {types[kind]}" if kind in types else f"&Py{_BUILTINS.get(kind, kind.title())}_Type"
         offset = f"offsetof(struct __pyx_obj_{mangled[owner]}, slot_{slot})"
+        # Each row initialises a `Slot` of units.h: {{"name"}, owner, offset, builtin type, marked type}.
         rows += f'{{{{"{slot}"}}, {types[owner]}, {offset}, {kinds}}},\n'
     return f"static Slot *unit_slots(void) {{ static Slot slots[] = {{\n{rows}{{0}}}}; return slots; }}\n"
 

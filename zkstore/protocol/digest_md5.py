@@ -14,6 +14,7 @@ REALM: Final = "zk-sasl-md5"
 
 DIGEST_URI: Final = f"zookeeper/{REALM}"
 
+# `realm="zk-sasl-md5"` or `,qop=auth`. The groups are the name, a quoted value, and a bare value.
 _DIRECTIVE: Final = re.compile(rb'[\s,]*([a-z-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+))\s*(?=,|$)', re.DOTALL)
 _BLANKS: Final = re.compile(rb"[\s,]*")
 
@@ -76,11 +77,15 @@ def respond(user: str, password: str, challenge: bytes, digest_uri: str, nonce: 
 
 
 def _escaped(value: bytes) -> bytes:
+    """Put a backslash before each double quote and each backslash."""
     return re.sub(rb'(["\\])', rb"\\\1", value)
 
 
 def proof_of(secret: bytes, purpose: bytes, fields: Mapping[bytes, bytes]) -> bytes:
-    """Compute the proof that one side knows the secret. The server's `purpose` is just a colon."""
+    """Compute the proof that one side knows the secret.
+
+    `purpose` is the start of the RFC's A2: b"AUTHENTICATE:" for the client's proof, and b":" for the server's.
+    """
     start = [secret, fields[b"nonce"], fields[b"cnonce"]]
     if b"authzid" in fields:
         start.append(fields[b"authzid"])

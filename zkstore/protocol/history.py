@@ -7,7 +7,7 @@ client may see. Without the setting, a server still answers the super user's req
     FACTS       a dictionary that describes the available history; see `server.history.reader`
     RESOLVE     converts `text`, a zxid or a time, to a zxid
     GET         the znode `path` at `zxid`, as the body of a getData reply
-    CHILDREN    [record image, [name, ...], whether more follow], for `path` at `zxid`, after the name `after`
+    CHILDREN    [GET's body, [name, ...], whether more follow], for `path` at `zxid`, after the name `after`
     SLICE       a dictionary of znodes at `zxid` in path order, after the path `after`; always refused unless the
                 requester may read the whole tree
     SEGMENTS    [[segment, ...], whether that is all]: the raw segments after `zxid`; only for the super user

@@ -41,6 +41,7 @@ class WireAcl(NamedTuple):
 AclList = tuple[tuple[int, str | None, str | None], ...] | None
 
 
+# A vector of one entry: all permissions (31), and then the scheme and the id, each after its length.
 _OPEN_ACL_BYTES: Final[bytes] = struct.pack(">iii5si6s", 1, 31, 5, b"world", 6, b"anyone")
 
 

@@ -39,6 +39,7 @@ class HandshakeOptions(NamedTuple):
 
     def record_of(self, frame: bytes) -> bytes:
         """Return the ConnectRequest in a complete frame, as ZooKeeper lays it out."""
+        # Leave out the frame's length, and the flags after the version.
         return frame[4:_FLAGS_AT] + frame[_FLAGS_AT + self.flag_bytes :]
 
 
@@ -48,7 +49,7 @@ _PLAIN: Final = HandshakeOptions()
 def options_of(frame: bytes) -> HandshakeOptions:
     """Return the options of a connection's first frame. The bytes that the frame's length counts must have arrived."""
     (length,) = unpack_int32(frame)
-    if length <= 4:
+    if length <= 4:  # Nothing follows the version, so there is no flag to read.
         return _PLAIN
     (version,) = unpack_int32(frame, 4)
     if version == _COMPRESSION:

@@ -42,6 +42,7 @@ _INT_MAX: Final = (1 << 31) - 1
 _CACHED_MAX: Final = 1024
 _CACHED_ROWS_MAX: Final = 8
 _CACHED_BYTES_MAX: Final = 1024
+# The clients' identities that have passed validation. The three limits above bound this cache.
 _right_identities: set[tuple[Any, ...]] = set()
 _Check: TypeAlias = Callable[[Any], bool]
 
@@ -131,7 +132,7 @@ def are_forwards(value: Any) -> bool:
     """
     if type(value) is not tuple or len(value) > limits.PEER_LIST_MAX:
         return False
-    checked: tuple[Any, ...] = ()
+    checked: tuple[Any, ...] = ()  # the previous row's identities, which need no second check
     for row in value:
         if type(row) is not tuple or len(row) != _FORWARD_FIELDS:
             return False
@@ -173,11 +174,11 @@ _LINEAGE_6: Final = _STARTS, _ZXID, _ZXID, _EPOCH, _EPOCH, _COUNT, _is_flag, _is
 _LINEAGES_6: Final = _rows(*_LINEAGE_6)
 _LINEAGES: Final = _rows(
     *_LINEAGE_6,
-    lambda value: value is None or _is_flag(value),
-    _CRC,
-    _is_flag,
-    _list(_is_text),
-    lambda value: value is None or _WRITES((value,)),
+    lambda value: value is None or _is_flag(value),  # has_leader
+    _CRC,  # members_crc
+    _is_flag,  # is_waiting
+    _list(_is_text),  # source
+    lambda value: value is None or _WRITES((value,)),  # writes, checked as a list of one row
 )
 
 _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
@@ -218,7 +219,7 @@ _RECORDS: Final[dict[int, tuple[Any, tuple[_Check, ...]]]] = {
 }
 """For each kind of message, its class and the checks for the fields between `kind` and any optional last one.
 
-The lambdas find the compiled functions, which do not exist yet when this table is built.
+The lambdas look their functions up at each call, because `use_compiled` replaces those after this table is built.
 """
 
 

@@ -26,6 +26,8 @@ A link proceeds as follows. The learner is on the left, and the names from the Z
 Ping and Pong may be sent at any time. So may the messages of `replica`, which `consensus` relays without interpreting
 them: Forward, Forwards, Revalidate and SyncRequest to the leader, Revalidated and Synced back, and Touch and Touched
 in both directions.
+
+A `ticket` is the number that a sender gives to its request, and that the reply repeats.
 """
 
 # `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
@@ -262,7 +264,8 @@ class NewLeaderAck(NamedTuple):
 class UpToDate(NamedTuple):
     """Announces that a quorum has adopted the epoch. The learner may serve once it has applied `committed_zxid`.
 
-    From version 9 on, `patient_ms` is how much longer the leader is patient (`consensus.suspicion`), or None.
+    From version 9 on, `patient_ms` says for how much longer a learner should take a silent leader for slow rather than
+    dead (see `consensus.suspicion`), or is None.
     """
 
     kind: int
@@ -427,6 +430,8 @@ class QueryReply(NamedTuple):
 
 class Touch(NamedTuple):
     """Tells a voter which sessions were active `age_ms` ago, and asks for grants (see `replica.leases`).
+
+    A *grant* is a voter's promise not to agree to a session's expiry within the session's timeout.
 
     `sessions` groups the session ids by their timeout in ms. `resumed` lists the sessions whose clients are
     reconnecting. Only for these sessions can a new timeout shorten an earlier grant.

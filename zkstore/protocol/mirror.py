@@ -35,9 +35,10 @@ client gets a znode if it may read that znode and all its ancestors up to the mi
 first half is a hash of the log's CRC at that zxid, the path and the client's identities, which any server of the
 ensemble can check. Its second half is a seal, made with a key that only the issuing process has.
 
-A server without history never reveals its CRCs, so it trusts the first half. It checks wrong tickets slowly, because a
-CRC has only 32 bits. A server with history reveals CRCs in its slices, so it trusts only its own seal. For any other
-ticket it sends no more than history would: if a znode in the gap is gone, the stream starts with REPLACED.
+A server that does not serve `history` requests never reveals its CRCs, so it trusts the first half. It checks wrong
+tickets slowly, because a CRC has only 32 bits, and could be guessed. A server that serves them reveals CRCs in its
+replies, so it trusts only its own seal. For any other ticket it sends no more than a history request would show: if a
+znode among the missed changes is gone, the stream starts with REPLACED.
 """
 
 from __future__ import annotations

@@ -54,6 +54,7 @@ _WRITES: Final = opcodes_with(Trait.IN_MULTI)
 _READS: Final = opcodes_with(Trait.IN_MULTI_READ)
 _KEEPER_READS: Final = opcodes_with(Trait.IN_MULTI_READ, Trait.IN_KEEPER_MULTI_READ)
 _RESULT_HEADERS: Final[dict[int, bytes]] = {each: _HEADER.pack(each, False, 0) for each in _WRITES | _KEEPER_READS}
+# The results of these two creates have the type of create2.
 _RESULT_HEADERS[Opcode.CREATE_CONTAINER] = _RESULT_HEADERS[Opcode.CREATE_TTL] = _RESULT_HEADERS[Opcode.CREATE2]
 
 _RESPONSES: Final[dict[int, type[OpResponse] | None]] = {

@@ -6,4 +6,5 @@ from zkstore.protocol.multi import MultiRequest, Op
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import CheckVersionRequest
 
+# It checks that the root exists, in any version (-1).
 PROBE_BODY: Final = MultiRequest((Op(Opcode.CHECK, CheckVersionRequest(b"/", -1)),)).encode()

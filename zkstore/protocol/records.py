@@ -374,6 +374,7 @@ def decode_operation(opcode: i64, reader: Reader) -> Operation | SetAclRequest:
         return DeleteRequest(path, reader.int32())
     if opcode == _CHECK:
         return CheckVersionRequest(path, reader.int32())
+    # Keeper's opcodes begin at filteredList. Its createIfNotExists has the layout of an ordinary create.
     if opcode >= _FILTERED_LIST and opcode != _CREATE_IF_NOT_EXISTS:
         return _decode_keeper_operation(opcode, path, reader)
     if opcode in (_GET_DATA, _GET_CHILDREN, _EXISTS, _GET_CHILDREN2):

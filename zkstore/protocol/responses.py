@@ -1,6 +1,6 @@
 """The response records and the watch event, which follow a ReplyHeader with code 0.
 
-Each record has `decode(reader)` and its inverse, `encode()`. The server sends a znode's record image instead of
+Each record has `decode(reader)` and its inverse, `encode()`. The server sends a znode's stored bytes instead of
 encoding a `DataResponse`, because the bytes are the same.
 """
 
@@ -16,6 +16,7 @@ from zkstore.protocol import jute
 from zkstore.protocol.jute import AclList, Reader
 from zkstore.protocol.opcodes import STATE_SYNC_CONNECTED, XID_NOTIFICATION
 
+# The frame's length, and then 28 bytes: xid, zxid, error code, event type, state, and the path's length.
 _EVENT: Final = Struct(">iiqiiii")
 
 

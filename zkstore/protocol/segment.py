@@ -5,7 +5,8 @@ a *digest*, the hash of the leader's tree at an earlier zxid, with which every s
 *origin notes* record which client made a change. `zkstore manual formats` has the layout.
 
 A segment's CRC covers its header, and so the predecessor's CRC. Two logs that have the same zxid and CRC at one point
-therefore agree on everything before that point. For example:
+therefore agree on everything before that point. The exception is the range `Log.rewritten`, in which servers may have
+different segments after `zkstore forget`, or after the takeover of an Apache ensemble. A chain looks like this:
 
     txns      prev_zxid   prev_crc   crc
     1 to 3    0           0          A
@@ -33,6 +34,7 @@ from zkstore.model.txns import MULTI, RECORDS, Txn
 from zkstore.native import compiled, use_compiled
 from zkstore.native.primitives import new_tuple, sized
 
+# Magic, format version, prev_zxid, first_zxid, digest_zxid, digest, prev_crc, number of txns, and size of the body.
 _HEADER: Final = Struct(">3sBqqqQIII")
 _CRC: Final = Struct(">I")
 _MAGIC: Final = b"zkS"
@@ -42,7 +44,7 @@ _VERSION_AT: Final = len(_MAGIC)
 _KIND_MAX: Final = max(RECORDS)
 _MULTI_TXNS_AT: Final = 4  # The index of a multi's inner txns, after the fields that every txn has.
 FORMAT_VERSION: Final = 2
-_WITHOUT_NOTES: Final = 1
+_WITHOUT_NOTES: Final = 1  # the format version of a segment that has no origin notes
 
 
 @compiled

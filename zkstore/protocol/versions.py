@@ -62,7 +62,10 @@ RELEASE_0_6: Final = 7
 """The version of the messages and fields that came with release 0.6.0. It changes nothing on disk."""
 
 RELEASE_0_7: Final = 8
-"""The version that added giving way (`consensus.fork_notices`) and `messages.OVERTAKEN`. It changes nothing on disk."""
+"""The version from which a forked server without writes gives up its history (see `consensus.fork_notices`).
+
+It also added `messages.OVERTAKEN`, and changes nothing on disk.
+"""
 
 RELEASE_0_8: Final = 9
 """The version from which a Touched says which members its sender knows, and an UpToDate has `patient_ms`."""
@@ -88,7 +91,7 @@ SUPPORTED_BY_0_1: Final = Versions(FIRST, FIRST)
 
 
 def target_version(now: int, before: int, abilities: Sequence[VersionSupport | None]) -> int:
-    """Return the version that the ensemble should have: the highest that all members store, unless one pins it.
+    """Return the version that the ensemble should have: the highest that all members can store, unless one pins it.
 
     If all members pin it, they want to roll back, and the result is `before`, the version of the older release. If only
     some do, it is `now`, the current version. The result is also `now` if a member is None, meaning that it is offline

@@ -4,7 +4,7 @@
                   committed, because only a later segment says so.
     sync-wanted   empty. A command holds a shared flock on it to ask a member for a sync. That needs neither a login
                   nor free space, and works on a read-only mount.
-    synced        a random ticket, written before each such sync begins, and the applied zxid once it has succeeded
+    synced        a random id (the *ticket*), written before each such sync, and the applied zxid once it has succeeded
     last-backup   when the last backup of this server was completed
 
 A sync here is ZooKeeper's `sync`: the member catches up with its leader, so that the copy has all acknowledged writes.
@@ -32,7 +32,7 @@ LAST_BACKUP: Final = "last-backup"
 SYNC_WANTED: Final = "sync-wanted"
 SYNCED: Final = "synced"
 
-_SYNCED_BYTES: Final = 128
+_SYNCED_BYTES: Final = 128  # `synced` is padded to this length, so that each write covers the previous one.
 
 
 class SyncMarker(NamedTuple):
@@ -63,7 +63,7 @@ def sync_requests(data_dir: Path) -> Iterator[Callable[[], None]]:
     with ExitStack() as stack:
 
         def ask() -> None:
-            stack.close()
+            stack.close()  # Close the file of the previous call.
             with suppress(OSError):  # Without this file, or without locks, the server syncs unasked.
                 fcntl.flock(stack.enter_context((data_dir / SYNC_WANTED).open("rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
 
@@ -143,5 +143,6 @@ def _overwrite(path: Path | str, content: bytes) -> None:
 
 def _read(path: Path, field: str) -> int | None:
     with suppress(OSError, ValueError, KeyError):
+        # Base 0 accepts both a decimal time and a zxid such as "0x1f".
         return int(str(checked_json.decode(path.read_bytes())[field]), 0)
     return None

@@ -45,6 +45,7 @@ class CatchUpLog:
         self._log = log
         self._on_damage = on_damage
         self._uncommitted = uncommitted
+        # The log's generation, which a truncation changes, and the newest damaged zxid that was found in it.
         self._damage = log.generation, 0
         self._fetches: dict[_Key, BackgroundCall[_Fetched]] = {}
 
@@ -88,7 +89,7 @@ class CatchUpLog:
     def end_at_or_before(self, zxid: int) -> SegmentEnd | None:
         """Like `Log.end_at_or_before`, but return None if the learner needs a snapshot.
 
-        That is the case if the log is damaged after `zxid`, or if `forget` has changed the CRC at that position.
+        That is the case if the log is damaged after `zxid`, or if `zkstore forget` has changed the CRC there.
         """
         fetch = self._fetches.get(self._key(zxid))
         is_fetched = fetch is not None and fetch.wait() and zxid >= self._log.start.zxid

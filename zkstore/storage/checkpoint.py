@@ -95,7 +95,7 @@ class Checkpoint:
             return tree_image.read_mark(env)
 
     def has_overflowed(self) -> bool:
-        """Return whether the checkpoint has an overflowed sequence counter. It must have a mark."""
+        """Return whether the checkpoint has an overflowed sequence counter. Call this only if it has a mark."""
         with self._opened() as env:
             return tree_image.has_overflowed(env)
 
@@ -153,6 +153,7 @@ class Checkpoint:
             return
         bytes_max = max(bytes_max, _BATCH_BYTES_MIN)
         size = sum(map(len, filter(None, chain.from_iterable(znodes))))  # of all paths and records
+        # Pages may stay half empty, which wastes up to a znode's size again, but at most a page for each znode.
         new_bytes = size + min(size, len(znodes) * _PAGE_BYTES)
         small_bytes_max = min(bytes_max, _COMMIT_BYTES)  # the limit for each of the batches in a copy
         may_exceed = self._cost.total_bytes + len(znodes) * _PAGE_BYTES + new_bytes > bytes_max

@@ -92,7 +92,7 @@ class KnownDamage:
         self._places.discard(place)
 
     def suspect(self) -> None:
-        """Ask for a scrub."""
+        """Ask for a scrub, which reads all files back to find the damage."""
         self.is_suspected = True
 
     def steps_after_checkpoint(self, *, is_snapshot_due: bool) -> list[Step]:

@@ -69,12 +69,15 @@ _REPLACED_NAMES: Final = ("tree", "tree.incoming", "tree.damaged", "snapshots")
 QUARANTINE_PREFIX: Final = "damaged-"
 BROKEN_PREFIX: Final = "broken-"
 _APACHE: Final = "version-2"
+# Apache names its files by a zxid in hex: "snapshot.1f", "snapshot.1f.gz" and "log.20".
 _APACHE_SNAPSHOT: Final = re.compile(r"snapshot\.[0-9a-f]{1,16}(?:\.gz|\.snappy)?")
 _APACHE_LOG: Final = re.compile(r"log\.[0-9a-f]{1,16}")
 _APACHE_LOG_MAGIC: Final = b"ZKLG"
 _APACHE_DATA_PREFIXES: Final = ("snapshot.", "log.")
 """The prefixes of the files in which an Apache server keeps data, and of their copies."""
 
+# What zkstore puts into its subdirectories: LMDB's "data.mdb" and "lock.mdb" with their temporary copies, ".draft", and
+# snapshots such as "000000010000002a".
 _OWN_ENTRY: Final = re.compile(r"\.?(?:data|lock)\.mdb.*|\.draft|[0-9a-f]{16}.*")
 
 

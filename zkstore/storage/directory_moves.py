@@ -43,6 +43,7 @@ def finish(parent: Path) -> None:
     with storage_errors(parent):
         for marker in list(parent.glob(f"*{_MARKER_SUFFIX}")):
             source, target = _described_by(marker)
+            # A target such as ../data/former-2026-11-24T20-45-12/log is an archive in the data directory.
             if source.exists() and Path(target).match("*/former-*/log"):
                 _undo_log_move(source, parent.resolve() / target)
                 _remove_marker(marker)

@@ -8,14 +8,16 @@ from typing import Final, NamedTuple
 
 from zkstore.storage.retention import PURGE_DIVISOR
 
+# A disk is full if less than 1/32 of it is free. That threshold stays between 2 MiB and 64 MiB.
 _FULL_BYTES_MIN: Final = 2 << 20  # Two writes of the largest size.
 _FULL_BYTES_MAX: Final = 64 << 20
 _FULL_DIVISOR: Final = 32
+# A disk is low if less than a fifth of it, and less than 2 GiB, is free. A large tree raises that threshold.
 _LOW_BYTES_MAX: Final = 2 << 30
 _LOW_DIVISOR: Final = 5
 _ALIKE_DIVISOR: Final = 100  # Free space within 1 % counts as equal, because other programs keep writing.
 _ZNODE_BYTES: Final = 240  # What a snapshot takes for a znode, beside its path and data.
-_TREE_COPIES_MAX: Final = 5  # A checkpoint has up to three versions of a page, and two snapshots overlap.
+_TREE_COPIES_MAX: Final = 5  # Up to three versions of each checkpoint page, plus the old and the new snapshot.
 
 
 def tree_bytes(znodes: int, data_bytes: int) -> int:
@@ -24,7 +26,8 @@ def tree_bytes(znodes: int, data_bytes: int) -> int:
 
 
 def growth_bytes(used_bytes: int, tree_bytes: int, history_bytes_max: int) -> int:
-    """Return how much a data directory can still grow, although its tree does not."""
+    """Return how much a data directory can still grow if its tree keeps its size: at least by one copy of it."""
+    # Between two purges, the history exceeds its budget by one part in PURGE_DIVISOR.
     largest_bytes = _TREE_COPIES_MAX * tree_bytes + history_bytes_max + history_bytes_max // PURGE_DIVISOR
     return max(largest_bytes - used_bytes, tree_bytes)
 

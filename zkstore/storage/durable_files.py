@@ -121,7 +121,7 @@ def disk_usage_bytes(path: Path) -> int:
     for folder, folders, files in os.walk(path):  # os.walk skips a directory that is removed concurrently.
         for name in (*folders, *files):
             try:
-                total += Path(folder, name).lstat().st_blocks * 512
+                total += Path(folder, name).lstat().st_blocks * 512  # st_blocks counts units of 512 bytes.
             except FileNotFoundError:
                 continue  # removed concurrently
     return total

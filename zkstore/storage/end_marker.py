@@ -32,8 +32,8 @@ from zkstore.storage.segment_chain import ADVICE, RewrittenRange, SegmentEnd
 NAME: Final = "log-end"
 
 _MAGIC: Final = b"zkE1"
-_FIELDS: Final = Struct(">4s16sqqqI")
-_BLANK: Final = bytes(_FIELDS.size + 4)
+_FIELDS: Final = Struct(">4s16sqqqI")  # the magic number, then the fields of `LogEnd`
+_BLANK: Final = bytes(_FIELDS.size + 4)  # A CRC of 4 bytes follows the fields.
 
 
 class LogEnd(NamedTuple):

@@ -1,6 +1,7 @@
-"""The header that the log puts before each segment, both in the journal and in the segment table.
+"""The *envelope*: the header that the log puts before each segment, both in the journal and in the segment table.
 
-It is read only to find the rows in the journal. The segment has its own checksum.
+An envelope and its segment make a *row*. The envelope is read only to find the rows in the journal, where its random
+`key` tells valid rows from stale ones (see `journal_generation`). The segment has its own checksum.
 `zkstore manual formats` has the layout.
 """
 
@@ -15,7 +16,7 @@ from zkstore.native import compiled, use_compiled
 from zkstore.protocol.segment import Segment
 from zkstore.storage.journal_generation import KEY_BYTES
 
-_FIELDS: Final = Struct(f">{KEY_BYTES}sqII")
+_FIELDS: Final = Struct(f">{KEY_BYTES}sqII")  # the key, and the segment's prev_zxid, CRC and length
 _CHECK: Final = Struct(">I")
 
 ENVELOPE_BYTES: Final = _FIELDS.size + _CHECK.size

@@ -71,8 +71,10 @@ def forget(
 ) -> ForgetResult | None:
     """Erase the requested versions from a store. Appends may continue, but checkpoints and snapshots must not run.
 
-    Returns None and changes nothing if the checkpoint is too old for the request's zxid or for `past_zxid`. In that
-    case, write another checkpoint and try again. Raises DamageError, DiskFullError and StorageError. It also raises
+    Returns None and changes nothing if the checkpoint is too old for the request's zxid, or if the erasure would not
+    reach `past_zxid`. In that case, write another checkpoint and try again.
+
+    Raises DamageError, DiskFullError and StorageError. It also raises
     StorageError soon after `may_go_on` returns False.
     """
     log, directory = store.log, store.directory
@@ -163,7 +165,7 @@ def forget_offline(directory: Path, log_directory: Path | None, request: ForgetR
             raise StorageError("there is nothing in this data directory", where=directory)
         if not is_member:
             name = _write_request(store, tree, request)
-            order_zxid = tree.zxid
+            request_zxid = tree.zxid
         if tree.dirty_count or store.checkpoint.mark() is None:
             _write_checkpoint(store, tree)
         if was_clean or not is_member:
@@ -176,7 +178,7 @@ def forget_offline(directory: Path, log_directory: Path | None, request: ForgetR
                 advice="Start it, and name it by HOST:PORT",
             )
         if not is_member:
-            store.log.set_last_forget_request(LastForgetRequest(order_zxid, name, b""))
+            store.log.set_last_forget_request(LastForgetRequest(request_zxid, name, b""))
         return done
     finally:
         store.close(marker)
@@ -298,12 +300,15 @@ def _mentions(file: Path, path: bytes) -> bool:
 def _write_request(store: Store, tree: Tree, request: ForgetRequest) -> str:
     """Log the request together with its scratch znode of random data, and return the request's name.
 
+    The scratch znode is erased too, so that the log's CRCs cannot confirm a guess at the erased data.
+
     A no-op follows in a segment of its own. Its digest covers the request, so that segment can be the joint.
     """
     name = secrets.token_hex(8)
     time_ms = request.time_ms
 
     def create(path: bytes, data: bytes) -> CreateTxn:
+        # No client sends these txns, so their session id and cxid are 0.
         return CreateTxn(CREATE, 0, 0, time_ms, path, data, SUPER_ACL, 0)
 
     scratch = forget_requests.scratch_of(name)

@@ -122,6 +122,7 @@ def unfinished_move(directory: DataDirectory) -> Path | None:
     A move was interrupted if data is left in the directory, and the newest archive has none of those entries.
     """
     archive = newest_former(directory)
+    # The marker `opening` holds no data, and any attempt to start creates it again.
     pairs = [(directory.root / name, name) for name in DATA_NAMES if name != "opening"]
     pairs += [(directory.log / name, f"log/{name}") for name in LOG_FILES]
     left = [name for path, name in pairs if path.exists()]

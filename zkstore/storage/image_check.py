@@ -1,5 +1,7 @@
 """Verifies a tree image as a load would, but without building the tree, and without LMDB.
 
+A *tree image* is a checkpoint or a snapshot. Its *mark* holds its zxid, its digest, and the log's CRC at that zxid.
+
 The digest covers every path, record and session, and so all data, Stats and ACLs. No checksum covers the image's mark
 (`ImageMark`), so the mark is compared with the `expected` one from memory. All functions raise DamageError, and
 StorageError if a read fails for another reason.

@@ -49,8 +49,8 @@ _PAYLOAD_BYTES: Final[i64] = SECTOR_BYTES - _CRC.size
 _ZEROS: Final[bytes] = bytes(_PAYLOAD_BYTES)
 PAGE_BYTES: Final = 4096
 _PAGE_SECTORS: Final[i64] = PAGE_BYTES // SECTOR_BYTES
-FILE_HEADER: Final = Struct(">QI")
-RECORD_HEADER: Final = Struct(f">{KEY_BYTES}sII")
+FILE_HEADER: Final = Struct(">QI")  # the generation's number, and the file's length
+RECORD_HEADER: Final = Struct(f">{KEY_BYTES}sII")  # the generation's key, and the length and CRC of the rows
 _RECORD_HEADER_BYTES: Final[i64] = RECORD_HEADER.size
 _REFUSED_CODES: Final = (errno.EINVAL, errno.EOPNOTSUPP)
 
@@ -100,7 +100,8 @@ class Journal:
     def write(self, key: bytes, rows: bytes, table_descriptor: i64 = -1) -> None:
         """Write one record and fsync it. After an OSError the record may or may not be on disk; see `is_in_doubt`.
 
-        Raises FileNotFoundError if the table's file has been deleted, because no start would read the record.
+        `rows` are the segments, each after its `envelope`. `table_descriptor` is the segment table's open file, or -1.
+        Raises FileNotFoundError if that file has been deleted, because no start would read the record.
         """
         failpoints.hit("log.journal.before_write")
         self._write(self._next_sector, RECORD_HEADER.pack(key, len(rows), crc32(rows)) + rows, table_descriptor)
@@ -141,6 +142,7 @@ class Journal:
         pages = encode_sectors(sector, content)
         # Pad to whole pages. A disk may have 4 KiB sectors, and for a partial page the cache would have to read first.
         end: i64 = sector + len(pages) // SECTOR_BYTES
+        # The join puts a payload of zeros before each CRC, which makes a blank sector.
         pages = _ZEROS.join([pages, *self._blank_crcs[end : _whole_pages(end)]])
         try:
             if code := self._write_pages(pages, sector * SECTOR_BYTES, table_descriptor):

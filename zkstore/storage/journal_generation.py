@@ -24,7 +24,7 @@ from zkstore.storage.durable_files import is_in_place, replace_file, storage_err
 
 KEY_BYTES: Final = 16
 
-_SLOT: Final = Struct(">4sQ?16s")
+_SLOT: Final = Struct(">4sQ?16s")  # the magic number, then the fields of `Generation`
 _CRC: Final = Struct(">I")
 _MAGIC: Final = b"zkG1"
 _SLOT_BYTES: Final = 4096
@@ -96,6 +96,7 @@ def content_of(generation: Generation) -> bytes:
     """
     number = generation.number
     other = Generation(number - 1, is_closed=False, key=bytes(KEY_BYTES)).encode() if number else bytes(_SLOT_BYTES)
+    # An even generation is in the first slot, and an odd one in the second.
     return other + generation.encode() if number % 2 else generation.encode() + other
 
 

@@ -219,6 +219,7 @@ class _Sectors:
         end = sector * SECTOR_BYTES + _PAYLOAD_BYTES
         payload = content[end - _PAYLOAD_BYTES : end]
         stored_crc = int.from_bytes(content[end : end + _CRC_BYTES])
+        # A CRC is linear, so this difference depends only on which bits have flipped.
         difference = crc32(payload, sector) ^ stored_crc
         if difference:
             self._bad.add(sector)

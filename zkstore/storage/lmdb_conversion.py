@@ -52,6 +52,7 @@ def convert(directory: DataDirectory) -> None:
 
 
 def _is_foreign(file: Path) -> bool:
+    """Return whether another version of LMDB, or another kind of machine, has written the file."""
     try:
         lmdb_version.check_file_format(file)
     except FormatTooNewError:
@@ -63,10 +64,11 @@ def _copy(source: Path, target: Path) -> None:
     """Copy all databases row by row. Raises the same as `convert`."""
     with storage_errors(target):
         target.unlink(missing_ok=True)
-        map_bytes = 2 * source.stat().st_size + (64 << 20)
+        map_bytes = 2 * source.stat().st_size + (64 << 20)  # a generous bound, which costs only address space
     try:
         old = lmdb.open(str(source), subdir=False, readonly=True, lock=False, max_dbs=_DATABASES_MAX)
     except lmdb.Error:
+        # Prefer this check's FormatTooNewError, which has advice, to LMDB's own error.
         lmdb_version.check_file_format(source)
         raise
     try:

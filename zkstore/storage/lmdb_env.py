@@ -6,6 +6,8 @@ the map moves it, so no read view may be open at that time. Views are therefore 
 
 A failed write leaves the previous state intact. LMDB writes only to free pages, and they take effect only with its last
 step, the write of the meta page.
+
+A *batch* is LMDB's write transaction, and a *view* its read transaction.
 """
 
 from __future__ import annotations

@@ -63,6 +63,7 @@ def check_in_subprocess(path: Path) -> None:
             break
         first_lines = child.stderr.strip().splitlines()[:1]
         reason = first_lines[0] if first_lines else signal.Signals(-child.returncode).name
+        # Output on stdout shows that the child has got past its imports.
         # Python itself also aborts when it runs out of memory, which says nothing about the file.
         if -child.returncode in _CRASH_SIGNALS and child.stdout and not reason.startswith("Fatal Python error"):
             crashes += 1

@@ -72,7 +72,7 @@ class LogEnvironment(Environment):
             # Other threads use the descriptor to check that the file still exists, so it must stay valid throughout.
             with file.open("r+b", buffering=0) as new:
                 map_bytes = MAP_BYTES if self.is_cut else self.map_bytes
-                self.size_bytes = 0
+                self.size_bytes = 0  # The new file may be shorter, which `is_cut` must not take for damage.
                 os.dup2(new.fileno(), self.descriptor, inheritable=False)
             try:
                 self._env.close()

@@ -19,10 +19,10 @@ import lmdb
 
 from zkstore.errors import FormatTooNewError, StorageError
 
-_MAJOR: Final = 0
-_FORMAT: Final = 1
+_MAJOR: Final = 0  # the library's major version, as in 0.9
+_FORMAT: Final = 1  # the number of the file format that LMDB 0.9 writes
 _MAGIC: Final = 0xBEEFC0DE
-_SUPPORTED: Final = (16, "<")
+_SUPPORTED: Final = (16, "<")  # In zkstore's files, the magic number is at byte 16, and little-endian.
 _HEADS: Final = {  # The offset and byte order of the magic number identify the kind of machine that wrote a file.
     _SUPPORTED: "a machine of 64 bits",
     (24, "<"): "a machine of 64 bits",
@@ -33,7 +33,7 @@ _HEADS: Final = {  # The offset and byte order of the magic number identify the 
     (12, ">"): "a big-endian machine of 32 bits",
     (20, ">"): "a big-endian machine of 32 bits",
 }
-_PAGE_SIZES: Final = tuple(1 << bits for bits in range(8, 17))
+_PAGE_SIZES: Final = tuple(1 << bits for bits in range(8, 17))  # 256 bytes to 64 KiB
 
 
 def open_environment(path: str, **settings: Any) -> Any:
@@ -63,6 +63,7 @@ def check_file_format(file: Path) -> None:
         return
     for (at, byte_order), machine in _HEADS.items():
         version = _format_in(head, at, byte_order)
+        # The second meta page is one page further on, and the page size is not known.
         if version is not None and any(_format_in(head, size + at, byte_order) == version for size in _PAGE_SIZES):
             raise FormatTooNewError(
                 f"this file is intact, but has LMDB's format {version}, written by {machine}; zkstore reads format"

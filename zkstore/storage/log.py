@@ -65,9 +65,11 @@ FORMAT_VERSION: Final = 4
 _LARGE_BYTES: Final = 64 << 10
 """An append skips the journal if its txns are this large on average. An LMDB commit's overhead is about half that."""
 
-_SLOW_SYNC_S: Final = 0.002
-_COPIED_BYTES_PER_S: Final = 0.75 * CLOUD_DISK_BYTES_PER_MS * 1000  # The measured times include one copy already.
-_TIMED_APPENDS: Final = 8  # The quickest of these counts. The others may have waited for the CPU.
+_SLOW_SYNC_S: Final = 0.002  # If a sync is quicker than this, large values always skip the journal.
+# The assumed speed of a second copy. It is below a disk's, because it is compared with measured sync times, which
+# include the writing of the first copy.
+_COPIED_BYTES_PER_S: Final = 0.75 * CLOUD_DISK_BYTES_PER_MS * 1000
+_TIMED_APPENDS: Final = 8  # The quickest of this many large appends counts. Others may have waited for the CPU.
 
 
 class LogState(NamedTuple):
@@ -90,7 +92,7 @@ class Log(MetadataTable):
         start: the zxid and CRC that precede the oldest segment.
         end: the end of the newest segment, or `start` if the log is empty.
         unflushed: the newest segments, which are only in the journal so far. A flush replaces the list.
-        rewritten: the range in which `forget` has changed the segments' CRCs, or None.
+        rewritten: the range in which CRCs may differ between servers, after `forget` or `begin_ensemble`; or None.
         mended: the damage that was repaired when the log was opened. No write was lost to it.
 
     Raises FormatTooNewError, DamageError and StorageError.
@@ -592,6 +594,7 @@ def check_metadata(rows: dict[bytes, bytes], path: Path) -> None:
         values = {name: msgpack.unpackb(row) for name, row in rows.items()}
         check_format_version(values[b"format_version"], FORMAT_VERSION, path, oldest=FORMAT_VERSION)
         pairs = [values[b"epochs"], values[b"start"]]
+        # These are the stored names of `discarded_zxids` and `rewritten`.
         pairs += [values[name] for name in (b"given_up", b"renewed") if values.get(name)]
         numbers = [number for first, second in pairs for number in (first, second)]
         numbers.append(values.get(b"settled_epoch", 0))

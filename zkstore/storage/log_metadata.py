@@ -58,7 +58,10 @@ class LastForgetRequest(NamedTuple):
 
 
 class MetadataTable(ABC):
-    """The msgpack values in the log's table "meta". Each is durable when its setter returns."""
+    """The msgpack values in the log's table "meta". Each is durable when its setter returns.
+
+    The keys are part of the stored format, so some differ from the names of their properties.
+    """
 
     _metadata: dict[bytes, bytes]
 
@@ -129,7 +132,7 @@ class MetadataTable(ABC):
 
     @property
     def takeover_state(self) -> Sequence[Any] | None:
-        """The state of a takeover, as plain values that only `zkstore.server.takeover` interprets, or None."""
+        """The state of a takeover of an Apache ensemble, or None. Only `zkstore.server.takeover` interprets it."""
         value: Sequence[Any] | None = self._get(b"succession")
         return value
 
@@ -150,7 +153,10 @@ class MetadataTable(ABC):
 
     @property
     def old_servers(self) -> frozenset[int] | None:
-        """The members that lacked ClickHouse Keeper's requests when last heard, or None if that was never recorded."""
+        """The members whose release, when last heard, did not support the requests that ClickHouse Keeper adds.
+
+        It is None if that was never recorded.
+        """
         ids = self._get(b"old_servers")
         return None if ids is None else frozenset(ids)
 

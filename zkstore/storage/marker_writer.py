@@ -1,5 +1,6 @@
 """Keeps a marker up to date in the background: the file `committed`, or `log-end` if the log has a disk of its own.
 
+A *marker* is a small file that records how far the server has got (see `backup_markers` and `end_marker`).
 No reply to a client waits for these files. Waiting would double a write's syncs, and let a hung disk block the server.
 """
 

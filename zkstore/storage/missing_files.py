@@ -28,7 +28,10 @@ def any_missing(store: Store) -> bool:
 
 
 def report_checkpoint(store: Store) -> None:
-    """Have the next checkpoint write the whole tree if its file is gone. No other thread may be replacing it."""
+    """Report the checkpoint as damaged if its file is gone. The next checkpoint then writes the whole tree.
+
+    No other thread may be replacing the file, because it can be missing for a moment then.
+    """
     if _lacks_checkpoint(store):
         store.report_damage(_GONE, CHECKPOINT)
 

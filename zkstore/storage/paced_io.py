@@ -19,7 +19,7 @@ from zkstore.common.checksum import crc32
 from zkstore.errors import GivenUpError
 from zkstore.storage.durable_files import owner_only_opener
 
-_STEP_S: Final = 0.002
+_STEP_S: Final = 0.002  # how long a read may work between two pauses
 _CHUNK_BYTES_MIN: Final = 1 << 20
 _CHUNKS_MAX: Final = 512
 """The most chunks per file. A larger file gets larger chunks, so that it still finishes in about twenty seconds."""
@@ -52,6 +52,7 @@ class Pacer:
         took_s = now_s - self._began_s
         if took_s >= _STEP_S:
             cpu_s = time.thread_time()
+            # After a pause of this length, the CPU time is `share` of all the time that has passed.
             cpu_pause_s = (cpu_s - self._cpu_s) / self._share - took_s
             self._cpu_s = cpu_s
             self._urgency.wait(max(took_s, cpu_pause_s))  # A pause of `took_s` leaves the disk idle half of the time.

@@ -5,6 +5,8 @@ not change, because the checkpoint refers to it and other servers compare it. So
 affected segment up to the *joint*, a segment that the checkpoint already covers. The joint gets an origin note for a
 fake session, whose id is chosen to restore the joint's original CRC.
 
+An *origin note* normally records who is behind a session's txns (see `model.origins`). It does not affect the tree.
+
 For example, the log has the segments A to E, the data is in B, and D is the joint. B loses the data, so B and C get new
 CRCs. D links to the new C, and its note restores D's old CRC. A and E stay as they are.
 

@@ -122,6 +122,7 @@ def _rebuild(log: Log, start: SegmentEnd, checkpoint_zxid: int, pause: Pause) ->
                 if state.generation != generation:
                     raise GivenUpError("the log was truncated meanwhile", where=log.path)
                 _copy(_intact_segments(log, table.end.zxid, lambda: None), table, generation.key)
+                # If the newest segments are unreadable, the gap is at the end, so no segment can stay.
                 if table.end != state.table_end:
                     table.restart(state.table_end)
                 if not damage.may_start_log_at(table.start().zxid, checkpoint_zxid=checkpoint_zxid):
@@ -165,6 +166,7 @@ def _intact_segments(log: Log, after_zxid: int, pause: Pause) -> Iterator[Segmen
                 return
             with suppress(DamageError):
                 file.pin_last_pages(table.root)
+        # Given a list for `damage`, the scan skips damaged pages instead of raising.
         slices = table.slices(row_chunks.key_of(after_zxid + 1), leaves=1, damage=[])
         for key, row in row_chunks.joined(chain.from_iterable(slices)):
             pause()

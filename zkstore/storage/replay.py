@@ -95,7 +95,8 @@ class Replay:
         self.position = SegmentEnd(self._tree.zxid, segment.crc)
         self.digests[self._tree.zxid] = self._tree.digest
         if len(self.digests) > _DIGESTS_KEPT:
-            del self.digests[next(iter(self.digests))]
+            oldest_zxid = next(iter(self.digests))
+            del self.digests[oldest_zxid]
 
     def _damage(self, message: str, zxid: int) -> DamageError:
         error = DamageError(message, where=self._where, advice=segment_chain.ADVICE if self._where else None)

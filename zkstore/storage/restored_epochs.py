@@ -22,7 +22,7 @@ from zkstore.errors import DiskFullError
 from zkstore.model.zxid import epoch_of, make
 from zkstore.storage.log import Log
 
-_ORIGIN_S: Final = 1_735_689_600
+_ORIGIN_S: Final = 1_735_689_600  # 2025-01-01 00:00 UTC
 _EPOCHS_AHEAD: Final = 1_000
 _WAIT_S_MAX: Final = 5
 
@@ -50,6 +50,7 @@ def to_skip(log: Log) -> int:
 
     Returns 0 if the data was not restored, or has got a new epoch or txn since.
     """
+    # A restore records the zxids that it skips: from the backup's last txn to the start of a new epoch.
     after_zxid, before_zxid = log.discarded_zxids
     if log.end.zxid != after_zxid or log.epochs.current >= epoch_of(before_zxid):
         return 0

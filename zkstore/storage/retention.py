@@ -26,7 +26,7 @@ from typing import Final
 from zkstore.model.zxid import txns_between
 
 PURGE_DIVISOR: Final = 8
-"""A purge is due when the log has grown by this part of the budget."""
+"""A purge is due when the log has grown by the budget divided by this number."""
 
 PURGE_SEGMENTS: Final = 256
 """The segments that a quiet server purges in one batch. That takes about a millisecond, plus the batch's two syncs."""
@@ -80,8 +80,12 @@ def log_bytes_between_snapshots(tree_bytes: int, history_bytes_max: int) -> int:
         return 0
     wanted = min(_LOG_PER_SNAPSHOT * tree_bytes, history_bytes_max // 2)
     between_purges = history_bytes_max // PURGE_DIVISOR
+    # What the budget leaves for the log, beside two snapshots and the log's growth until the next purge.
     room = history_bytes_max - 2 * tree_bytes - between_purges
-    return min(wanted, max(room, between_purges)) if room > 0 else wanted
+    if room <= 0:
+        return wanted  # Two snapshots do not fit anyway.
+    # However small the room is, it does not make snapshots more frequent than purges.
+    return min(wanted, max(room, between_purges))
 
 
 def batch_limits(appended_bytes: int) -> tuple[int, int]:
@@ -133,11 +137,12 @@ def _least_useful_snapshot(history: RetainedHistory, history_bytes_max: int) -> 
     start_zxid = history.log_start_zxid
     zxids = [zxid for zxid, _ in history.snapshots]
     begins = zxids if start_zxid else [0, *zxids]  # the zxids from which the log can be replayed
-    gaps = len(begins) - 2  # after one has been removed
+    gaps = len(begins) - 2  # the intervals between those zxids, once a snapshot has been removed
     if zxids[0] < start_zxid or not gaps:
         return zxids[0]
     distances = [txns_between(begins[at], begins[at + 1]) for at in range(len(begins) - 1)]
     log_budget_bytes = history_bytes_max - sum(size for _, size in history.snapshots)
+    # Only those between the first and the newest are candidates, each with the txns since its predecessor.
     for zxid, txns in zip(begins[1:-1], distances, strict=False):
         # A snapshot is too close if the log since its predecessor is smaller than an even share of the budget:
         # txns / sum(distances) * log_bytes < log_budget_bytes / gaps, here without the divisions.

@@ -21,8 +21,8 @@ CHUNK_BYTES: Final[i64] = 4096 - 16
 
 _ZXID: Final = Struct(">Q")
 KEY_BYTES: Final = _ZXID.size
-_AFTER: Final = b"\xff" * 5
-_NUMBERED: Final = Struct(">QI")
+_AFTER: Final = b"\xff" * 5  # sorts after every chunk number, which has 4 bytes
+_NUMBERED: Final = Struct(">QI")  # the key of each chunk but the first: the zxid, and the chunk's number
 
 
 def key_of(zxid: int) -> bytes:

@@ -3,6 +3,9 @@
 Long rows are split by `row_chunks`. The table takes whole batches and knows nothing about the journal. Reads may run
 concurrently with writes, and use short views so that no reader keeps the map from growing. Every read is verified, and
 every write is durable when the call returns.
+
+An *envelope* is a short header (see `envelope`). A *batch* is LMDB's write transaction, and a *view* its read
+transaction.
 """
 
 from __future__ import annotations
@@ -153,7 +156,7 @@ class SegmentTable:
         This stops early once `bytes_max` have been freed. Returns how many segments were purged, and the chain's new
         start, or None if the start is unchanged.
         """
-        last_dropped = row_chunks.key_of(zxid + 1)
+        next_zxid_key = row_chunks.key_of(zxid + 1)
 
         def drop(batch: Any) -> tuple[int, SegmentEnd | None]:
             """Delete the rows and store the new start in the same batch."""
@@ -166,7 +169,7 @@ class SegmentTable:
                 if not cursor.set_range(row_chunks.after(oldest)):
                     break
                 # Most rows need not be decoded: if the next segment starts by `zxid` + 1, this one ends by `zxid`.
-                if _row_key(cursor) > last_dropped and self._decoded(*_row_at(cursor)).prev_zxid > zxid:
+                if _row_key(cursor) > next_zxid_key and self._decoded(*_row_at(cursor)).prev_zxid > zxid:
                     break
                 cursor.set_range(oldest)
                 while _row_key(cursor) == oldest:

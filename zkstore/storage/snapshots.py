@@ -5,6 +5,8 @@ A snapshot replaces a damaged checkpoint in `recovery`, and goes to a learner th
 A checksum file beside the copy detects corruption before LMDB can follow a bad pointer. A snapshot is built in a
 temporary directory, synced, checked against the tree's digest, and then renamed. The next snapshot removes whatever a
 crash left behind.
+
+A snapshot's *mark* holds its zxid, its tree's digest, and the log's CRC at that zxid.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ from zkstore.storage.tree_image import ImageMark
 
 logger = logging.getLogger(__name__)
 
-SNAPSHOT_NAME: Final = re.compile("[0-9a-f]{16}")
+SNAPSHOT_NAME: Final = re.compile("[0-9a-f]{16}")  # a zxid, as in 000000010000002a
 _TEMP_NAME: Final = ".draft"
 _READ_BYTES: Final = 1 << 20
 

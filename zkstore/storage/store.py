@@ -155,7 +155,7 @@ class Store:
                 locks.append(DirectoryLock(owned))
                 directory_moves.finish(owned)
             Snapshots(directory.snapshots).finish_removing()
-            is_suspect = directory.opening.exists()
+            is_suspect = directory.opening.exists()  # The last start has crashed, perhaps on a corrupt page.
             with suppress(OSError):  # A server must be able to start on a full disk.
                 directory.opening.touch()
             failpoints.hit("store.opening_noted")
@@ -626,7 +626,8 @@ def _open_own_log(directory: DataDirectory, store_id: bytes | None, map_bytes: i
         raise DamageError("the log and the format file are missing, though there is other data", where=directory.root)
     log = Log(directory.log, map_bytes=map_bytes, waits=True)
     try:
-        # A directory is new if its log has no segments, and has a position exactly if there is an installed tree.
+        # A new directory has no format file and no segments. Its log is at zxid 0 without a tree, or at a later zxid
+        # with a tree that has just been installed.
         if store_id is None and log.last() is None and has_tree == bool(log.end.zxid):
             log.begin_writing()
             if log.store_id is None:

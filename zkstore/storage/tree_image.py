@@ -29,13 +29,14 @@ from zkstore.storage.lmdb_file import structure
 from zkstore.storage.lmdb_file.leaves import Columns
 
 FORMAT_VERSION: Final = 2
+# An image keeps format 1, which release 0.1.0 reads, unless a znode's sequence counter has overflowed to negative.
 _WITHOUT_OVERFLOWS: Final = 1
 _OVERFLOWED: Final = b"overflowed"
 DATABASES: Final = (b"znodes", b"long", b"meta")
 
 _path_of: Final = itemgetter(0)
 _record_of: Final = itemgetter(1)
-_KEY_BYTES_MAX: Final = 511
+_KEY_BYTES_MAX: Final = 511  # LMDB's limit. A longer path goes into the table "long", under its hash.
 _PATH_LENGTH: Final = Struct(">I")
 
 Progress = Callable[[str], None]
@@ -117,6 +118,7 @@ def _track_overflowed(env: Environment, batch: Any, znodes: Sequence[tuple[bytes
         for path, _ in znodes:
             batch.delete(_OVERFLOWED + sha256(path).digest(), db=meta)
     for path, record in znodes:
+        # The last byte is a cheap test, which rules out most records.
         if record and record[-1] == OVERFLOWED_END and counter_has_overflowed(record):
             batch.put(_OVERFLOWED + sha256(path).digest(), b"", db=meta)
 
@@ -148,6 +150,7 @@ def decode_mark(content: bytes, where: Path) -> ImageMark:
         fields = msgpack.unpackb(content)
         check_format_version(fields.pop("format_version"), FORMAT_VERSION, where)
         mark = ImageMark(**fields)
+        # The shift finds a zxid that does not fit a signed 64-bit integer.
         if not all(isinstance(field, int) and field >= 0 for field in mark) or mark.zxid >> 63:
             raise ValueError("a number is out of range")
         return mark

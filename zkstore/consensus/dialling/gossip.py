@@ -1,4 +1,4 @@
-"""Keeps a live connection to every other member, and chooses the one that carries a vote.
+"""Keeps a live *gossip* connection to every other member, and chooses the one that carries a vote.
 
 Each server dials every other one and sends on its own connection, so two servers need not agree on which to keep. While
 its own connection is missing or slow to answer, a server uses the connection that the other side has dialled.
@@ -21,7 +21,10 @@ Connection = TypeVar("Connection", bound=Hashable)
 Connection_contra = TypeVar("Connection_contra", contravariant=True)
 
 HEARTBEAT: Final = Query(QUERY, 1 << 62, b"")
-"""An empty query with a ticket that no real query reaches. Release 0.4.0 refuses it, and that counts as a reply."""
+"""An empty query whose request number, `ticket`, is higher than that of any real query.
+
+Release 0.4.0 refuses it, and that counts as a reply.
+"""
 
 _HEARTBEAT_REPLY: Final = QueryReply(QUERY_REPLY, HEARTBEAT.ticket, "", b"")
 _BEATS_PER_SYNC_LIMIT: Final = 10

@@ -64,7 +64,7 @@ class HostCache:
 def is_name(host: str) -> bool:
     """Return whether the host is a name, and not an IP address."""
     try:
-        ip_address(host.partition("%")[0])
+        ip_address(host.partition("%")[0])  # An IPv6 address may end in a zone, as in fe80::1%eth0.
     except ValueError:
         return True
     return False

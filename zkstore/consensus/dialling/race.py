@@ -68,6 +68,7 @@ class Destination:
             if entry.problem and self._caller_ip and self._caller_ip not in entry.ips:
                 found.append(Target(host, self._caller_ip, port, is_guess=True))
 
+        # The preferred target comes first, and the demoted ones last, in the order of their demotion.
         ranks = {self._preferred: -1} | {target: rank for rank, target in enumerate(self._demoted, 1)}
         return sorted(found, key=lambda target: (ranks.get(target, 0), target.is_guess))
 

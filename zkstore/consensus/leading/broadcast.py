@@ -12,7 +12,7 @@ Invariants:
 
 - Zxids have no gaps within an epoch, and each segment names the position of the segment before it.
 - Segments are committed whole and in order.
-- A server's entry in `acked` covers only what is on its disk, and only after the server has adopted this epoch.
+- A server's entry in `acked` covers only what is on its disk. A learner gets one only after it has adopted this epoch.
 
 For example, five voters have acknowledged up to the zxids 9, 9, 7, 4 and 4. Three of them have everything up to 7, so 7
 is committed. It does not matter whether the leader is among those three.
@@ -81,7 +81,7 @@ class Broadcast:
         return is_own and counter_of(zxid) >= self._core.settings.epoch_counter_max
 
     def begin(self, epoch: int) -> None:
-        """Start broadcasting in an established epoch, which is 0 for a standalone server."""
+        """Start broadcasting in an established epoch, which is 0 for standalone data that never had an epoch."""
         self._epoch = epoch
         self.acked[self._core.server_id] = self._core.durable.zxid
 

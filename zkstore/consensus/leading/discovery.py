@@ -84,6 +84,7 @@ class Discovery:
         joins = []
         for handle in self._handles.values():
             if handle.join is not None:
+                # It has joined before the epoch was chosen, so it need not wait for a new txn to be enrolled.
                 handle.enrol_above = BEFORE_ALL
                 handle.has_vote = handle.join.enrolment == ENROLLED or self.kind != QUORUM
                 joins.append(handle.join)
@@ -194,6 +195,7 @@ class Discovery:
             return f"another server also has the id {core.server_id}; give it an id of its own"
         if join.config_version > max(core.config.version, core.pending.config.version if core.pending else 0):
             return f"server {join.server_id} has a newer configuration (version {join.config_version:#x})"
+        # Failed elections can put a member's promise ahead of ours. A server without an ensemble id gets no margin.
         gap_max = EPOCH_GAP_MAX if join.ensemble_id else 0
         if core.config.version and join.promised_epoch > core.last_promise + gap_max:
             return (

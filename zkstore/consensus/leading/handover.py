@@ -44,6 +44,7 @@ class Handover:
 
     def begin(self) -> None:
         """Start the handover. Leadership ends as soon as possible, and after `sync_ms` at the latest."""
+        # An offer in progress is replaced, because it could end with this server still leading.
         if not self.is_in_progress or self._offered_to is not None:
             self._start(None, self._core.settings.sync_ms)
 

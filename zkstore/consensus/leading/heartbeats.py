@@ -4,6 +4,7 @@ The leader sends a numbered Ping every half tick. A learner that echoes the numb
 the meantime. So when a quorum echoes a Ping that was sent after a request, no other server led at the time of that
 request. Without this check, a deposed leader could answer a client's `sync` from an outdated tree.
 
+A Ping's number is called its *probe*. Each check has a number too, its *ticket*, which `Confirmed` reports on success.
 Checks overlap, so that none waits for another's round trip. Checks that begin in the same millisecond share a Ping.
 """
 
@@ -80,7 +81,7 @@ class Heartbeats:
         self.send_check()
 
     def confirm(self) -> int:
-        """Return a ticket for a leadership check."""
+        """Begin a check that a quorum still follows this leader, and return the check's ticket."""
         core = self._core
         self._asked_ticket += 1
         if core.has_quorum({core.server_id}):

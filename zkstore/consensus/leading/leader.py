@@ -121,6 +121,7 @@ class Leader:
         """Commit the initial history and start leading the epoch."""
         core = self.core
         if self.is_read_only:
+            # `_serve_read_only` has done the rest already. Now the epoch is on disk, so writes may begin.
             self.is_read_only = False
             return
         if not core.is_enrolled and not self.is_standalone:
@@ -284,11 +285,13 @@ class Leader:
             if self._is_behind(other):
                 core.effects.append(ProposeNoop())
         elif peer.fork == forks.Fork(forks.ForkKind.FORCED, is_here=False):
+            # The other side has forced new members. Both sides have counted their writes once these fields are set.
             if peer.ours and peer.theirs and peer.lineage and not peer.lineage.is_waiting:
                 core.effects.append(ProposeNoop())
         elif peer.fork.kind is forks.ForkKind.FORCED and peer.theirs == forks.NO_WRITES and not other.has_leader:
             # Our side has forced new members, and the omitted server could rejoin. But neither that server nor its
             # clients can go back to a lower epoch or zxid, so we may need a new epoch first.
+            # `epoch << 32` is the zxid at which our epoch begins.
             is_ahead = other.promised_epoch > self.epoch or other.last_zxid > max(core.end.zxid, self.epoch << 32)
             if is_ahead and other.promised_epoch <= self.epoch + forks.EPOCH_GAP_MAX:
                 core.highest_promise = max(core.highest_promise, other.promised_epoch)
@@ -364,7 +367,8 @@ class Leader:
         handle.is_up_to_date = True
         committed = min(self.core.known_committed, handle.committed_limit)
         handle.sent_committed = max(handle.sent_committed, committed)
-        # Pass our patience on (see `suspicion`), because a learner that has just started has seen no stall itself.
+        # After a leader was replaced although it was only slow, servers wait longer for a silent one (see `suspicion`).
+        # Tell the learner how long that still applies, because it may have just started, and seen no stall itself.
         patient_ms = self.core.evidence.patient_until_ms - self.core.running_ms
         is_told = patient_ms > 0 and self.core.version_with(handle.server_id) >= RELEASE_0_8
         self.core.send(handle.link, UpToDate(UP_TO_DATE, self.epoch, committed, patient_ms if is_told else None))
@@ -637,6 +641,7 @@ class Leader:
         return not core.has_quorum(set(follower_latencies_ms(core, self._handles)))
 
     def _check_counter(self) -> None:
+        """End the role if the epoch has run out of zxids, once all proposals are committed."""
         core = self.core
         is_at_rest = core.committed_zxid == core.end.zxid
         if self.phase == ACTIVE and self.broadcast.is_epoch_full and is_at_rest:

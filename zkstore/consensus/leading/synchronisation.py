@@ -129,13 +129,14 @@ class Synchronisation:
             core.send(handle.link, Refusal(REFUSAL, reason))
             return reason
         else:
-            # The learner has txns that we lack. Discovery has shown that they were never committed.
+            # The learner has txns that we lack. If its promise counted in discovery, they were never committed.
+            # A late joiner was not checked there, so a learner refuses to truncate a txn that it knows to be committed.
             handle.stage = TRUNCATING
             core.send(handle.link, Truncate(TRUNCATE, own_end.zxid))
         return None
 
     def _readable_from(self, handle: LearnerHandler) -> int:
-        """Return the zxid from which the learner's release can certainly read the tree and the txns.
+        """Return the zxid from which the learner's release can certainly read the tree and the txns; 0 if it reads all.
 
         An older release is admitted only if it speaks the version of the committed configuration. But the
         ensemble may have been downgraded, so the txns before that configuration may be too new for the learner. The

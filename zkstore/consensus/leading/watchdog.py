@@ -47,6 +47,7 @@ class Watchdog:
         has_advanced = not commits or commits[-1].zxid != core.known_committed
         if has_advanced:
             commits.append(_SeenCommit(core.running_ms, core.known_committed))
+        # Keep one entry that is older than `silence_ms`, so that `lag_ms` can exceed that limit.
         while len(commits) > 1 and core.running_ms - commits[1].seen_ms > core.settings.silence_ms:
             commits.popleft()
         if core.known_committed == core.end.zxid:

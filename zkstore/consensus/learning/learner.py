@@ -101,6 +101,7 @@ INSTALLING: Final = 6
 ADOPTING: Final = 7
 ADOPTED: Final = 8
 SERVING: Final = 9
+# The stages in which the leader may send segments and commit points.
 _FEEDABLE: Final = frozenset({SYNCING, ADOPTING, ADOPTED, SERVING})
 _REPORT_MS: Final = 10_000
 
@@ -161,7 +162,7 @@ class Learner:
         self._joins_ahead = not core.is_disk_idle
         self._joined_zxid = core.end.zxid if self._joins_ahead else 0
         self._had_room_ms = self._ponged_ms = self._reported_ms = core.running_ms
-        self._probe = 0
+        self._probe = 0  # the number of the last Ping, which each Pong echoes
         self.meter = CatchUpMeter(Received(core.end.zxid, core.running_ms), is_snapshot=False)
         self._deposed_ms: int | None = None  # when a vote has shown that the leader has stepped down
         self._lacking: _AnnouncedCommit | None = None  # a commit that the link may not have delivered yet
@@ -173,7 +174,7 @@ class Learner:
         self._dial_at_ms = None
         self._dials += 1
         self.link = self.next_link
-        self.next_link -= 1
+        self.next_link -= 1  # Outgoing links have negative numbers, and accepted ones positive.
         self.core.effects.append(Dial(self.link, self.leader))
 
     def dialled(self, link: int, server_id: int) -> None:
@@ -275,6 +276,7 @@ class Learner:
             return  # Only a vote from after the leader has adopted this epoch says anything about it.
         if vote.state != LEADING or lineage.adopted_epoch > self.epoch:
             if self._deposed_ms is None:
+                # A learner that does not serve yet backdates the time, so that it leaves without the wait.
                 self._deposed_ms = core.running_ms if self.is_established else core.running_ms - core.settings.ping_ms
         elif leads and self.is_established:
             if self._lacking is None:

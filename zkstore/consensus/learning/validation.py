@@ -1,8 +1,9 @@
 """A learner's checks of the leader's messages against the local log.
 
 Most failures only close the link: the function returns the reason, or None if the message is valid. A leader that
-would discard committed txns (I4, I14) has another history, which no lineage has shown. A server with a vote then elects
-another leader, because it may be one of a healthy majority. Any other server stops.
+would discard committed txns has another history, although `consensus.forks` has not detected that. A server with a vote
+then elects another leader, because it may be one of a healthy majority. Any other server stops, and names the violated
+invariant by its number in the manual, I4 or I14.
 """
 
 from __future__ import annotations

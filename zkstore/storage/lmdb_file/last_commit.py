@@ -63,7 +63,10 @@ def prepare(path: Path, *, read_only: bool) -> list[DamageError]:
 
 
 def _right_counts(file: PageFile) -> dict[int, int]:
-    """Return `Scan.lowered_counts`, if the whole file proves that the pages which they leave out are free."""
+    """Return the right value for each page count in the free list that is too low, by its position in the file.
+
+    The result is empty unless a check of the whole file proves that the uncounted pages are free.
+    """
     with suppress(DamageError):
         scan = Scan(file)
         if scan.lowered_counts:
@@ -73,7 +76,7 @@ def _right_counts(file: PageFile) -> dict[int, int]:
 
 
 def _correct_number(file: PageFile) -> None:
-    """Find out whether the meta page that seems older describes a complete later commit."""
+    """If the meta page that seems older describes a complete later commit, record its number in `file.corrected`."""
     newest = file.newest()
     other = file.metas()[1 - newest.number]
     with suppress(DamageError):

@@ -11,9 +11,9 @@ from functools import cache, lru_cache
 from struct import Struct
 from typing import Final, NamedTuple
 
-_NODE: Final = Struct("<HHHH")
+_NODE: Final = Struct("<HHHH")  # a node's header: low and high half of the value's length, flags, key length
 _NODE_BYTES: Final = _NODE.size
-_HEADER_BYTES: Final = 16
+_HEADER_BYTES: Final = 16  # a page's header, which begins with the page's number
 _NUMBER_BYTES: Final = 8
 
 Columns = tuple[Sequence[bytes], Sequence[bytes]]
@@ -39,6 +39,7 @@ def _uniform_layout(page_bytes: int, count: int, key_bytes: int, value_bytes: in
     pad = "x" if (key_bytes + value_bytes) % 2 else ""  # LMDB pads each node to an even length.
     nodes = Struct("<" + f"Q{key_bytes}s{value_bytes}s{pad}" * count)
     node_bytes = nodes.size // count
+    # Nodes fill a page from its end backwards.
     offsets = tuple(range(page_bytes - node_bytes, page_bytes - nodes.size - 1, -node_bytes))
     head = value_bytes | (key_bytes << 48)  # A node's header has the value's length first, and the key's length last.
     return _UniformLayout(offsets, nodes, (head,) * count)
@@ -64,6 +65,7 @@ def decode_uniform_leaves(
     unpack_from = layout.nodes.unpack_from
     heads = layout.heads
     first_node = offsets[-1]
+    # Apart from the page number, each leaf must have the first one's header and node offsets, of 2 bytes each.
     head_bytes = _HEADER_BYTES + 2 * len(offsets)
     head = content[at + _NUMBER_BYTES : at + head_bytes]
     count = 0

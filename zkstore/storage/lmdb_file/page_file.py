@@ -64,7 +64,7 @@ _VERSION: Final = 1
 _BRANCH, _LEAF, _OVERFLOW, _METADATA = 1, 2, 4, 8
 _KINDS: Final = 0x7F  # masks the page flags; the other bits apply only to pages in memory
 _BIG: Final = 1  # the value is stored in overflow pages
-_PAGE_SIZES: Final = tuple(1 << bits for bits in range(9, 17))
+_PAGE_SIZES: Final = tuple(1 << bits for bits in range(9, 17))  # 512 bytes to 64 KiB
 
 Rows = list[tuple[bytes, bytes]]
 
@@ -202,7 +202,7 @@ class PageFile:
         kind = flags & _KINDS
         if own_number != number or kind not in (_BRANCH, _LEAF):
             raise self.page_damage(number, f"it says that it is page {own_number} with flags {flags:#x}")
-        count = (lower - _HEADER_BYTES) >> 1
+        count = (lower - _HEADER_BYTES) >> 1  # Each offset has 2 bytes, so `lower` must be even.
         if lower & 1 or not _HEADER_BYTES < lower <= upper <= self.page_bytes:
             raise self.page_damage(number, f"its {count} nodes start at {upper} and their offsets end at {lower}")
         offsets: tuple[int, ...] = offsets_of(count).unpack_from(content, _HEADER_BYTES)
@@ -218,6 +218,7 @@ class PageFile:
             keys.append(_key_at(page.content, offset))
             if len(keys[-1]) < key_bytes:
                 raise self.page_damage(page.number, "a key extends past the page")
+            # The child's page number is stored in three parts of 16 bits.
             children.append(low | high << 16 | top << 32)
         if len(children) < 2:
             raise self.page_damage(page.number, "a branch has fewer than two children")
@@ -269,7 +270,8 @@ class PageFile:
     ) -> Columns:
         """Return a leaf's keys and values from index `first` on, until overflow values exceed `large_bytes_max`.
 
-        `large` reads an overflow value, given the number of its first page and its length.
+        `large` reads an overflow value, given the number of its first page and its length. `flags_known` are the flags
+        that a node may have if its value is within the page, such as `NAMED`.
         """
         content, offsets = page.content, page.offsets
         if not first and stop is None:

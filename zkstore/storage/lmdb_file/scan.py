@@ -30,9 +30,9 @@ WRONG_COUNT: Final = f"{FREE_LIST} has a wrong count"
 
 _BLOCK_BYTES: Final = 128 << 10
 _BLOCKS_KEPT: Final = 16
-_FLAGS_AND_UPPER: Final = Struct("<10xH2xH")
-_NODE: Final = Struct("<IHH")
-_BIG: Final = 1
+_FLAGS_AND_UPPER: Final = Struct("<10xH2xH")  # from a page's header: its flags, and where its nodes begin
+_NODE: Final = Struct("<IHH")  # a node's header: value length, flags, key length
+_BIG: Final = 1  # the flag of a node whose value is stored in overflow pages
 _PAGE_NUMBER_BYTES: Final = 8
 
 
@@ -252,6 +252,7 @@ class Scan(StructureCheck):
         self._has_wrong_count |= len(value) != (count + 1) * _PAGE_NUMBER_BYTES
         if count < room:
             self.lowered_counts[self._file.value_position(page, offset)] = room
+            # Skip the count, and the page numbers that it covers.
             self._uncounted += Struct(f"<{room + 1}Q").unpack_from(value)[count + 1 :]
 
     def _leaves(self, top: _Child, depth: int, what: str) -> Iterator[_Child]:
@@ -263,7 +264,7 @@ class Scan(StructureCheck):
         self._check_nodes(page)
         self._counts.branch_pages += 1
         keys, numbers = self._file.branches(page)
-        bounds = _comparable(keys[1:], what)
+        bounds = _comparable(keys[1:], what)  # A branch's first key stands for minus infinity.
         self.pause()
         for child in map(_Child, numbers, (top.low, *bounds), (*bounds, top.high)):
             yield from self._leaves(child, depth - 1, what)

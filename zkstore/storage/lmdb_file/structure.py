@@ -26,7 +26,7 @@ from zkstore.storage.lmdb_file.leaves import Columns, decode_uniform_leaves
 _NUMBER: Final = Struct("<Q")
 _INTEGER_KEY, _NO_SUBDIR = 0x08, 0x4000  # LMDB's flags MDB_INTEGERKEY and MDB_NOSUBDIR
 _STRAY_PAGES_MAX: Final = 1024
-_METAS: Final = 2
+_METAS: Final = 2  # Pages 0 and 1 are the meta pages.
 FREE_LIST: Final = "the list of free pages"
 _TABLE_LIST: Final = "the list of databases"
 _RUN_PAGES: Final = 64  # the most pages that are read at once
@@ -71,7 +71,7 @@ class StructureCheck:
         self._size = file.size_bytes
         self._page_bytes = file.page_bytes
         self._pages = 0
-        self._used = bytearray()
+        self._used = bytearray()  # one byte for each page, which is 1 once the page has been seen
         self._beyond: set[int] = set()  # referenced pages beyond the end of the file
         self._counts = _TableCounts()  # of the current table
         self._free_lists: list[int] = []
@@ -125,6 +125,7 @@ class StructureCheck:
         if newest.txnid and newest.txnid != older.txnid + 1:
             first, second = (meta.txnid for meta in metas)
             raise self._file.damage(f"its metadata is of the txns {first} and {second}, which are not consecutive")
+        # The free list has integer keys. LMDB stores the environment's flags in the same field.
         if newest.free.flags & ~_NO_SUBDIR != _INTEGER_KEY:
             raise self._file.damage(f"{FREE_LIST} has flags {newest.free.flags:#x}")
         self._check_flags(_TABLE_LIST, newest.main)
@@ -235,6 +236,7 @@ class StructureCheck:
     def _read_run(self, first: int, count: int, what: str) -> bytes:
         """Read consecutive pages and mark them as in use. On failure, read them one by one to find the bad page."""
         self._mark_run_used(first, count, what)
+        # While a test injects faults, each page is read singly, so that the retry cannot hide a failed read.
         if count > 1 and not failpoints.are_armed():
             with suppress(StorageError):
                 return self._file.read(first, count * self._page_bytes)

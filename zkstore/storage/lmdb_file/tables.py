@@ -3,6 +3,8 @@
 A writer never overwrites a page of its two newest transactions (mdb_page_alloc, mdb_find_oldest). So a read is valid as
 long as the writer is at most one transaction ahead. This is checked after each slice, and MovedOnError means that the
 slice must be read again.
+
+Reused pages may look damaged, so the same check precedes raising a DamageError.
 """
 
 from __future__ import annotations
@@ -152,6 +154,7 @@ class Table:
                     self._branches.clear()
                 self._branches[number] = branch
             keys, children = branch
+            # The search starts at index 1, because a branch's first key stands for minus infinity.
             number = children[bisect_right(keys, key, 1) - 1]
         raise file.damage(f"there is no leaf where {key!r} belongs")
 
