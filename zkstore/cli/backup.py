@@ -68,7 +68,7 @@ examples:
 _ADDRESSES: Final = re.compile(
     r"(?:[^/,:\s]+|\[[0-9A-Fa-f:.%\w]+\]):[0-9]+(?:,(?:[^/,:\s]+|\[[0-9A-Fa-f:.%\w]+\]):[0-9]+)*"
 )
-"""Matches one or more server addresses, without a chroot."""
+"""Matches one or more server addresses without a chroot, such as `zk1:2181,[::1]:2181`."""
 
 _UNRECORDED: Final = (
     "zkstore backup: the backup is complete, but the server could not be told, and may warn that its newest is old"
@@ -76,6 +76,7 @@ _UNRECORDED: Final = (
 _ATTEMPTS: Final = 3
 """How many times a backup is tried if the server purges the data that is about to be copied."""
 _RETRIES_FOR_ROOM: Final = 2
+"""The extra attempts with --keep, whose rotation raises RetryError if the new backup did not fit on the disk."""
 
 
 def main(arguments: list[str]) -> int:
@@ -119,7 +120,8 @@ def _back_up(options: argparse.Namespace, report: Report) -> Result:
             )
     if report.findings:
         report.warn("this backup does not count as the last backup")
-    written.forgotten.add_to(report, is_failure=False)  # The copy is exact. A restore of it fails instead.
+    # Data that `zkstore forget` has erased does not fail a backup, which is an exact copy. It fails the restore.
+    written.forgotten.add_to(report, is_failure=False)
 
     done = "the backup was made"
     if is_piped:
@@ -140,7 +142,7 @@ def _write_with_retries(
         except (MovedOnError, RetryError):
             if is_piped or not attempts_left:
                 raise
-            report.parts.clear()
+            report.parts.clear()  # Drop the findings of the failed attempt.
 
 
 @contextmanager
@@ -172,6 +174,7 @@ def _write(
             elif str(options.file) != "-":
                 write = partial(write, before_block=partial(require_room, options.file.parent))
             written = write(file)
+    # If a running server holds the directory, tell it that it has a current backup.
     if options.at is None and source.info.holder and not report.findings:
         try:
             backup_markers.write_last_backup(source.info.path)

@@ -46,8 +46,8 @@ def complete(commands: Iterable[str], run: Callable[[str, list[str]], int]) -> i
 
 
 def _answer(parser: Parser, skipped_words: int, choices: Iterable[str] = ()) -> None:
-    """Write the completions, and end the process."""
+    """Write the completions, and end the process. `parser` does not see the first `skipped_words` after `zkstore`."""
     if choices:
         parser.add_argument("command", choices=list(choices))
-    os.environ["_ARGCOMPLETE"] = str(1 + skipped_words)
+    os.environ["_ARGCOMPLETE"] = str(1 + skipped_words)  # This tells argcomplete at which word the arguments begin.
     argcomplete.autocomplete(parser, always_complete_options=False)

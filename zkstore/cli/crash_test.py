@@ -95,9 +95,10 @@ async def _test(options: argparse.Namespace) -> int:
     is_in_memory = options.server is None and disk.is_in_memory(options.directory)
     if is_in_memory:
         _tell(f"warning: {options.directory} is on tmpfs, in memory; name a directory on the disk to test")
-    ends = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) is not signal.SIG_IGN]
+    # A signal that the caller ignores, as nohup does, must not end the test.
+    stop_signals = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) is not signal.SIG_IGN]
 
-    with trio.open_signal_receiver(signal.SIGINT, *ends) as signals:
+    with trio.open_signal_receiver(signal.SIGINT, *stop_signals) as signals:
         try:
             if options.directory is not None:
                 folder = Path(tempfile.mkdtemp(prefix="zkstore-crash-test-", dir=options.directory.absolute()))
@@ -136,7 +137,10 @@ def _exit_code(findings: Findings, *, is_interrupted: bool) -> int:
 
 
 async def _remove(folder: Path, *, is_unfit: bool) -> Path | None:
-    """Remove the folder and return None. If the disk `is_unfit`, that may fail or hang; then return the folder."""
+    """Remove the folder and return None. Return the folder instead if an unfit disk makes that fail or hang.
+
+    `is_unfit` means that the disk has become full or unusable during the test.
+    """
     if not is_unfit:
         shutil.rmtree(folder)
         return None
@@ -152,6 +156,7 @@ async def _test_remote(options: argparse.Namespace, ledger: Ledger, signals: Asy
     client = partial(connect, options.server, auth=options.auth, dial=tls_flags.dialler(options), renew_session=False)
     await _until_signal(signals, partial(remote.run, ledger, client, options.duration or math.inf, _tell))
     if not ledger.has_path:
+        # The test was stopped before it had created its znode, so there is nothing to check, remove or report.
         raise KeyboardInterrupt
     await _until_signal(signals, partial(remote.finish, ledger, client))
 

@@ -58,6 +58,7 @@ def _algorithm(config: Path | None, flag: str | None) -> str:
     stated = [
         given for source in gathered.sources for given in source.given if validation.field_of(given) == _ALGORITHM
     ]
+    # The last value has the highest precedence.
     return validation.parse_values({_ALGORITHM: stated[-1]}, [])[_ALGORITHM] if stated else DIGEST_ALGORITHM
 
 

@@ -81,6 +81,7 @@ def _write_apache(
 ) -> dict[str, Any]:
     epoch = max(*_epochs(source), epoch_of(content.zxid))
     if epoch:  # Data without an epoch has never been in an ensemble.
+        # Apache refuses a client that has seen a higher zxid, so stay ahead of this ensemble's later elections.
         epoch += EXPORT_SKIPPED_EPOCHS
     written = snapshot_writer.write(content, Epochs(epoch, epoch), options.out, progress)
     notes = []
@@ -94,7 +95,7 @@ def _write_apache(
             f"{counted(written.containers, 'container')}: use a server of 3.5 or later; 3.4 takes them for"
             " ephemerals of sessions that are gone"
         )
-    if written.strangers:
+    if written.strangers:  # the sessions whose passwords Apache would reject
         notes.append(
             f"{counted(written.strangers, 'session')} with passwords that Apache does not derive: their clients start"
             " new ones, and their ephemerals are deleted on expiry"

@@ -94,12 +94,14 @@ def _offline(options: argparse.Namespace, path: bytes) -> ForgetResult:
         raise ConfigError(f"there is no directory {options.data_dir}")
     order = ForgetRequest(ForgetTarget(path, options.recursive), local_user(), time.time_ns() // 1_000_000)
     done = forget_offline(options.data_dir, options.log_directory, order)
+    # The reports are keyed by server id. 0 stands for this directory.
     return ForgetResult({0: ForgetReport(done.versions, done.was_there, tuple(done.still_there), tuple(done.copies))})
 
 
 def _online(options: argparse.Namespace, path: bytes) -> ForgetResult:
     named = connect_string.parse(options.server or server_options.LOCALHOST)
-    wanted = ForgetTarget(named.chroot.encode() + path.rstrip(b"/") or path, options.recursive)
+    full_path = (named.chroot.encode() + path.rstrip(b"/")) or path  # The sum is empty for "/" without a chroot.
+    wanted = ForgetTarget(full_path, options.recursive)
     client = client_of(",".join(map(str, named.addresses)), options, connect_timeout_ms=10_000)
     return trio.run(super_requests.forget, client, wanted, local_user(), options.timeout / 1000)
 

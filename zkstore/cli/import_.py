@@ -51,6 +51,7 @@ examples:
 """
 
 _STEPS: Final = {"KiB read": 4.5, **NEW_DIRECTORY_STEPS}
+"""A phrase from each step's progress reports, and that step's relative duration."""
 
 
 def main(arguments: list[str]) -> int:
@@ -99,7 +100,8 @@ def _import_lines(options: argparse.Namespace, report: Report, progress: Progres
         )
     new_directory.require_empty(options.directory)
     lines = jsonlines_reader.read(options.source, progress, options.line_bytes_max)
-    report.include(Report(options.source))  # That reader skips nothing: it raises at the first flaw.
+    # `conclude` requires a report for the source. It is empty, because the reader raises at the first flaw.
+    report.include(Report(options.source))
     with gc_paused():
         created = new_directory.create_data_directory(
             options.directory,
@@ -109,7 +111,8 @@ def _import_lines(options: argparse.Namespace, report: Report, progress: Progres
             lines.epochs,
             progress,
             expected=len(lines.records),
-            gives_up_later=True,  # The exporting server may have committed more txns since.
+            # Start in a higher epoch, because the exporting server may have used later zxids since.
+            gives_up_later=True,
         )
     report_hidden_digests(lines.records.items(), created.report)
     report.include(created.report)

@@ -41,6 +41,7 @@ examples:
 _LIFETIME_DAYS_MAX: Final = 3650
 _APPLES_LIFETIME_MAX: Final = timedelta(days=824)  # 825 days, less the one by which a certificate is backdated
 _LATER: Final = ("add", "remove", "replace", "renew", "revoke", "rotate", "upgrade")
+"""The options that change an existing ensemble."""
 _STOP: Final = "sudo systemctl disable --now zkstore zkstore-backup.timer"
 
 
@@ -92,7 +93,9 @@ def _check_combinations(parser: Parser, options: argparse.Namespace) -> None:
 
 
 def _set_program(folder: Folder, options: argparse.Namespace, given: wheels.Wheels | None, is_new: bool) -> None:
+    """Choose the wheels from which the hosts install zkstore: those of --wheels, or else this installation's."""
     if given or options.upgrade:
+        # The servers' folders carry the program, unless the ensemble was made with --program or --kubernetes.
         is_carried = folder.inventory.program == PROGRAM and not folder.inventory.namespace
         folder.set_program(given or (wheels.installed() if is_carried else None))
     elif is_new and not (options.program or options.kubernetes):
@@ -118,6 +121,7 @@ def _change(folder: Folder, options: argparse.Namespace) -> None:
 
 
 def _hosts(words: Sequence[str]) -> list[str]:
+    """Parse hosts that commas or spaces separate. An empty word is passed on, so that `parse_host` rejects it."""
     return [parse_host(each) for word in words for each in word.replace(",", " ").split() or [word]]
 
 

@@ -81,6 +81,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _is_file(target: str) -> bool:
+    """Return whether the argument means a file, even a missing one such as `zoo.cfg`, rather than servers."""
     return (
         Path(target).is_file() or os.sep in target or re.search(r"\.(cfg|conf|properties|toml)\b", target) is not None
     )

@@ -59,6 +59,7 @@ def _announce(count: int) -> None:
 
 
 def _not_resumed(rows: Sequence[Row]) -> int | None:
+    """Return how many closed clients have not resumed their sessions, or None if a server does not count that."""
     if any(row.resumed is None for row in rows):
         return None
     return max(0, sum(row.closed - (row.resumed or 0) for row in rows))

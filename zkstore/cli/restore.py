@@ -205,7 +205,10 @@ def _read_deletion(options: argparse.Namespace, source: Source, progress: Callab
 
 
 def _warn_of_missing(options: argparse.Namespace, source: Source, zxid: int) -> None:
-    """Warn if the subtree had just lost znodes at `zxid`. The advice keeps --subtree, on which --as depends."""
+    """Warn if the subtree at `zxid` is incomplete, because a deletion was under way or had just happened.
+
+    The advice does not change --subtree, because --as names the new path of exactly that znode.
+    """
     replaced = "--at" if options.deleted is None else "this --deleted"
     if options.overwrite:
         replaced += " and --overwrite"
@@ -218,6 +221,7 @@ def _warn_of_missing(options: argparse.Namespace, source: Source, zxid: int) -> 
 
 
 def _summary(options: argparse.Namespace, what: str, plan: Plan, outcome: Outcome) -> str:
+    # Omissions that were not planned arose during the writes, so their steps do not count as done.
     conflicts = {omission.path for omission in set(outcome.omissions) - set(plan.omissions)}
     verbs = Counter(step.verb for step in plan.steps if step.path not in conflicts)
     counts = ", ".join(f"{verbs[verb]:,} {verb.value}" for verb in StepVerb if verbs[verb])

@@ -78,6 +78,7 @@ _HEADINGS: Final = ("SERVER", "MODE", "EPOCH", "ZXID", "LAG", "DIGEST", "SESSION
 _AGREEMENT: Final = {None: "-", True: "agrees", False: "DIFFERS"}
 _LEFT_ALIGNED: Final = frozenset({"SERVER", "MODE", "DIGEST", "HISTORY"})
 _DROPPED_FIRST: Final = ("HISTORY", "EPOCH", "SESSIONS", "DISK", "CLIENTS", "PID", "ZXID")
+"""The columns that a narrow terminal loses, in this order."""
 _OF_ZNODES: Final = (WarningKind.LARGE_VALUE, WarningKind.LARGE_LIST)
 _ZNODES_BESIDE_FAULTS: Final = 2  # More would push the faults off the screen.
 _EVENTS: Final = 5
@@ -85,6 +86,7 @@ _EVENTS_BESIDE_FAULTS: Final = 2
 _COLOURED: Final = re.compile(
     r"(?m)(?P<bold>^SERVER .*|  leader  )|(?P<green>  agrees\b)|(?P<red>  DIFFERS\b|^  ->)|(?P<yellow>^warning:)"
 )
+"""Matches the parts of the output that get a colour. Each group is named after its colour."""
 _WAIT_PAUSE_S: Final = 1.0
 
 
@@ -374,6 +376,7 @@ def _warnings(surveyed: Survey) -> Iterator[str]:
     servers = surveyed.servers
     faults = () if surveyed.health is None else surveyed.health.faults
     has_fork = any(fault.kind is FaultKind.FORK for fault in faults)
+    # Maps a warning's kind and subject to its message and the addresses of the servers that have it.
     reports: dict[tuple[str, str], tuple[str, list[str]]] = {}
     for server in servers:
         for warning in server.warnings or ():
@@ -388,6 +391,7 @@ def _warnings(surveyed: Survey) -> Iterator[str]:
     surplus = of_znodes[_ZNODES_BESIDE_FAULTS:]
     if surveyed.findings and surplus:
         reports = {key: each for key, each in reports.items() if key not in surplus}
+        # This line has no kind or subject. It lists all servers, so that it is printed without addresses.
         reports["", ""] = "there are more large znodes; --json lists them", [each.address for each in servers]
     for message, addresses in reports.values():
         where = "" if len(addresses) == len(servers) else f"{', '.join(addresses)}: "
@@ -420,7 +424,7 @@ def _spoken_text(servers: Sequence[MemberStatus], version: int) -> str:
 
 
 def _version_text(servers: Sequence[MemberStatus], version: int, *, can_go_back: bool) -> str:
-
+    """Describe the ensemble's version, which decides the formats that it writes, and whether 0.1.0 can read them."""
     holding = [each.address for each in servers if each.version_held]
     held = f", and {', '.join(holding)} keeps it there (zkstore.upgradeHold)" if holding else ""
     # Without an address, the command would go to localhost:2181, which may belong to another ensemble.

@@ -90,8 +90,9 @@ def main(arguments: list[str]) -> int:
 def _sweep(command: list[str], servers: Servers, plan: Plan, options: argparse.Namespace) -> int:
     results = sweep(partial(run, command, options.check, servers), plan, progress_to_stderr(_NAME))
     terminal.clear_status()
+    # `wait` is the advice to use --check.
     wording = _WORDING._replace(wait="") if options.check else _WORDING
-    void = report.why_void(results, plan, wording)
+    void = report.why_void(results, plan, wording)  # why the sweep proves too little even if no run failed
     if options.junit_xml:
         options.junit_xml.write_bytes(report.junit_xml(results, shlex.join(command), wording, void))
     if problem := report.failures(results, wording) or void:

@@ -83,6 +83,7 @@ def main(arguments: list[str]) -> int:
         parser.error(f"{options.action!r} is none of {', '.join(actions)}")
     if options.server is None:
         parser.error("name the new servers by their client addresses: --server HOST:PORT,...")
+    # `start` needs exactly one of --run and --listen.
     if options.action == "start" and (options.run is None) is (options.listen is None):
         parser.error("start has to reach the old machines: give --run 'ssh {host}', or --listen HOST:PORT")
     if options.run is not None and not _is_command(options.run):
@@ -114,6 +115,7 @@ def _is_command(text: str) -> bool:
 async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
     ensembles = await preflight.find_ensembles(servers)
     access = MachineAccess(options.run, options.listen, _locator(options))
+    # A plan suspends no server, so the time for which it may hold one is 0.
     async with old_machines.open_all(ensembles.old, access, 0, terminal.print_text) as machines:
         found = await preflight.run_checks(servers, ensembles, machines)
     terminal.print_text(_plan_text(ensembles, access.locator, options.hold_ms or plan.hold_ms(ensembles.new)))
@@ -218,7 +220,7 @@ async def _require_commits(servers: NewServers, timeout_s: float) -> None:
 
 async def _status(_: argparse.Namespace, servers: NewServers) -> int:
     new_servers = await servers.fresh_reports()
-    running: dict[str, Age] = {}
+    running: dict[str, Age] = {}  # the old servers that still run, and how old their data is
     for each in new_servers:
         terminal.print_text(f"{each.address}  {each.trouble or _status_text(each)}")
         ages = each.report.get("old_server_ages", {})
@@ -227,6 +229,7 @@ async def _status(_: argparse.Namespace, servers: NewServers) -> int:
                 running[address] = Age(ages.get(address, Age.UNKNOWN.value))
     for address in sorted(running):
         terminal.print_error(f"AN OLD SERVER RUNS at {address}. {ADVICE[running[address]]}")
+    # The epoch is 0 while a server has no leader in the old ensemble.
     if all(each.stage is TakeoverStage.FOLLOWING and each.report["epoch"] for each in new_servers):
         raise ZkStoreError("zkstore has not taken over: the old ensemble serves, and all new servers follow it")
     if not any(each.stage is TakeoverStage.SUCCEEDED for each in new_servers):

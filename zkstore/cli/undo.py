@@ -61,7 +61,8 @@ def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
     _check_selection(parser, options)
-    # The commands that are printed as advice consist of these two lists of arguments.
+    # A command that is printed as advice consists of `words`, which name the source and the server, and of `pinned`,
+    # which select the txns. `_pin` fills in the latter.
     options.words = _without_selection(arguments, options)
     options.pinned = []
     if options.source is None and options.log_directory is not None:
@@ -151,6 +152,7 @@ def _take_znode(options: argparse.Namespace) -> None:
     path = options.source
     options.znode = None
     has_selection = options.txn is not None or options.subtree is not None
+    # A data directory has a file named "format".
     if path and path.is_absolute() and not has_selection and not os.path.lexists(path / "format"):
         options.source = None
         options.subtree = options.znode = str(path)
@@ -184,9 +186,11 @@ def _plan_from_files(options: argparse.Namespace) -> undo.Undo:
             reverted = undo.since(
                 source, path_of(options.subtree), source.resolve_since(options.since), _until(options)
             )
+        # No server runs on this source, so the user has to name one in the printed command.
         if options.server is None and not source.info.holder:
             options.words += ["--to", "HOST:PORT"]
         source.check_views()
+        # Damage to a file that the plan did not need is no reason to fail.
         source.report.accepted.add(Kind.REDUNDANT)
         source.report.require()
     _pin(options, reverted)

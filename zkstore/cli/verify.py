@@ -92,7 +92,7 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
 
 
 def _advice(options: argparse.Namespace, for_standalone: str) -> str:
-    """Return what to do next. The advice `for_standalone` would split a member from its ensemble."""
+    """Return what to do next. That is `for_standalone` only where it cannot split a member from its ensemble."""
     first = ""
     with suppress(StorageError), open_source(options.directory, log_directory=options.log_directory) as source:
         info = source.info
@@ -138,7 +138,7 @@ def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
     lines += [f"  {path_text(note.path)}: {note.text}" for note in done.notes]
     if not done.is_verified:
         lines.append("to find wrong znodes, compare it with a backup (zkstore diff)")
-    if not left.is_all:
+    if not left.is_all:  # More may be lost than `left` lists.
         known_zxid = max(saved.zxid, left.last_zxid)
         lines.append(f"left out: whatever came after {known_zxid:#x}; the end of the log cannot be read")
     if left.first_zxid:

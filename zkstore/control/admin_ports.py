@@ -1,7 +1,8 @@
 """Finds the HTTP ports of servers, and runs admin commands there.
 
-A server on this machine is found by its client address, and the caller is its owner. Any other server is expected to
-have its HTTP port at `--admin-port`, and gets the caller's login.
+A server on this machine is found by its client address, and gets the owner's token from its data directory, which
+grants super's rights. Any other server is expected to have its HTTP port at `--admin-port`, and gets the
+caller's login.
 """
 
 from __future__ import annotations
@@ -194,7 +195,8 @@ class AdminClient:
         if not port.is_secure:
             return HTTPConnection(*port.address, timeout=self.timeout_s)
         tls = self.tls
-        # With a token, the kernel has said who listens there, which proves more than a certificate.
+        # Neither case needs a certificate. A port has a token only if the kernel shows that the server's process holds
+        # it, and a public port is sent no login.
         if (port.token or port.is_public) and tls is None:
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             tls.check_hostname = False

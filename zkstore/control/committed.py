@@ -60,6 +60,7 @@ def after_sync(data_dir: Path, reopen: Callable[[], Source], at: str | None) -> 
 
     info.report.add(Kind.STALE, stale)
     # A server that cannot be asked is not known to be behind. Accept it, so that its scheduled backups keep working.
+    # A server without any txn is not accepted.
     if synced == _CANNOT_ASK and info.end.zxid >= max(needed_zxid, 1):
         info.report.accepted.add(Kind.STALE)
     return CopyPoint(source, zxid if applied_zxid is None else _without_uncommitted(info, zxid))
@@ -116,7 +117,9 @@ def _sync(data_dir: Path) -> int | str:
                 ask()
                 now = backup_markers.read_synced(data_dir)
                 before = before or now
-                if now and before and now.ticket != before.ticket:  # So this sync began after the command did.
+                # The server writes a new random ticket before each sync, and adds the zxid if the sync succeeds.
+                # So a changed ticket proves that this sync began after the command did.
+                if now and before and now.ticket != before.ticket:
                     if now.zxid is not None:
                         return now.zxid
                     has_begun = True
@@ -135,6 +138,7 @@ def _sync(data_dir: Path) -> int | str:
 
 
 def _staleness(source: Source, needed_zxid: int, sync_failure: str | None) -> str | None:
+    """Return why the source may lack committed txns, or None if it has synced and its log reaches `needed_zxid`."""
     info = source.info
     if info.end.zxid >= needed_zxid:
         zxid = info.committed_zxid  # A deposed leader goes on logging, so the end of its log would look fresh.
@@ -160,7 +164,7 @@ def warn_of_uncommitted(info: SourceInfo, zxid: int) -> None:
     """Add a warning to the source's report unless all up to `zxid` is known to be committed."""
     if not info.is_committed and info.committed_zxid < zxid <= info.end.zxid:
         advice = "Choose an earlier point with --at, or back up HOST:PORT, which gives only committed txns"
-        if info.is_member:
+        if info.is_member:  # This is set only for the files of an Apache server.
             advice = "Apache logs no commits; if this member crashed or was cut off, compare the log of another"
         info.report.warn(
             f"what comes after {info.committed_zxid:#x} is not known to be committed: this member"

@@ -22,6 +22,7 @@ def describe(error: BaseException) -> str:
     if isinstance(error, UnicodeError):
         return "this is not a valid host name"
     if isinstance(error, OSError) and error.errno is not None:
+        # A negative number comes from a failed name lookup, and is no errno that `os.strerror` knows.
         return os.strerror(error.errno) if error.errno > 0 else str(error.strerror)
     return str(error) or "the server closed the connection"
 

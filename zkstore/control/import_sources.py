@@ -42,7 +42,7 @@ def detect(path: Path) -> tuple[ImportKind, Path, Path | None]:
             where=path,
             advice="Name the dataDir of an Apache ZooKeeper server, its zoo.cfg, or a tree in JSON lines",
         )
-    if not path.is_file():  # A pipe can be read only once.
+    if not path.is_file():  # A pipe can be read only once, so take it for JSON lines without looking into it.
         return ImportKind.DIRECTORY if path.is_dir() else ImportKind.LINES, path, None
 
     try:

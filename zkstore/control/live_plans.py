@@ -1,4 +1,8 @@
-"""Plans the writes of `zkstore undo` and `zkstore restore` against what a live server has now."""
+"""Plans the writes of `zkstore undo` and `zkstore restore` against what a live server has now.
+
+`wanted` maps paths to the records that they should get. In a `RecordChange`, `now` is the server's record and `then`
+the wanted one, with None for a znode that does not exist. An interim ACL has a temporary entry that lets a run write.
+"""
 
 from __future__ import annotations
 
@@ -150,6 +154,7 @@ async def for_restore(
     parent = paths.parent_of(target.encode()).decode()
     if await _is_missing(client, parent):
         raise NoNodeError(f"{parent}, below which {target} is to be created")
+    # Without --overwrite, an existing target is accepted only if an interrupted run of this restore has left it.
     is_guarded = not overwrites and await _would_overwrite(client, target)
     try:
         plan = await _plan(client, target, wanted, progress)
@@ -197,6 +202,7 @@ def _resumes_restore(plan: Plan) -> bool:
 
 
 def _is_unmodified_copy(path: bytes, now: bytes, then: bytes | None) -> bool:
+    """Return whether the live znode looks as if a restore had made it, and nobody had set its data since."""
     if then is None or not planner.is_partly_restored(now, then):
         return False
     if path == paths.ROOT:  # The root always exists, so a restore changes it and does not create it.

@@ -35,7 +35,7 @@ class Collector:
         alone: dict[str, Row] = {}
         for name, port in list(ports.items()):
             reports = self._ask(port, minute_ms)
-            if any("name" in report for report in reports):
+            if any("name" in report for report in reports):  # Only the reports of an ensemble's members have names.
                 return {report.get("name", name): report for report in reports}
             alone[name] = reports[0]
             if "trouble" in reports[0]:

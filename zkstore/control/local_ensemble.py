@@ -191,6 +191,7 @@ def _config_path(directory: Path, number: int) -> Path:
 
 
 def _escaped(path: Path) -> str:
+    """Double the backslashes, because a zoo.cfg uses them for escapes."""
     return str(path).replace("\\", "\\\\")
 
 
@@ -270,6 +271,7 @@ class LocalEnsemble:
         self._processes: dict[int, trio.Process] = {}
         self._serving: set[int] = set()
         self._is_stopping = False
+        # Unless a log level is given, the servers' routine lines are left out until all serve, or one ends.
         self._is_brief = "log_level" not in flags and f"{PREFIX}LOG_LEVEL" not in os.environ
 
     def _share_secret(self, directory: Path) -> None:
@@ -337,6 +339,7 @@ class LocalEnsemble:
             level = logging.ERROR if code else logging.WARNING
             how = f"with exit code {code}" if code >= 0 else f"by {signal.Signals(-code).name}"
             again = f"`zkstore serve {shlex.join(arguments)}` starts it again"
+            # Secrets from flags were passed in variables, so the command to paste lacks them.
             if hidden := [name for name, value in self._environ.items() if os.environ.get(name) != value]:
                 again += f", once you have set {' and '.join(hidden)} to what you gave as a flag"
             logger.log(level, "server %d has ended %s; %s", number, how, again)

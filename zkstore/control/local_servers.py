@@ -18,7 +18,11 @@ _WILDCARDS: Final = ("0.0.0.0", "::")
 
 
 class RunningServer(NamedTuple):
-    """A server found on this machine. `listeners` holds (host, port) pairs; `link` is "" without an HTTP port."""
+    """A server found on this machine. `listeners` holds (host, port) pairs.
+
+    `token` is the owner's token from its data directory, which grants super's rights. `link` is the web UI's URL with
+    that token, or "" without an HTTP port.
+    """
 
     data_dir: Path
     listeners: frozenset[tuple[str, int]]
@@ -67,6 +71,7 @@ def _servers_of(process: Path, listening: Mapping[str, tuple[str, int]]) -> Iter
     files = local_sockets.open_files(process)
     listeners = frozenset(listening[name] for name in files & listening.keys())
     for data_dir in (Path(name).parent for name in files if listeners and name.endswith("/lock")):
+        # /proc/PID/root leads to the process's files even if it has other mounts, as in a container.
         seen_from_here = process / "root" / data_dir.relative_to(data_dir.anchor)
         token = link = addresses = ""
         with suppress(OSError):

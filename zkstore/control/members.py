@@ -13,7 +13,10 @@ from zkstore.errors import ConfigError
 
 
 class Member(NamedTuple):
-    """One server, with the numbers of its connected and its movable sessions. Both are 0 if it has `trouble`."""
+    """One server, with the numbers of its connected and its movable sessions. Both are 0 if it has `trouble`.
+
+    A session is movable if `zkstore rebalance` may close its connection. `trouble` says why there are no numbers.
+    """
 
     name: str
     server_id: int
@@ -53,6 +56,7 @@ class Ensemble:
 
     def survey(self) -> dict[int, Member]:
         """Return the members as they are now, by id. Raises AdminError."""
+        # The admin command `share` counts each server's clients. Only the rows of an ensemble's members have names.
         rows = [row for row in self.run("share").get("servers", ()) if "name" in row]
         if not rows:
             raise AdminError("it runs standalone, or is not a member")
@@ -103,6 +107,7 @@ def find_next_leader(client: AdminClient, wanted: str, names: Sequence[str]) -> 
     if "," in wanted or not wanted:
         raise ConfigError("name one server to lead, and then the others")
     port = client.find([wanted])[wanted]
+    # Only a client address is given, and it is not that of a local server, whose port would have a token.
     if not names and "://" not in wanted and not isinstance(port, str) and not port.token:
         with suppress(AdminError):  # Try a local member first, because the server's HTTP port may be closed.
             ensemble = Ensemble(client, ports_of_one(client, ()))

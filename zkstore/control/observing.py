@@ -100,6 +100,7 @@ def _has_zkstore_txns(place: directory.DataDirectory, log_directory: Path | None
             record = None if info.checkpoint is None else source.view(info.checkpoint.zxid).get(CONFIG)
         # zkstore's first leader writes the membership in a txn. Apache does that only in a reconfig, and then the
         # membership's version is that txn's zxid, not the start of an epoch.
+        # The data ends with the version in hex. Eight zeros are a counter of 0, which is the start of an epoch.
         is_first_version = record is not None and (data_of(record) or b"").endswith(b"00000000")
         return record is not None and is_first_version and counter_of(stat_of(record).mzxid) > 0
     return False
@@ -164,7 +165,10 @@ def _copied_settings(given: list[RawSetting], members: Sequence[ServerLine]) -> 
 
 
 def _settings_in_scripts(path: Path, in_file: list[RawSetting]) -> list[RawSetting]:
-    """Return the protections and jute.maxbuffer from the scripts beside a voter's file. Raises ConfigError."""
+    """Return the security settings and jute.maxbuffer that the scripts beside a voter's file pass as Java options.
+
+    The file overrides the options in `below_file`, but not those in `above_file`. Raises ConfigError.
+    """
     own_options = image_variables.names(image_variables.Kind.JAVA_OPTIONS)  # The observer reads these itself.
     environ = {name: value for name, value in os.environ.items() if name not in own_options}
     java = java_options.read(environ, [path.parent], is_kafka=False)

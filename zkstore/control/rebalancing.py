@@ -1,4 +1,8 @@
-"""Evens out the clients' connections over an ensemble's servers, by giving each server its share."""
+"""Evens out the clients' connections over an ensemble's servers, by giving each server its share.
+
+A share is the number of clients that a server should have. For some seconds, a server that has reached its share turns
+further clients away, so that they try another server. See `server.rebalancing`.
+"""
 
 from __future__ import annotations
 
@@ -134,14 +138,17 @@ def _move_clients(ensemble: Ensemble, rows: Sequence[Row]) -> None:
         if sum(row.after for row in rows) < total:
             return  # The missing clients may still return, and another round would close connections for nothing.
         if sum(max(0, row.after - share) for row, share in wanted) >= surplus:
-            return
+            return  # This round has made no progress.
         surplus = _surplus(rows)
 
 
 def _order(
     ensemble: Ensemble, row: Row, share: int, close_max: int = 0, *, counts_resumed: bool = True
 ) -> dict[str, Any]:
-    """Give a server its share. Its reply counts the sessions that were resumed there under its previous share."""
+    """Give a server its share, and let it close up to `close_max` connections above that. Return its reply.
+
+    The reply counts the sessions that were resumed there under its previous share. `counts_resumed` adds them to `row`.
+    """
     fields = ensemble.run("rebalance", {"server_id": row.server_id, "share": share, "close_max": close_max})
     if counts_resumed:
         row.resumed = None if row.resumed is None or "resumed" not in fields else row.resumed + fields["resumed"]

@@ -51,6 +51,7 @@ class RemoteView:
             number: SessionRecord(timeout_ms, password or secrets.token_bytes(PASSWORD_BYTES))
             for number, (timeout_ms, password) in (first.sessions or {}).items()
         }
+        # The server's digest covers only the znodes. Add the sessions, with the passwords that the backup gets.
         digest = sum(session_digest(number, session) for number, session in self.sessions.items())
         self.digest = (first.digest + digest) & DIGEST_MASK
 
@@ -197,6 +198,7 @@ async def _write(
                 raise errors.MovedOnError(str(error), where=job.servers, advice=backup_writer.PURGE_ADVICE) from error
             raise
 
+        # `complete` closes the output. Only then may the server be told that it has a backup.
         await trio.to_thread.run_sync(complete)
         try:
             if job.at is None and not report.findings:
@@ -228,7 +230,7 @@ async def _facts(client: Client, job: RemoteBackup) -> HistoryFacts:
             raise errors.StorageError(str(error), where=where, advice=_RESCUE_ADVICE) from error
         query = Query(connect_string.parse(where).addresses[0], Access(job.tls, timeout_s=10))
         await query.ask_words("srvr")
-        if query.server.mode and not query.server.release:
+        if query.server.mode and not query.server.release:  # It has answered, but names no release of zkstore.
             raise errors.StorageError("this is not a zkstore server", where=where, advice=_APACHE_ADVICE) from error
         if ("digest", "super") in await client.who_am_i():  # The digest scheme accepts any password.
             raise errors.StorageError(WRONG_PASSWORD, where=where) from error

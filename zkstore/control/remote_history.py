@@ -24,7 +24,10 @@ from zkstore.storage.segment_chain import SegmentEnd
 
 
 class _Tree:
-    """The server's tree at one zxid. It keeps the last slice, because paths are asked for in order."""
+    """The server's tree at one zxid. The server sends it in slices, which are runs of znodes sorted by path.
+
+    This keeps the last slice, from `_start` to `_last`, because paths are asked for in order.
+    """
 
     def __init__(self, client: Client, zxid: int) -> None:
         self._client = client
@@ -44,7 +47,7 @@ class _Tree:
         if (record := self.get(below)) is not None:
             yield [(below, record)]
         prefix = below.removesuffix(b"/") + b"/"
-        start = prefix + b"\0"
+        start = prefix + b"\0"  # Appending a zero byte gives the next possible key.
         while True:
             self._fetch(start)
             rows = [(path, found) for path, found in self._rows.items() if path >= start and path.startswith(prefix)]
@@ -57,7 +60,8 @@ class _Tree:
     def _fetch(self, start: bytes) -> None:
         """Make sure that the slice has the first znode from `start` on, if there is one."""
         if self._start is None or start < self._start or (self._last is not None and start > self._last):
-            # No path has the byte 0xFF, so none lies between `after` and `start`.
+            # The server sends the paths after a key, so make a key just before `start`: b"/a\xff" for b"/b", and b"/a"
+            # for b"/a\0". No path has the byte 0xFF, so none lies between the two.
             after = start[:-1] + (bytes((start[-1] - 1, 0xFF)) if start[-1] else b"")
             piece = trio.from_thread.run(first_slice, self._client.history.slices(self.zxid, after=after))
             self._rows = dict(piece.rows)

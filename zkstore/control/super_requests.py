@@ -73,7 +73,10 @@ async def _make_parent(client: Client, path: str) -> None:
 
 
 async def _request_forgetting(client: Client, name: str, wanted: ForgetTarget, who: str) -> None:
-    """Write the request, in one transaction with the random scratch data that belongs to it."""
+    """Write the request, and create and delete a scratch znode with random data in the same transaction.
+
+    The servers erase that data too, so that the log's checksums cannot confirm a guess of the forgotten data.
+    """
     path = forget_requests.path_of(name).decode()
     scratch = forget_requests.scratch_of(name).decode()
     try:
@@ -113,6 +116,7 @@ async def _request_downgrade(client: Client, who: str, wait_s: float) -> tuple[s
             "the leader already runs release 0.1.0, or Apache ZooKeeper; continue with the other servers"
         ) from None
 
+    # The leader writes the obstacles into the request. None means that it has not yet, and () that there are none.
     hindrances: tuple[str, ...] | None = None
     with trio.move_on_after(wait_s):
         while hindrances != ():

@@ -82,7 +82,7 @@ class Supervisor:
 
     def forward_signal(self, number: int, *, already_delivered: bool) -> None:
         """Forward a signal to the command. If it already has the signal, the supervisor only records the fact."""
-        _send(self._socket, "signal", 0 if already_delivered else number)
+        _send(self._socket, "signal", 0 if already_delivered else number)  # Signal 0 delivers nothing.
 
     def wait(self) -> CommandOutcome | None:
         """Wait for the command to exit. If the supervisor dies, kill the command and return None."""
@@ -121,6 +121,7 @@ class _SupervisorLoop:
         self._deadline_s = math.inf
         self._grace_s = 0.0
         self._was_signalled = False
+        # SIGCHLD wakes `select` through this pipe. Python writes there only for a signal that has a handler.
         self._wakeup, sink = os.pipe()
         os.set_blocking(sink, False)
         signal.set_wakeup_fd(sink, warn_on_full_buffer=False)
@@ -167,7 +168,7 @@ class _SupervisorLoop:
         # After a normal exit, leave the children alone: the command may have started a daemon on purpose.
         if was_ended or self._was_signalled or process.returncode < 0:
             self._terminate_all(process)
-        status = process.returncode
+        status = process.returncode  # -N if signal N has ended it
         return CommandOutcome(SIGNAL_STATUS_BASE - status if status < 0 else status, was_ended)
 
     def _terminate_all(self, process: subprocess.Popen[bytes]) -> None:
@@ -181,6 +182,7 @@ class _SupervisorLoop:
         send(signal.SIGCONT)
         while True:
             left_s = min(cleanup_deadline_s, self._deadline_s + self._grace_s) - system.clock_s()
+            # Until the time is up, signal 0 only tests whether a process is left.
             if not send(0 if left_s > 0 else signal.SIGKILL):
                 return
             self._poll(min(left_s, _POLL_INTERVAL_S) if left_s > 0 else _POLL_INTERVAL_S)
@@ -211,6 +213,7 @@ class _SupervisorLoop:
             if system.clock_s() < self._deadline_s:  # A deadline that has passed is final: termination has begun.
                 self._deadline_s = argument
         elif self._process is not None and self._process.returncode is None:
+            # SIGUSR1 and SIGUSR2 do not ask the command to end, so they are no reason to end its children later.
             self._was_signalled |= argument not in (signal.SIGUSR1, signal.SIGUSR2)
             with suppress(PermissionError):
                 os.kill(self._process.pid, argument)

@@ -19,7 +19,7 @@ from typing import Final
 from zkstore.provisioning.changes import Changes
 
 NAME: Final = "key-changes"
-"""The install.sh of 0.6.0 checks a file of this name, so a copy from that release is refused too."""
+"""The log's file name. The install.sh of 0.6.0 checks this name too, so its outdated folders are also refused."""
 
 
 def record_edits(files: Changes, folders: Sequence[str]) -> None:

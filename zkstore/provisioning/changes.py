@@ -55,6 +55,7 @@ class Changes:
         root = self.path / folder
         names = {str(file.relative_to(root)) for file in root.rglob("*") if file.is_file()}
         names |= {name.removeprefix(f"{folder}/") for name in self.pending if name.startswith(f"{folder}/")}
+        # Leave out the files whose deletion is pending.
         kept = (name for name in names if self.pending.get(f"{folder}/{name}", b"") is not None)
         return sorted(name for name in kept if "/." not in f"/{name}" and not name.endswith("~"))
 

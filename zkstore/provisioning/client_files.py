@@ -41,12 +41,14 @@ def with_servers(text: str, former: str, servers: str) -> str:
 
     A chroot is kept. If the user has entered other servers, the text is unchanged.
     """
+    # Matches the whole string after its opening quote, as in "zk1:2281" or "zk1:2281/app".
     return re.sub(f'"{re.escape(former)}(?=["/])', f'"{servers}', text)
 
 
 def with_login(text: str, login: str) -> str:
     """Return super's profile with a new login."""
-    user = re.escape(":".join(login.split(":")[:2]))
+    user = re.escape(":".join(login.split(":")[:2]))  # "digest:super"
+    # Matches the quoted "digest:super:PASSWORD", with any escapes. The lambda keeps `sub` from expanding backslashes.
     return re.sub(rf'"{user}:(?:[^"\\\n]|\\.)*"', lambda _: json.dumps(login, ensure_ascii=False), text)
 
 
@@ -82,4 +84,4 @@ def prometheus_targets(hosts: Iterable[str]) -> str:
 
 def _escaped(value: str) -> str:
     """Escape a property's value, because Java reads such files as Latin-1."""
-    return json.dumps(value)[1:-1]
+    return json.dumps(value)[1:-1]  # JSON has the same \uXXXX escapes. The slice drops its quotes.

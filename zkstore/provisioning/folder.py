@@ -93,6 +93,7 @@ class Folder:
         change_log.record_edits(files, list(map(server_folder, self.former.servers)))
         holders = [*map(server_folder, self.former.servers), *map(client_folder, self.former.clients)]
         self._keys = keys.Keys(files, lifetime, holders if new is None else ())
+        # Release 0.5.0 did not record the checksums by which the operator's edits of its units are recognised.
         self.inventory.templates = self.inventory.templates or dict(CHECKSUMS_OF_0_5)
         self._servers = ServerFolders(files, self._keys, self.inventory, self.former)
         if new is not None:
@@ -125,9 +126,10 @@ class Folder:
         """Add a new client. This also adds a client again whose folder is gone, or whose certificate is revoked."""
         self.inventory.add_client(name, place)
         folder = client_folder(name)
+        # A folder with a revoked certificate is used again. A missing or damaged certificate raises ValueError.
         with suppress(ValueError):
             if self._keys.is_revoked(self._files.read(f"{folder}/client.pem") or b""):
-                if name not in self.former.clients or place:  # Its settings have not been kept up to date.
+                if name not in self.former.clients or place:  # Its settings are outdated, so `save` writes new ones.
                     for file in client_files.templates("", Path(), None):
                         self._files.put(f"{folder}/{file}", None)
                 elif name != SUPER:

@@ -21,7 +21,7 @@ PODS: Final = ("zkstore-1", "zkstore-2", "zkstore-3")
 _SERVICE: Final = "zkstore"
 _HEADLESS_SERVICE: Final = "zkstore-headless"
 
-_LABEL: Final = r"(?!-)[a-z0-9-]{1,63}(?<!-)"
+_LABEL: Final = r"(?!-)[a-z0-9-]{1,63}(?<!-)"  # one part of a DNS name, such as zk-1, with no hyphen at either end
 _HOST_CHARACTERS_MAX: Final = 240  # A host's name becomes part of a folder's name.
 _SERVER_ID_MAX: Final = 254  # A session id has one byte for the server id.
 
@@ -145,7 +145,9 @@ class Inventory:
         """Refuse to add or remove so many pods that no majority has the data. Kubernetes changes all pods at once."""
         fewer, more = sorted((len(self.servers), len(former.servers)))
         is_shrinking = len(self.servers) < len(former.servers)
-        changes_max = fewer - 2 if is_shrinking else fewer  # One of the remaining pods is down while they restart.
+        # New pods must not outnumber the old ones. Pods that remain must outnumber the removed ones, even while one of
+        # the remaining pods restarts.
+        changes_max = fewer - 2 if is_shrinking else fewer
         if self.namespace and more - fewer > max(changes_max, 0):
             raise ConfigError(
                 f"from {len(former.servers)} pods to {len(self.servers)}, the ensemble would lose its majority;"
@@ -202,7 +204,7 @@ def parse_host(text: str) -> str:
     labels = name.split(".")
     if "@" in name or "/" in name:
         advice = "give the host alone, without a user, a scheme or a path"
-    elif re.fullmatch(r"(\[.*\]|[\w.-]+)(:\d+){1,2}(;.*)?", name):
+    elif re.fullmatch(r"(\[.*\]|[\w.-]+)(:\d+){1,2}(;.*)?", name):  # such as zk1:2181 or [::1]:2888:3888;2181
         advice = f"leave out the port: every server uses {TLS_PORT} for clients"
     elif ":" in name or labels[-1].isdecimal():
         advice = "give the name or the IP address by which other machines reach it"

@@ -108,6 +108,7 @@ class Keys:
         files = self._files
         files.put_if_missing(name, self.authority.certificate + (files.read(FORMER_AUTHORITY) or b""))
         if FORMER_AUTHORITY in files.pending:  # This run recovers the folder, or drops the former authority.
+            # If this run deletes the former authority, its certificate is only on the disk now.
             dropped = b"" if files.read(FORMER_AUTHORITY) else (files.path / FORMER_AUTHORITY).read_bytes()
             with files.parsing(name):
                 trusted = files.read(name) or b""

@@ -26,8 +26,10 @@ def recover(files: Changes) -> Inventory:
     first = folders[0]
 
     servers = _servers(files, folders)
+    # Finds the program in a line such as "ExecStart=/opt/zkstore/bin/zkstore serve ...".
     started = re.search(r"^ExecStart=(\S+/zkstore) ", files.text(f"{first}/zkstore.service", ""), re.MULTILINE)
     inventory = Inventory(servers, max(servers.values()), program=started[1] if started else PROGRAM)
+    # An alias is a name that all certificates have, and that the hosts alone do not explain.
     shared_names = _names_in_all_certificates(files, folders)
     inventory.aliases = sorted(shared_names.difference(inventory.certificate_names(list(servers))))
 

@@ -23,6 +23,7 @@ QUORUM_LIST: Final = "quorum-crl.pem"
 LISTS: Final = (CLIENT_LIST, QUORUM_LIST)
 """The revocation lists for clients and for other servers. They are equal, but `install.sh` changes the second later."""
 EMPTY_LIST: Final = ".empty-crl.pem"
+"""The list with which `install.sh` begins on a host that has no `QUORUM_LIST` yet."""
 CHECKSUMS_OF_0_5: Final = {
     INSTALLER: "1002b1e3ba6ed5f3",
     "zkstore-backup": "0f18b3a4a96dca43",
@@ -33,6 +34,7 @@ CHECKSUMS_OF_0_5: Final = {
 """The checksums of the units and scripts of release 0.5.0, which did not record them in the inventory."""
 _UNITS: Final = ("zkstore-backup", "zkstore.service", "zkstore-backup.service", "zkstore-backup.timer")
 _SERVER_LINE: Final = r"(?mi)^(?P<key>[ \t]*server\.(?P<id>\d+)[ \t=:]+[\"']?)(?P<host>\[.*?\]|[^:\s]+)"
+"""Matches a server line up to its host, such as `server.1=zk1` or `server.2 = "[::1]`. `key` is all before the host."""
 
 _ZOO_CFG: Final = """\
 # Add your own settings. `zkstore init` changes only the server lines, founders, removedServers and super's digest.
@@ -117,6 +119,7 @@ def deployer(hosts: Sequence[str], late: Sequence[str]) -> str:
 
 def order_in(script: str) -> tuple[list[str], list[str]]:
     """Return the `hosts` and `late` arguments from which `deployer` made this script."""
+    # The script has them as all='zk1 zk2 zk3' and late='zk3'.
     found = re.search(r"^all='(.*)'\s+late='(.*)'", script, re.MULTILINE)
     return ([], []) if found is None else (found[1].split(), found[2].split())
 

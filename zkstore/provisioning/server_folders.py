@@ -27,7 +27,9 @@ _FORMER_LIST: Final = ".former-crl.pem"
 A host needs them to join those servers. deploy.sh deletes both files.
 """
 _FOUNDERS: Final = "zkstore.founders"
+"""The setting that says which servers may found a new, empty ensemble."""
 _REMOVED: Final = "zkstore.removedServers"
+"""The setting that confirms a removal. It is needed to remove half of the voters."""
 _DIGEST: Final = "DigestAuthenticationProvider.superDigest"
 
 
@@ -142,6 +144,7 @@ class ServerFolders:
             files.put(name, re.sub(rf"(?m)^{re.escape(_REMOVED)}=.*\n", "", files.text(name)))
 
     def _keep_former_keys(self, folder: str) -> None:
+        """Keep the revocation list and the secret that this run replaces, because running servers still use them."""
         files = self._files
         if self._keys.has_revoked and (lists := files.read(f"{folder}/{QUORUM_LIST}")):
             files.put_if_missing(f"{folder}/{_FORMER_LIST}", lists)
@@ -150,7 +153,8 @@ class ServerFolders:
             with suppress(DirectoryUnusableError):  # Rotating the secret must also work if the old one is damaged.
                 kept = files.text(name, "").split()
                 oldest, *later = [*kept, *self._keys.secrets_in(f"{folder}/secret")]
-                files.put(name, "\n".join([oldest, *later[-2:], ""]))  # A handshake has room for four secrets.
+                # A handshake has room for four secrets: the new one, the oldest, and the two latest before the new one.
+                files.put(name, "\n".join([oldest, *later[-2:], ""]))
 
     def _refresh(self, folder: str, name: str, text: str) -> None:
         """Replace a unit or a script with this release's `text`, unless the operator has edited it.
@@ -220,7 +224,7 @@ class ServerFolders:
         is_removing = not ids.issuperset(self._former.servers.values())
         if is_removing and not inventory.namespace:
             # Earlier runs may not have been deployed either, so the hosts may have any earlier membership.
-            # The setting is therefore needed if, up to any removed id, half of the ids are gone.
+            # Ids are given in order, so the setting is needed if, for a removed id N, half of 1 to N are gone.
             removed = [number for number in range(1, inventory.last_id + 1) if number not in ids]
             if any(2 * count >= number for count, number in enumerate(removed, 1)):
                 text = _replaced(text, _REMOVED, ",".join(map(str, removed)))
@@ -299,6 +303,7 @@ class ServerFolders:
 
 
 def _replaced(zoo_cfg: str, key: str, value: str) -> str:
+    """Return the zoo.cfg with `key=value` in place of each line for that key, or appended if there is none."""
     text, count = re.subn(rf"(?mi)^[ \t]*{re.escape(key)}\b.*", f"{key}={value}", zoo_cfg)
     return text if count else _with(text, key, value)
 

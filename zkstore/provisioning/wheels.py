@@ -35,6 +35,7 @@ HOW_TO_BUILD: Final = (
 )
 _PACKAGE: Final = Path(__file__).parents[1]
 _TEMPLATES: Final = "zkstore/provisioning/files/"
+# The files in a .dist-info folder that pip or uv writes when it installs a wheel. They are not copied.
 _OF_THE_INSTALLER: Final = ("RECORD", "INSTALLER", "REQUESTED", "direct_url.json", "uv_cache.json", "uv_build.json")
 
 
@@ -63,6 +64,7 @@ def read(folder: Path) -> Wheels:
                     raise ValueError
         except (ValueError, EOFError, zipfile.BadZipFile, zlib.error):
             raise ConfigError(f"{folder / name} is damaged, or no wheel. {HOW_TO_BUILD}") from None
+        # Takes "trio" from "Requires-Dist: trio>=0.30", and skips requirements with a condition after a semicolon.
         needed.update(map(_normal, re.findall(r"^Requires-Dist: *([\w.-]+)[^;\n]*$", text, re.MULTILINE)))
 
     versions = sorted({str(each.version) for each in _own(wheels)})
@@ -103,6 +105,7 @@ def unpacker() -> dict[str, bytes]:
 def describe(wheels: Wheels) -> str:
     """Return the release, the hosts that it fits, and whether it is the fast build."""
     tags = {tag for name in wheels for tag in Wheel.named(name).tags}
+    # The ABI cp312 gives 3.12, and the platform manylinux_2_17_x86_64 gives x86_64.
     pythons = sorted({f"3.{each.abi[3:]}" for each in tags if each.abi.startswith("cp3")})
     platforms = " ".join(each.platform for each in tags)
     machines = sorted(set(re.findall(r"linux\d*(?:_\d+)*_(\w+)", platforms)))
@@ -115,7 +118,7 @@ def describe(wheels: Wheels) -> str:
 
 
 def templates(wheels: Wheels) -> dict[str, str]:
-    """Return the units and scripts in zkstore's wheel. A backup script may use flags that only its own release has."""
+    """Return the units and scripts in zkstore's wheel. Another release's may use flags that this wheel lacks."""
     with zipfile.ZipFile(io.BytesIO(wheels[_own(wheels)[0].file_name])) as archive:
         names = [name for name in archive.namelist() if name.startswith(_TEMPLATES) and not name.endswith("/")]
         return {name.removeprefix(_TEMPLATES): archive.read(name).decode() for name in names}
@@ -136,6 +139,7 @@ def _libraries(own: metadata.Distribution) -> Iterator[metadata.Distribution]:
     seen = set()
     while waiting:
         requirement, _, condition = waiting.pop().partition(";")
+        # The name ends where the version or the extras begin, as in "trio>=0.30".
         name = _normal(re.split(r"[^\w.-]", requirement)[0])
         if name in seen or re.search(r"\bextra\b", condition):
             continue
@@ -151,6 +155,7 @@ def _libraries(own: metadata.Distribution) -> Iterator[metadata.Distribution]:
 
 
 def _pack_library(library: metadata.Distribution) -> tuple[str, bytes]:
+    # A line such as "Tag: py3-none-any" has the Python, the ABI and the platform.
     tags = re.findall(r"^Tag: *([\w.]+)-([\w.]+)-([\w.]+)", library.read_text("WHEEL") or "", re.MULTILINE)
     listed = [row[0] for row in csv.reader((library.read_text("RECORD") or "").splitlines()) if row]
     if not tags or not listed or library.read_text("INSTALLER") in ("conda", "conda\n", "rpm\n"):
@@ -207,7 +212,7 @@ def _pack(file_name: str, files: Mapping[str, bytes]) -> tuple[str, bytes]:
         for name, content in sorted(files.items()):
             digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).decode().rstrip("=")
             rows.writerow((name, f"sha256={digest}", len(content)))
-            archive.writestr(zipfile.ZipInfo(name), content, zipfile.ZIP_DEFLATED, 1)
+            archive.writestr(zipfile.ZipInfo(name), content, zipfile.ZIP_DEFLATED, compresslevel=1)
         rows.writerow((record_name, "", ""))
         archive.writestr(zipfile.ZipInfo(record_name), record.getvalue())
     return file_name, packed.getvalue()

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
 
-from zkstore.model.acl import Acl
+from zkstore.model.acl import ADMIN, CREATE, DELETE, READ, WRITE, Acl
 from zkstore.model.escaping import escape_line
 from zkstore.model.identity_names import shown_id
 
+_PERM_BY_LETTER: Final = {"c": CREATE, "d": DELETE, "r": READ, "w": WRITE, "a": ADMIN}
+
 
 def shown_acl(acl: Iterable[tuple[int, str, str]]) -> tuple[Acl, ...]:
-    """Return an ACL without bare passwords. It is for people to read, and must not be stored."""
+    """Return an ACL without bare passwords. It is for people to read, and must not be stored.
+
+    A digest credential without a colon puts the bare password into the id, in place of the user's name.
+    """
     return tuple(Acl(perms, scheme, shown_id(scheme, acl_id)) for perms, scheme, acl_id in acl)
 
 
@@ -31,4 +37,4 @@ def exact_acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
 
 def perm_letters(perms: int) -> str:
     """Format permissions as letters, in zkCli.sh's order."""
-    return "".join(letter for letter, bit in zip("cdrwa", (4, 8, 1, 2, 16), strict=True) if perms & bit)
+    return "".join(letter for letter, perm in _PERM_BY_LETTER.items() if perms & perm)

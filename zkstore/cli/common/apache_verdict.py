@@ -34,7 +34,7 @@ def source_words(path: Path, options: argparse.Namespace) -> str:
 
 
 def startup_text(source: Source, options: argparse.Namespace) -> str:
-    """Say whether Apache starts, with a cure for each numbered finding. Return "" unless it is Apache's directory."""
+    """Say whether Apache starts on its directory, with a cure for each finding. Return "" for other sources."""
     if not isinstance(source, ApacheSource) or source.homes is None:
         return ""
     if (startup := source.startup) is None:
@@ -90,7 +90,7 @@ def startup_fields(source: Source, options: argparse.Namespace) -> dict[str, Any
 
 def _verdict(startup: Startup) -> str:
     releases = dict.fromkeys(problem.releases for problem in startup.refusals)
-    if "" in releases:
+    if "" in releases:  # A problem that names no releases stops all of them.
         return "Apache ZooKeeper does not start on these files."
     base = "an empty tree" if startup.snapshot is None else startup.snapshot.name
     reached = f"would load {base}, and reach zxid {startup.zxid:#x}"

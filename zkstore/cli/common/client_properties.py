@@ -23,6 +23,7 @@ from zkstore.server.config.value_parsers import ciphers, tls_version, tls_versio
 from zkstore.settings.plain import Adjusted
 
 _COMMENT: Final = re.compile(r"\s+(?:[#!]|//).*")
+"""Matches what a user meant as a comment after a value, such as ` # on` or ` // on`."""
 _MENTIONS_TLS: Final = re.compile("ssl|tls|secure")
 _KAFKA_ALIASES: Final = {
     "ssl.client.enable": "client.secure",
@@ -133,7 +134,10 @@ class _PropertyTable:
         return f"{place}: {line.key}"
 
     def value(self, name: str, parse: Callable[[str], Any]) -> Any:
-        """Return a setting's parsed value, or None if it is absent."""
+        """Return a setting's parsed value, or None if it is absent.
+
+        If `parse` raises ValueError, its message completes a sentence that begins with "give".
+        """
         if name not in self._lines:
             return None
         text = self._lines[name].value

@@ -60,13 +60,13 @@ def open_for_copy(
         else:
             source = reopen()
         zxid = source.resolve_or_newest(options.at)
-        # A time after the last txn means the end of the log only if no later txn is missing.
+        # A time after the last txn asks for the newest tree too, so it also matters whether later txns are missing.
         wants_end = options.at is None or (time_parsing.zxid_of(options.at) is None and zxid >= source.info.end.zxid)
         if wants_end and is_running_member(source.info):
             source, zxid = after_sync(source.info.path, reopen, options.at)
 
         report.include(source.report)
-        _set_terms(source.info, options, wants_end=wants_end)
+        _set_accepted_and_advice(source.info, options, wants_end=wants_end)
         if must_be_current:
             if why := why_not_live(source.info):
                 source.report.add(Kind.STALE, why)
@@ -84,12 +84,12 @@ def stale_text(report: Report) -> str | None:
     return next((finding.message for finding in report.findings if finding.kind is not Kind.PLACEHOLDER), None)
 
 
-def _set_terms(info: SourceInfo, options: argparse.Namespace, *, wants_end: bool) -> None:
+def _set_accepted_and_advice(info: SourceInfo, options: argparse.Namespace, *, wants_end: bool) -> None:
     """Set the kinds of findings that the source's report accepts, and its advice for the other kinds."""
     report = info.report
     if options.allow_stale:
         report.accepted |= {Kind.MISSING, Kind.STALE, Kind.UNVERIFIED, Kind.REDUNDANT}
-    elif not wants_end:  # An earlier tree is proved by the log up to it.
+    elif not wants_end:  # An earlier tree needs the log only up to its own zxid.
         report.accepted |= {Kind.MISSING, Kind.REDUNDANT}
     elif info.clean is not None and info.log_path is None and not getattr(options, "history", False):
         report.accepted.add(Kind.REDUNDANT)  # The checkpoint of a clean shutdown needs no --log-directory.
@@ -97,9 +97,9 @@ def _set_terms(info: SourceInfo, options: argparse.Namespace, *, wants_end: bool
         report.advice = STALE_ADVICE
         return
     report.advice = "`zkstore verify` lists the damage, and says what to do"
-    if info.holder:
+    if info.holder:  # A server has locked the directory.
         report.advice = "Keep the server running, let `zkstore scrub` repair its files, and try again"
     if report.failures:
         report.advice += f". --allow-stale takes what can be read, up to {info.end.zxid:#x}"
-    if info.kind == "data directory" and info.log_path is None:
+    if info.kind == "data directory" and info.log_path is None:  # The txn log was not found.
         report.advice = f"To get the newest tree that can be seen without it, name its moment: --at {info.end.zxid:#x}"

@@ -29,7 +29,7 @@ JAVA_OPTIONS: Final = ("CLIENT_JVMFLAGS", "JVMFLAGS")
 """The environment variables from which zkCli.sh takes JVM options, including its login and key stores."""
 
 _FORM: Final = "SCHEME:CREDENTIAL, as digest:user:password is"
-_LINE: Final = re.compile(r"([\w.+-]+):(.*)", re.DOTALL)
+_LINE: Final = re.compile(r"([\w.+-]+):(.*)", re.DOTALL)  # "digest:bob:secret" gives "digest" and "bob:secret".
 _BYTES_MAX: Final = 1 << 20
 
 
@@ -163,5 +163,5 @@ def _read(lines: Sequence[str], name: str) -> list[tuple[str, bytes]]:
 
 def warn_if_readable_by_others(status: os.stat_result, name: str) -> None:
     """Warn if other users may read a file that holds a password."""
-    if stat.S_ISREG(status.st_mode) and status.st_mode & 0o044:
+    if stat.S_ISREG(status.st_mode) and status.st_mode & (stat.S_IRGRP | stat.S_IROTH):
         terminal.print_error(f"warning: {name} can be read by other users; run chmod 600 on it")

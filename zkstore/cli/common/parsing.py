@@ -39,7 +39,10 @@ _HINTS: Final = {
         ("daemon", "detach"), ("config", "it stays in the foreground; use systemd, or end the line with &")
     ),
 }
-"""Hints for options that have no equivalent. Each applies only to commands that have the named argument ("" is all)."""
+"""Maps an option that has no equivalent to (argument, hint).
+
+Only a command that has an argument with that `dest` shows the hint. With "", every command does.
+"""
 
 
 class Parser(argparse.ArgumentParser):
@@ -89,7 +92,8 @@ class Parser(argparse.ArgumentParser):
             read(self)
         self._short_usage = self._short_usage or self._needed()
         arity = [action.nargs for action in self._actions if not action.option_strings]
-        # Plain parsing treats an optional argument as omitted if an option precedes it.
+        # Plain parsing treats an optional argument as omitted if an option precedes it. These lists are the `nargs` of
+        # the commands that have one: None is a required argument, "?" an optional one, and "*" any number.
         is_mixed = arity in ([None, "?"], [None, "?", "*"], ["*"]) or (
             arity in (["?", None], [None, "*"]) and "--" not in arguments
         )
@@ -114,10 +118,12 @@ class Parser(argparse.ArgumentParser):
         return super().format_help()
 
     def _needed(self) -> str:
+        """Return the default usage: the arguments and the required options."""
         words = [word for action in self._actions if (word := _usage_word(action))]
         return " ".join([*words, "[options]"])
 
     def _unknown(self, word: str) -> str:
+        """Return the error message for a word that the parser did not recognise."""
         if not word.startswith("-"):
             return f"{word!r} is one argument too many"
         import difflib  # Only needed after a typo.

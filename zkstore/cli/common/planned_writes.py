@@ -22,9 +22,10 @@ T = TypeVar("T")
 
 
 def run(work: Callable[[], Awaitable[T]], way_to_finish: Callable[[], str]) -> T:
-    """Run the writes. If they fail halfway, the error's last note ends with `way_to_finish` ("" for a preview).
+    """Run the writes. If they fail halfway, the error's notes tell the user how to finish them.
 
-    Ctrl-C raises StorageError. It reaches only the main task, so the connection is still there to put ACLs back.
+    `way_to_finish` returns that advice, or "" for a preview, which writes nothing. Ctrl-C raises StorageError. It
+    reaches only the main task, so the connection is still there to put back ACLs that were changed for the writes.
     """
 
     async def explained() -> T:

@@ -19,8 +19,10 @@ _INITIAL_DELAY_S: Final = 1.0
 
 _LOG_PAUSE_S_MAX: Final = 60.0
 _TERMINAL_PAUSE_SHARE: Final = 0.2
+"""The time between two updates on a terminal, as a fraction of `_INITIAL_DELAY_S`."""
 _SHARE_FOR_ESTIMATE: Final = 0.02
-_DONE_OF_TOTAL: Final = re.compile(r"(\d[\d,]*) of (\d[\d,]*)(.*)")
+"""The fraction of the work that must be done before the remaining time is estimated."""
+_DONE_OF_TOTAL: Final = re.compile(r"(\d[\d,]*) of (\d[\d,]*)(.*)")  # such as "1,200 of 5,000 znodes written"
 
 NEW_DIRECTORY_STEPS: Final = {"znodes written": 2.0, "reading back": 1.0, "trying a start": 1.0}
 """The steps of creating a data directory, with their relative durations."""
@@ -33,6 +35,7 @@ class ProgressMeter:
 
     `steps` maps a phrase from each step's reports, in order, to that step's relative duration. For these reports, the
     percentage and remaining time cover all steps. For any other report, they cover only its own step.
+    Nothing is shown during the first `patience_s`.
     """
 
     def __init__(

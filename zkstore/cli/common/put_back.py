@@ -47,7 +47,11 @@ def selection_words(selection: Selection) -> list[str]:
 
 
 def warnings_of(missing: Sequence[Deletion], zxid: int, verb: str, command: Callable[[list[str]], str]) -> list[str]:
-    """Describe the result of `deletions.missing_at`. `command` completes the arguments that select a deletion."""
+    """Return warnings that the tree at `zxid` already lacks znodes, because of the deletions in `missing`.
+
+    The warnings say how to `verb` those znodes, such as "bring back". `command` turns the result of `selection_words`
+    into the whole command line for that.
+    """
 
     def advice(deletion: Deletion) -> str:
         what = "all of it" if deletion.last.zxid > zxid else "that too"

@@ -27,7 +27,7 @@ _PROGRESS_AFTER_S: Final = 0.5
 _LOGGED_PROGRESS_AFTER_S: Final = 3.0
 _WIDTH: Final = 100
 _SHOWN_LIMIT: Final = 1000
-_COLOUR: Final = re.compile("\x1b\\[[0-9;]*m")
+_COLOUR: Final = re.compile("\x1b\\[[0-9;]*m")  # an ANSI colour code, such as ESC[1;31m
 
 
 class Screen:
@@ -106,7 +106,7 @@ class Screen:
         """Return how many entries to show, or None for all. Only text on a terminal is limited by default."""
         if requested is None:
             return default if self.is_terminal and not self.is_json else None
-        return requested or None
+        return requested or None  # --limit 0 asks for all.
 
     def finish(self) -> None:
         """Hide the progress and flush the output."""
@@ -126,6 +126,7 @@ def preview(data: bytes | None, width: int = 60) -> str:
         return "null"
     if not data:
         return "empty"
+    # A character has at most 4 bytes in UTF-8, so this is enough to fill the width.
     head = data if len(data) <= width * 4 else _whole_characters(data[: width * 4])
     if escaping.is_text(head):
         text = escaping.escape_line(head.decode())

@@ -43,9 +43,10 @@ def add_arguments(
     nothing, and `options.is_server_named` says whether it comes from the command line.
 
     Args:
-        default: LOCALHOST, THIS_MACHINE if the command then looks for servers itself, or nothing.
+        default: the servers to use if nothing names any. It is LOCALHOST, or THIS_MACHINE for a command that finds the
+            local servers itself, or "" for no default.
         is_positional: the servers may also be the last arguments.
-        has_chroot: the command's paths are a client's, so the chroot of a variable or a profile applies to them.
+        has_chroot: the command takes znode paths, to which the chroot of a variable or a profile applies.
         is_online: whether a run without `--server` talks to servers. If not, variables and the profile are ignored.
     """
     if is_positional:
@@ -133,7 +134,7 @@ def _configured_server(variables: Mapping[str, str], profile: Profile, *, has_ch
 
 def _fill_in_login(options: argparse.Namespace, profile: Profile) -> None:
     """Use the profile's credentials, unless a flag or the variable takes precedence. Raises ConfigError."""
-    is_from_flag = bool(options.auth)  # See `credentials.Identities`.
+    is_from_flag = bool(options.auth)  # `credentials.Identities` from the variable are falsy, even if not empty.
     if is_from_flag or (len(options.auth) > 0 and not options.profile):
         return
     options.auth = credentials.Identities(profile.auth, is_from_flag=False)
@@ -144,7 +145,7 @@ def _fill_in_login(options: argparse.Namespace, profile: Profile) -> None:
 
 
 def _has_only_tls_here() -> bool:
-    """Return whether this machine looks like a host of `zkstore init`."""
+    """Return whether this machine listens on the TLS port but not the plain one, as after `zkstore init`."""
     from zkstore.net.local_sockets import listens_on_loopback  # Imported here so that other commands start faster.
 
     return listens_on_loopback(profiles.TLS_PORT) and not listens_on_loopback(connect_string.PORT)
@@ -153,6 +154,7 @@ def _has_only_tls_here() -> bool:
 def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_tls: bool = False) -> bool:
     """Put a local server's own TLS files into the options, and also its token if they have no login.
 
+    A server's owner is a user who can read the token in its data directory, which grants super's rights.
     Return False if this user owns no server at that address.
     """
     from zkstore.control import local_servers

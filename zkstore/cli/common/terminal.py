@@ -16,6 +16,7 @@ from zkstore.model import escaping
 
 _ERASE_LINE: Final = "\r\x1b[K"
 
+# The streams whose last line is a status line now.
 _showing_status: Final[set[IO[str]]] = set()
 
 

@@ -54,6 +54,7 @@ class Result(NamedTuple):
 def conclude(command: str, work: Callable[[Report], Result], *, failure_code: int = 1, stopped: str = "") -> int:
     """Run a command, print how it went, and return its exit code. `stopped` is what it says after Ctrl-C."""
     report = Report()
+    # The code that replays txns calls GUARD regularly, so it stops before memory runs out.
     token = GUARD.set(partial(_check_memory, cache(_memory_limit_bytes)))
     try:
         result = work(report)

@@ -1,4 +1,8 @@
-"""`zkstore diff --members`: says which member is newest, whether the members agree, and where they first differ."""
+"""`zkstore diff --members`: says which member is newest, whether the members agree, and where they first differ.
+
+`zkstore.offline.members` compares the members in pairs, and sorts those that agree into groups, each with its newest
+member first. A comparison's `tail` is the txns after the common zxid that the older member has and the newer one lacks.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +47,7 @@ def compare(places: list[str], options: argparse.Namespace, report: Report) -> R
             report.include(_named_report(member))
 
     for found in comparisons:
+        # A pair that could not be compared is no problem if its older member agrees with some other newer one.
         if found.zxid is None and not any(found.second in group[1:] for group in groups):
             report.add(
                 Kind.UNVERIFIED,
@@ -150,6 +155,7 @@ def _beginning_text(found: Comparison, names: tuple[str, str]) -> str:
 
 
 def _run_text(run: LogDifference, names: tuple[str, str]) -> str:
+    """Describe consecutive txns in which two logs differ."""
     had = [(name, _txn_text(txn)) for name, txn in zip(names, run.txns, strict=True) if txn is not None]
     more = f", and {counted(run.count - 1, 'txn')} more" if run.count > 1 else ""
     if len(had) == 1:
@@ -167,8 +173,10 @@ def _txn_text(txn: Txn) -> str:
 
 
 def _print_advice(comparisons: list[Comparison], groups: list[list[MemberFiles]], screen: Screen) -> None:
+    """Advise a resync of the other members, if a majority is proved to agree."""
     most = max(groups, key=len)
-    # A member that stopped before the trees began to differ agrees with both sides.
+    # A member that stopped before the trees began to differ agrees with both sides. So the majority counts only if
+    # its members were compared at or after that zxid.
     since_zxid = max((found.differed_zxid or 0 for found in comparisons if found.differs), default=None)
     agreed = [found.zxid or 0 for found in comparisons if found.first is most[0] and found.second in most]
     is_majority = 2 * len(most) > sum(map(len, groups))

@@ -59,7 +59,7 @@ examples:
   zkstore diff --members zk1 zk2 zk3
 """
 
-_SERVER: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^/@\s:]+):\d+(,.+)?")
+_SERVER: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^/@\s:]+):\d+(,.+)?")  # such as zk1:2181,zk2:2181 or [::1]:2181
 _SLICE_ZNODES: Final = 1000
 _BAR_WIDTH: Final = 20
 
@@ -105,6 +105,7 @@ def main(arguments: list[str]) -> int:
             log_directories = iter(options.log_directory)
             first_log = next(log_directories, None)
             second_log = next(log_directories, None)
+            # With only one directory to read, a single --log-directory belongs to it.
             if first.name == second.name or _is_server(options.a):
                 second_log = second_log or first_log
             before = _open(first, first_log, path, options, stack, report)
@@ -129,6 +130,7 @@ def _places(parser: Parser, options: argparse.Namespace) -> tuple[_Place, _Place
         except ConfigError as error:
             parser.error(str(error))
 
+    # Exactly one of B and a span is required, and a span needs --from.
     if is_span == (options.b is not None) or (is_span and options.since is None):
         parser.error("name two trees, A and B, or one directory with --from ZXID|TIME (and --to ZXID|TIME)")
     if is_span and _is_server(options.a):
@@ -224,7 +226,7 @@ def _print(
     """Print all differences."""
     counts = dict.fromkeys(SIGNS, 0)
     progress = progress_to_stderr("zkstore diff")
-    is_own = is_reserved(path)
+    is_path_reserved = is_reserved(path)
     has_ephemerals = options.ephemerals or options.stat or (before.zxid is not None and before.zxid == after.zxid)
     has_kinds = before.has_kinds and after.has_kinds
     has_digests = before.has_digests and after.has_digests
@@ -239,13 +241,14 @@ def _print(
         has_digests=has_digests,
         on_skipped=skipped.append,
     ):
-        if not is_own and not options.all and is_reserved(each.path):
+        if not is_path_reserved and not options.all and is_reserved(each.path):
             continue
         counts[change_of(each)] += 1
         print_difference(each, screen, has_details=options.data)
 
     summary = ", ".join(f"{count:,} {word}" for word, count in counts.items() if count)
-    forgotten.add_to(report, is_failure=not summary)  # Equal placeholders may stand for different data.
+    # `zkstore forget` leaves placeholders. Equal ones may stand for different data, so they prevent the result "equal".
+    forgotten.add_to(report, is_failure=not summary)
     names = f"{before.name} and {after.name}"
     if path != ROOT:
         names += f" below {path_text(path)}"
@@ -271,13 +274,13 @@ def _print(
 
 
 def _print_growth(before: _Side, after: _Side, path: bytes, options: argparse.Namespace, screen: Screen) -> Result:
-    """Print by how much each pattern of paths grew or shrank."""
+    """Print by how much each pattern of paths, such as /jobs/job-*, grew or shrank."""
     folded = FoldedTotals(path)
     progress = progress_to_stderr("zkstore diff")
-    has_own = options.all or is_reserved(path)
+    has_reserved = options.all or is_reserved(path)
     for sign, side in ((-1, before), (1, after)):
         slices = (
-            [(each, record) for each, record in rows if has_own or not is_reserved(each)]
+            [(each, record) for each, record in rows if has_reserved or not is_reserved(each)]
             for rows in _counted(side, progress)
         )
         folded.add_znodes(slices, sign=sign)
@@ -300,6 +303,7 @@ def _print_growth(before: _Side, after: _Side, path: bytes, options: argparse.Na
 
 
 def _noted(slices: Iterable[Rows], forgotten: ForgottenZnodes) -> Iterator[Rows]:
+    """Yield the slices unchanged, and note in `forgotten` the znodes whose data was erased."""
     for rows in slices:
         for path, record in rows:
             forgotten.note(path, record)

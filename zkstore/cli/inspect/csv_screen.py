@@ -14,8 +14,11 @@ from zkstore.cli.common.screen import Screen
 CSV_HELP: Final = "print CSV. Text that a spreadsheet would take for a formula or a number gets a leading apostrophe"
 
 _FORMULA: Final = re.compile(r"['\t\r\n]|\s*[-=+@]")
+"""Matches the start of a possible formula, such as `=A1` or ` -2`, and a leading apostrophe, tab or line break."""
 _VALUE: Final = re.compile(r"\s*(?:[.,($]?\d|(?:true|false)\s*$)", re.IGNORECASE)
+"""Matches text that a spreadsheet may convert to a number, a date or a boolean, such as `007`, `$5` or `true`."""
 _USERS_COLUMNS: Final = ("name", "child", "data", "data_hex", "was", "was_hex")
+"""The columns with znodes' names and data, which must stay text even if they look like such a value."""
 _MEMORY_BYTES_MAX: Final = 4 << 20
 
 
@@ -29,7 +32,7 @@ class CsvScreen(Screen):
 
     def value(self, value: Any) -> None:
         """Add a row, or one for each change of a multi."""
-        if value.keys() == {"after"}:
+        if value.keys() == {"after"}:  # This is the cursor for the next page, not a row.
             self.note(f"more: --after={value['after']}")
             return
         changes = value.pop("changes") if isinstance(value.get("changes"), list) else None
@@ -60,6 +63,7 @@ class CsvScreen(Screen):
 
 
 def _cells(value: dict[str, Any], prefix: str = "") -> dict[str, Any]:
+    """Flatten a JSON object into cells by column. A leading apostrophe makes a spreadsheet take a cell as text."""
     cells: dict[str, Any] = {}
     for name, each in value.items():
         if isinstance(each, dict):

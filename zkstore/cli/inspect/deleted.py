@@ -37,7 +37,11 @@ def add_arguments(parser: Parser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """Print the deletions, newest first. Routine ones are only counted, unless there are no others."""
+    """Print the deletions, newest first.
+
+    Routine ones, such as finished jobs, are listed only with --all or if there are no others. Otherwise they are
+    counted.
+    """
     zxid = source.resolve_or_newest(options.at)
     after_zxid = 0 if options.since is None else zxid_before(source, options.since)
     found = deletions.between(source, path_of(options.znode), after_zxid, zxid, zxid)

@@ -56,6 +56,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     path = path_of(options.znode)
     up_to_zxid = source.resolve_or_newest(options.at)
     begin = znode_versions.history_start(source, up_to_zxid)
+    # `reach` has the ranges of zxids at which the tree can be seen. Look for one that ends before this history begins.
     if ends := [last_zxid for first_zxid, last_zxid in source.info.reach if first_zxid < last_zxid < begin]:
         source.report.warn(f"this history begins after a gap; --at {zxids.text(ends[-1])} shows the one before")
     if name == "blame":
@@ -86,10 +87,11 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
             screen.value({**_value(version), "origin": origin_value(origin)})
         else:
             _print(version, origin, screen)
-    if position.zxid < 0:
+    if position.zxid < 0:  # The loop saw no version.
         raise _never_existed_error(source, path, up_to_zxid)
 
     if deleted_zxid:
+        # A recursive delete removes the descendants first, so the tree just before this delete may lack them already.
         missing = deletions.missing_at(source, path, deleted_zxid - 1)
         command = partial(restore_command, source, options, server_of(source))
         source.report.warn(*put_back.warnings_of(missing, deleted_zxid - 1, "bring back", command))
@@ -196,6 +198,7 @@ def data_difference(was: bytes | None, now: bytes | None) -> Iterator[str]:
     if was == now:
         yield "  the same data again"
     elif was and now and b"\n" in was + now and len(was) + len(now) < _DIFF_BYTES_MAX and is_text(was) and is_text(now):
+        # The slice drops the diff's two header lines, `---` and `+++`.
         lines = list(difflib.unified_diff(was.decode().splitlines(), now.decode().splitlines(), lineterm="", n=1))[2:]
         if not lines:
             yield "  only line ends differ"
@@ -233,8 +236,8 @@ def _servers(source: Source, zxid: int) -> dict[int, int]:
 
 
 def _life_text(life: SessionLifetime, servers: Mapping[int, int]) -> str:
-    last_byte = life.session_id >> 56 & 0xFF
-    server = servers.get(last_byte, last_byte)  # 0 for a standalone server
+    server_byte = life.session_id >> 56 & 0xFF  # A session id's top byte is the low byte of its server's id.
+    server = servers.get(server_byte, server_byte)  # 0 for a standalone server
     of_server = f" of server {server}" if server else ""
     words = [f"session {hex_text(life.session_id)}{of_server}:"]
     words.append(

@@ -38,7 +38,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 def _ls(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     path = path_of(options.znode)
     view = view_of(source, options)
-    record_of(view, path)
+    record_of(view, path)  # Raises if the znode does not exist.
     limit = screen.limit(options.limit)
     count = 0
     rows: list[tuple[str, ...]] = []
@@ -58,7 +58,8 @@ def _ls(source: Source, options: argparse.Namespace, screen: Screen) -> int:
         if options.long and stat.data_length:
             text += "  " + screen.colour(preview(records_.data_of(record), 40), "dim")
         children = str(stat.num_children) if stat.num_children else "-"
-        rows.append((time_text(stat.mtime_ms)[:19], children, str(stat.data_length), text))
+        modified = time_text(stat.mtime_ms)[: len("2026-03-01 14:00:00")]
+        rows.append((modified, children, str(stat.data_length), text))
         if len(rows) == _ROWS_PER_BATCH:
             _print(rows, screen, is_long=options.long)
             rows = []
@@ -120,9 +121,11 @@ def _branches(
     view: View, path: bytes, record: bytes, depth: int | None, after: bytes | None
 ) -> Iterator[tuple[bytes, bytes, str]]:
     """Yield (path, record, line-drawing prefix) for each znode, depth first, resuming after the path `after`."""
+    # Without a cursor inside this subtree, start at the top. From here on, `after` is None once it has been passed.
     if after is None or not (after + b"/").startswith(join(path, b"")):
         yield path, record, ""
         after = None
+    # A stack with one entry for each open level: the parent, its remaining children, and their indentation.
     levels: list[tuple[bytes, Iterator[tuple[bytes, bytes, bool]], str]] = []
     if depth is None or depth > 0:
         levels.append((path, _with_last(view, path, _name_after(path, after)), ""))
@@ -134,6 +137,7 @@ def _branches(
             continue
         name, record, is_last = sibling
         child = join(parent, name)
+        # The previous page has shown `after` and its ancestors, so only descend into those.
         if after is None or (after != child and not after.startswith(child + b"/")):
             after = None
             yield child, record, indent + ("└── " if is_last else "├── ")

@@ -59,6 +59,7 @@ _WEB: Final = "--web"
 """An alias for the command `web`."""
 
 _WITHOUT_TABLE: Final = ("summary", "get", "acl", "verify", "web")
+"""The commands that have no --csv."""
 
 _HELP: Final = """\
 usage: zkstore inspect PATH [COMMAND] [ARGUMENTS] [--at ZXID|TIME] [--json]
@@ -91,13 +92,13 @@ examples:
 def main(arguments: Sequence[str]) -> int:
     if _WEB in arguments:
         arguments = [*(word for word in arguments if word != _WEB), "web"]
-    place, name = _positions(arguments)
-    if place is None or (name is None and _wants_help(arguments)):
+    path_index, command_index = _positions(arguments)
+    if path_index is None or (command_index is None and _wants_help(arguments)):
         print(_help())
         return 0 if _wants_help(arguments) else 2
-    command = "summary" if name is None else arguments[name]
-    if command not in COMMANDS and arguments[place] in COMMANDS:
-        meant = shlex.join(["zkstore", "inspect", command, arguments[place]])
+    command = "summary" if command_index is None else arguments[command_index]
+    if command not in COMMANDS and arguments[path_index] in COMMANDS:
+        meant = shlex.join(["zkstore", "inspect", command, arguments[path_index]])
         terminal.print_error(f"zkstore inspect: the path comes first, then the command: {meant}")
         return 2
     if command not in COMMANDS:
@@ -108,12 +109,12 @@ def main(arguments: Sequence[str]) -> int:
     module = import_module(module_name)
     parser = _parser(command)
     module.add_arguments(parser, command)
-    rest = [word for number, word in enumerate(arguments) if number not in (name, place)]
+    rest = [word for number, word in enumerate(arguments) if number not in (command_index, path_index)]
     try:
         options = parser.parse(rest)
     except SystemExit as stop:
         return int(stop.code or 0)
-    return _run(module, command, Path(arguments[place]), options)
+    return _run(module, command, Path(arguments[path_index]), options)
 
 
 def _run(module: ModuleType, command: str, path: Path, options: argparse.Namespace) -> int:
@@ -142,7 +143,7 @@ def _run(module: ModuleType, command: str, path: Path, options: argparse.Namespa
         terminal.drop_output()
         return 0
     except KeyboardInterrupt:
-        return 130
+        return 130  # 128 + SIGINT, as in shells
 
 
 def print_next_page_hint(options: argparse.Namespace, cursor: str, screen: Screen) -> None:
@@ -167,7 +168,7 @@ def _for_next_page(words: Iterator[str], asked_ms: int) -> Iterator[str]:
         elif name not in ("--limit", "--after"):
             yield word
         elif not equals:
-            next(words, None)
+            next(words, None)  # Drop the option's value too.
 
 
 def _positions(arguments: Sequence[str]) -> tuple[int | None, int | None]:

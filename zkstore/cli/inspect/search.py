@@ -34,7 +34,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     """Print one line per matching znode. Return 1 if there is no match."""
     below = path_of(options.znode)
     view = view_of(source, options)
-    record_of(view, below)
+    record_of(view, below)  # Raises if the znode does not exist.
     progress = read_progress(view, screen, below)
     if name == "find":
         matches = searching.path_matcher(options.pattern, is_regex=options.regex, ignores_case=options.ignore_case)

@@ -21,7 +21,7 @@ from zkstore.offline.inspection.tree_usage import ephemerals_by_session
 from zkstore.offline.inspection.txn_listing import list_txns
 from zkstore.offline.inspection.znode_versions import SessionTracker
 
-_SHOWN = 3
+_PATHS_SHOWN_MAX = 3
 
 
 def add_arguments(parser: Parser, name: str) -> None:
@@ -37,7 +37,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     owned = ephemerals_by_session(view, read_progress(view, screen))
     wanted = sorted(without_tombstones(view.sessions).keys() | owned.keys())
     if options.after is not None:
-        wanted = [session_id for session_id in wanted if session_id > _signed(options.after)]
+        wanted = [session_id for session_id in wanted if session_id > _parse_session_id(options.after)]
     limit = screen.limit(options.limit)
     origins = source.origins(wanted[:limit], view.zxid)
 
@@ -78,7 +78,7 @@ def _ended(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     limit = screen.limit(options.limit)
     count = 0
     for zxid, txn in list_txns(source, 0, up_to_zxid, origins=origins, progress=screen.progress("txns")):
-        life = tracker.follow(zxid, txn)
+        life = tracker.follow(zxid, txn)  # None unless this txn ends a session
         if life is None or zxid <= last_zxid:
             continue
         if count == limit:
@@ -100,11 +100,11 @@ def _ended(source: Source, options: argparse.Namespace, screen: Screen) -> int:
 
 
 def _paths_text(paths: list[str], options: argparse.Namespace) -> str:
-    shown = paths if options.paths else paths[:_SHOWN]
+    shown = paths if options.paths else paths[:_PATHS_SHOWN_MAX]
     return " ".join(shown) + (f" and {len(paths) - len(shown)} more" if len(paths) > len(shown) else "")
 
 
-def _signed(text: str) -> int:
+def _parse_session_id(text: str) -> int:
     try:
         return parse_long(text)
     except ValueError as error:

@@ -53,7 +53,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     """Print a line for each subtree or znode."""
     below = path_of(options.znode)
     view = view_of(source, options)
-    record_of(view, below)
+    record_of(view, below)  # Raises if the znode does not exist.
     progress = read_progress(view, screen, below)
     if name == "top":
         count = _TOP if options.limit is None else options.limit

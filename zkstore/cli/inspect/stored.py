@@ -38,10 +38,12 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     txns = 0
     size_bytes = 0
     cursor = ""
+    # A limit that the user did not give is the default for a terminal.
     wants_newest = limit is not None and options.limit is None and options.after is None
     newest: deque[str] = deque(maxlen=_NEWEST_MAX)
 
     for row in rows_of(source, after_zxid, source.resolve_or_newest(options.at)):
+        # The cursor is a zxid, so a page must not end between two rows with the same one.
         if not wants_newest and limit is not None and count >= limit and row["zxid"] != cursor:
             print_next_page_hint(options, cursor, screen)
             return 0

@@ -23,6 +23,8 @@ from zkstore.storage.log_metadata import ErasureRecord
 from zkstore.storage.tree_image import TreeCounts
 
 _PACE_SPAN_MS: Final = 60_000
+"""The shortest history from which the rate of its growth is estimated."""
+
 _REPLAY_TXNS_MAX: Final = 20_000
 """The most txns that a summary replays after the checkpoint, unless --full is given. More would take too long."""
 
@@ -53,7 +55,10 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 
 def _outline(source: Source, view: View, options: argparse.Namespace, screen: Screen) -> Outline | None:
-    """Return the tree's outline, or None if reading the tree would take long. Apache's tree is in memory already."""
+    """Return the tree's largest parts and its warnings, or None if reading the tree fails or would take long.
+
+    Apache's tree is always read, because it is in memory already.
+    """
     size_bytes = source.info.total_bytes if view.counts is None else view.counts.data_bytes
     is_large = (view.znodes_expected or 0) > _OUTLINE_ZNODES_MAX or size_bytes > _OUTLINE_BYTES_MAX
     if is_large and not options.full and not isinstance(source, ApacheSource):
@@ -162,7 +167,7 @@ def _newest_rows(info: SourceInfo) -> list[tuple[str, str]]:
 def _history_rows(info: SourceInfo) -> list[tuple[str, str]]:
     rows = []
     first = "" if info.first_time_ms is None else f"  {time_text(info.first_time_ms)}"
-    for reach in info.reach:
+    for reach in info.reach:  # the ranges of zxids at which the tree can be seen
         at = zxids.text(reach.first_zxid)
         if reach.first_zxid != reach.last_zxid:
             until = "" if reach.last_zxid == info.end.zxid else f" to {zxids.text(reach.last_zxid)}"

@@ -44,6 +44,7 @@ def selected(
     up_to_zxid = source.info.end.zxid if until is None else source.resolve_until(until)
     first_zxid = max(after_zxid, source.info.start.zxid)
     is_whole = options.path is None and options.session is None
+    # Only within one epoch is the difference of two zxids the number of txns.
     is_countable = is_whole and zxids.epoch_of(first_zxid) == zxids.epoch_of(up_to_zxid)
     origins = source.origins(up_to_zxid=after_zxid)
     txns = txn_listing.list_txns(
@@ -92,6 +93,7 @@ def zxid_before(source: Source, text: str) -> int:
 
 
 def _session(text: str) -> int:
+    """Parse a session id. It is decimal if it has only decimal digits, and otherwise hexadecimal."""
     try:
         number = int(text, 16 if text[:2].lower() == "0x" or not text.lstrip("-").isdecimal() else 10)
     except ValueError as error:
@@ -113,7 +115,7 @@ class _Lines:
         self._from = ""
 
     def text(self, zxid: int, txn: Txn, origin: Origin | None, logged: dict[str, Any] | None) -> str:
-        """Format one txn."""
+        """Format one txn. `logged`, if given, has the fields as Apache's log stores them, and is shown instead."""
         second, rest = divmod(txn.time_ms, 1000)
         if second != self._second:
             self._second = second

@@ -14,7 +14,7 @@ from zkstore.offline.inspection.checking import CheckResult
 from zkstore.offline.inspection.source import Source
 
 _UNPROVED_END: Final = "no damage was found, but the log's end is unproved, because log-end does not record it"
-_ONLY_FILES: Final = "`zkstore inspect PATH` warns of znodes that are too large for clients"
+_LARGE_ZNODES_HINT: Final = "`zkstore inspect PATH` warns of znodes that are too large for clients"
 
 
 def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
@@ -43,6 +43,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 
 def claim_of(checked: CheckResult, walked: str) -> str:
-    """Return the last line of a check that has found nothing."""
+    """Return the last line of a check that has found no damage. `walked` says how much was checked."""
     verdict = _UNPROVED_END if checked.is_end_unproved else "all is well"
-    return f"{verdict}: {walked}" + (f"; {checked.last_write}" if checked.last_write else "") + f"; {_ONLY_FILES}"
+    last_write = f"; {checked.last_write}" if checked.last_write else ""
+    return f"{verdict}: {walked}{last_write}; {_LARGE_ZNODES_HINT}"

@@ -37,9 +37,9 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
     """Serve the web UI until Ctrl-C."""
     place = "" if options.at is None else f"#/overview?at={source.resolve(options.at):#x}"
     opened = factory.for_files(source.info.path, options.log_directory, options.reopen)
-    if isinstance(source, ApacheSource):  # Doubts about Apache's files appear only once a tree is built.
+    if isinstance(source, ApacheSource):  # Some findings in Apache's files appear only once a tree is built.
         source.view()
-    report = source.report  # It grows later, if the user opens a doubtful past tree.
+    report = source.report  # It may get more findings later, when the user opens an earlier tree.
     opened.app.warnings = lambda: [*(finding.message for finding in report.findings), *report.warnings]
     terminal.print_warnings("inspect", opened.app.warnings())
     try:
@@ -57,7 +57,7 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
         if _may_be_a_log():
             file = until_end.enter_context(NamedTemporaryFile("w", prefix="zkstore-link-"))
             print(link, file=file, flush=True)
-            shown = link.partition("?")[0]
+            shown = link.partition("?")[0]  # without the token
             hint = f" if you open the link in {file.name}"
         screen.line(f"{shown} shows {source.info.path}, only to you{hint}; Ctrl-C stops it")
         sys.stdout.flush()

@@ -71,6 +71,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 
 def _key_text(key: Key, by: str) -> str:
+    """Format a group's key. A number is a period's start in ms, or else a session id, with 0 for the server itself."""
     if isinstance(key, str):
         return key
     return time_text(key).replace(".000", "") if by in PERIODS_MS else hex_text(key)

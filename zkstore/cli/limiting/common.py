@@ -52,7 +52,10 @@ def _duration_s(text: str) -> int | None:
 
 
 def find_servers(parser: Parser, options: argparse.Namespace) -> tuple[AdminClient, dict[str, AdminPort | str]]:
-    """Return the servers of one ensemble. Exits if there are none, or if it would have to guess the ensemble."""
+    """Return a client, and each server of one ensemble by name, with its HTTP port or the reason why it has none.
+
+    Exits if there are no servers, or if it would have to guess the ensemble.
+    """
     try:
         client = admin_options.client(options)
         ports = client.find([options.server or ""])

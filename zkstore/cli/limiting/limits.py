@@ -25,9 +25,11 @@ def main(arguments: list[str]) -> int:
         asked = threads.map(partial(client.ask, command="limits?servers=all"), ports.values())
         replies = dict(zip(ports, asked, strict=True))
 
+    # A reply that is a string says why the server could not be asked.
     answers = {name: reply for name, reply in replies.items() if not isinstance(reply, str)}
     counted = _by_server(answers)
-    if not any("name" in each for each in counted.values()):  # Otherwise, a member has reported on all.
+    # Only a report that a member relays has a "name". Such reports cover the servers that did not answer, too.
+    if not any("name" in each for each in counted.values()):
         counted |= {name: {"error": reply} for name, reply in replies.items() if isinstance(reply, str)}
 
     limits = {_key(each): {**each, "count": 0, "waiting": 0} for reply in answers.values() for each in reply["limits"]}
@@ -67,7 +69,9 @@ def _by_server(answers: Mapping[str, common.Fields]) -> dict[str, common.Fields]
             alone[name] = reply
 
     unsupported_ids = {each["server_id"] for each in relayed if each.get("is_unsupported")}
-    if len(unsupported_ids) <= len(alone):  # Assume that these are the servers that have answered for themselves.
+    # A member cannot relay the counts of an "unsupported" server. If enough servers have answered for themselves,
+    # assume that they are the same ones, so as not to report their counts as missing.
+    if len(unsupported_ids) <= len(alone):
         relayed = [each for each in relayed if not each.get("is_unsupported")]
     relayed.sort(key=lambda each: "limits" in each)  # Of several reports on a server, one with counts wins.
     return alone | {f"server {each['server_id']}": each for each in relayed}

@@ -37,10 +37,12 @@ _FORWARDED_SIGNALS: Final = (
     signal.SIGUSR2,
 )
 
-# The next two constants are fractions of the session timeout.
+# The next two constants are fractions of the session timeout. So is MARGIN, the time by which the client counts a
+# lock as lost before its session can expire.
 _GRACE_FRACTION: Final = MARGIN / 2
 """The time from SIGTERM to SIGKILL. The other half of the margin remains before the lock can pass to another client."""
 _REPORT_INTERVAL_FRACTION: Final = 1 / 50
+"""The time between two updates of the deadline, at which the supervisor process ends the command."""
 
 _EPILOG: Final = f"""\
 COMMAND finds its fencing token in ZKSTORE_FENCE, and the path of its lock znode in ZKSTORE_LOCK_ZNODE. It gets this
@@ -131,7 +133,7 @@ class _LockedRun:
         self._wait_ms: float | None = options.wait_ms
         self._busy_status: int = options.busy_status
         self._has_begun = False
-        self._interruption = 0
+        self._interruption = 0  # the signal that ended the wait for the lock
 
     async def run(self, signals: Collection[int]) -> int:
         loop = asyncio.get_running_loop()
@@ -140,6 +142,7 @@ class _LockedRun:
 
         def listen() -> None:
             while signals:
+                # The terminal sends a key's signal, such as Ctrl-C's, to the command too.
                 number, is_from_key = system.wait_for_signal(signals)
                 with suppress(RuntimeError):  # The event loop has closed.
                     loop.call_soon_threadsafe(on_signal, number, is_from_key)

@@ -14,12 +14,14 @@ from rich.syntax import Syntax
 from rich.table import Table
 from rich.text import Text
 
-_GAP: Final = 3
+_GAP: Final = 3  # the characters between two columns of a table
 _PROSE_MIN: Final = 28
 """The narrowest column for sentences. A table with narrower columns is harder to read than a list."""
 
 _FILLING: Final = re.compile(r" +((?:\x1b\[[\d;]*m)*)$", re.MULTILINE)
+"""Matches the spaces with which rich pads a line. The group has the colour codes after them, which must stay."""
 _PAGE_LINK: Final = re.compile(r"(?<!\w)\[([^][]++)\]\((?:([\w-]++)\.md)?(?:#[\w-]++)?\)")
+"""Matches `[text](topic.md)`, `[text](topic.md#section)` and `[text](#section)`. The groups are text and topic."""
 
 
 def laid_out(markdown: str, width: int) -> str:

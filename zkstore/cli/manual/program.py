@@ -16,7 +16,7 @@ from zkstore.cli.common.parsing import Parser
 _WIDTH_MAX: Final = 120
 _HITS_MAX: Final = 20
 _EXCERPT_CHARS_MAX: Final = 300
-_PAGER: Final = ("less", "-RFX")
+_PAGER: Final = ("less", "-RFX")  # Show colours, quit if the text fits, and leave it on the screen.
 
 _EPILOG: Final = """\
 A topic, a command or a keyword such as tls opens its page. Any other words are searched for in all pages.

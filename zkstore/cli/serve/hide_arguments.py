@@ -9,7 +9,7 @@ from typing import Final
 
 from zkstore.common import system
 
-_PROCESS: Final = system.OWN_PROCESS
+_PROCESS: Final = system.OWN_PROCESS  # /proc/self
 _ARGUMENTS_FIELD: Final = 48  # arg_start in /proc/PID/stat; the next field is arg_end
 _STATE_FIELD: Final = 3  # the first field after the program's name, which is in parentheses and may contain spaces
 

@@ -80,7 +80,8 @@ def main(
     except ZkStoreError as error:
         logger.critical("%s", error)
         return 1
-    if config.compiled == native.is_switched_off():
+    was_compiled_allowed = not native.is_switched_off()  # by the environment variable, at the first import
+    if config.compiled != was_compiled_allowed:
         return _run_after_new_import(config)
     return run(config)
 
@@ -122,7 +123,7 @@ def _run_after_new_import(config: Config) -> int:
 
 def run(config: Config) -> int:
     """Run the server and return the exit code. Each expected fatal error is logged as one line."""
-    late_imports.pin_release()
+    late_imports.pin_release()  # An upgrade of the installed files must not mix two releases in this process.
     code = 0
     beside = partial(side_services.opened, show=owner_token.show_at_terminal)
     try:

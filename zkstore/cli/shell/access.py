@@ -195,13 +195,14 @@ def match_acl(acl: tuple[Acl, ...], identities: list[Identity]) -> MatchedAcl:
     """
     if acls.has_super(identities):
         return MatchedAcl([Acl(acls.ALL, _SUPER, "")], [], [])
-    if not acl:
+    if not acl:  # An empty ACL allows everything. `_name` recognises this stand-in by its empty scheme.
         return MatchedAcl([Acl(acls.ALL, "", "")], [], [])
 
     users = {identity.id for identity in identities if identity.scheme == _DIGEST}
     certain = [entry for entry in acl if entry.scheme != _DIGEST and _matches(entry, identities)]
     named = [entry for entry in acl if entry.scheme == _DIGEST and _user_of(entry) in users]
     is_redacted = any(map(_is_redacted, acl))
+    # A redacted ACL shows that the client lacks admin, so no entry that grants admin can match it.
     possible = [entry for entry in named if not (is_redacted and entry.perms & acls.ADMIN)]
 
     # The server has shown the ACL, so some entry grants that. If only one entry can, its password is right.

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
 
 _SIMILARITY_CUTOFF: Final = 0.7
+# What to suggest for commands that do not exist here.
 _REPLACEMENTS: Final = {"rmr": "deleteall", "ls2": "ls -s", "leaders": "locks"}
 
 
@@ -160,7 +161,8 @@ async def run(shell: Shell, words: list[str]) -> CommandResult:
         shell.print_error(line.note)
     if command.needs_connection and not shell.is_open:
         raise ClientError("Not connected")
-    return await command.run(cast("LiveShell", shell), line)  # See `is_one_shot` for why the cast is safe.
+    # A plain `Shell` gets only the commands for which `is_one_shot` is true, and those use nothing of `LiveShell`.
+    return await command.run(cast("LiveShell", shell), line)
 
 
 async def execute(shell: Shell, words: list[str]) -> int:

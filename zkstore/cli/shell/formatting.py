@@ -88,6 +88,7 @@ def error_line(error: errors.ZkStoreError) -> str:
     """Format an error as one line for stderr."""
     if type(error) in _ERRORS and isinstance(error, errors.RequestError):
         return _ERRORS[type(error)].format(on_a_line(error.path or "null", sys.stderr))
+    # A TicketError says why a Kerberos login failed, which is not one of the server's error codes.
     if isinstance(error, errors.RequestError) and not isinstance(error, errors.TicketError):
         return f"KeeperErrorCode = {on_a_line(str(error), sys.stderr)}"
     if isinstance(error, errors.ConnectionLossError):
@@ -150,7 +151,7 @@ def stat_value(stat: Stat) -> dict[str, int]:
 
 
 def acl_lines(acl: tuple[Acl, ...]) -> str:
-    """Format an ACL with two lines per entry."""
+    """Format an ACL with two lines per entry. The unpaired apostrophes are zkCli.sh's."""
     return "\n".join(
         f"'{on_a_line(entry.scheme)},'{on_a_line(entry.id)}\n: {perm_letters(entry.perms)}" for entry in acl
     )

@@ -68,6 +68,7 @@ def _read(path: Path, name: str, jvm_options: Mapping[str, str]) -> bytes | None
         options = module.values
         if module.is_kerberos:
             _configure_kerberos(options, jvm_options, f"{path}:{module.line}")
+            # For Kerberos, the credential is the server's principal, or empty for the default one.
             return jvm_options.get(_SERVER, "").encode()
         if "username" in options and "password" in options:
             return f"{options['username']}:{options['password']}".encode("utf-8", "surrogateescape")

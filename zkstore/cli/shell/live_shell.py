@@ -63,9 +63,10 @@ class LiveShell(Shell):
         self.last_status: int | None = None
         """The exit status of the last command that ran to its end."""
         self._given_up_s = inf
+        """The trio time from which the lost session counts as expired, or `inf` while there is no such deadline."""
         self._client: Client | None = None
-        self._release = trio.Event()
-        self._released = trio.Event()
+        self._release = trio.Event()  # tells `_run_client` to close the client
+        self._released = trio.Event()  # says that it has done so
 
     # --- the connection -----------------------------------------------------------------------------
 
@@ -127,7 +128,8 @@ class LiveShell(Shell):
         """
         if self.settings.wait:
             return inf
-        is_typed = sys.stderr.isatty() and os.getpgrp() == os.getpid()  # An interactive shell gives each job a group.
+        # A command that is typed at a prompt leads its own process group. In a script, it shares the script's group.
+        is_typed = sys.stderr.isatty() and os.getpgrp() == os.getpid()
         return min(self.settings.timeout_ms, _NO_LISTENER_MS) if is_typed and no_listener_hint(self.servers) else None
 
     async def _report_slow_connect(self, client: Client) -> None:

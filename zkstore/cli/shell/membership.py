@@ -17,7 +17,8 @@ _RECONFIG_USAGE: Final = (
     "[-add serverId=host:port1:port2;port3[,...]]* [-remove serverId[,...]*]"
 )
 _ANY_HOST: Final = ("", "0.0.0.0", "[::]", "[0:0:0:0:0:0:0:0]")
-_MEMBER: Final = re.compile(r"[^;]+:\d+:\d+[^;]*(;.*)?")  # Only a rough check; the server parses the line.
+_MEMBER: Final = re.compile(r"[^;]+:\d+:\d+[^;]*(;.*)?")
+"""Matches the value of a server line, such as `zk1:2888:3888:participant;2181`. The server checks it exactly."""
 
 
 async def _config(shell: Shell, line: CommandLine) -> CommandResult:
@@ -75,6 +76,7 @@ async def _reconfig(shell: Shell, line: CommandLine) -> CommandResult:
 
 
 def _version(word: str) -> int:
+    """Parse a hexadecimal number that fits in a Java long: up to 15 digits, or 16 of which the first is at most 7."""
     if re.fullmatch(r"-?0*([0-7]?[0-9a-fA-F]{1,15})", word) is None:
         raise UsageError("-v must be followed by a long (configuration version)")
     return int(word, 16)

@@ -65,6 +65,7 @@ def main(arguments: list[str]) -> int:
         terminal.drop_output()
     except* OSError as group:
         unwritable = group
+    # Raise the OSError without its groups, because `cli.main` explains only a plain one.
     while isinstance(unwritable, BaseExceptionGroup):
         unwritable = unwritable.exceptions[0]
     if unwritable is not None:
@@ -139,6 +140,7 @@ def _run_blocking(settings: Settings, command: list[str]) -> int | None:
     """Run the command on a blocking socket and return its exit status.
 
     Return None if the command was not sent. The caller then uses `repl`, which can retry and explain failures.
+    The coroutines never suspend here, so `finish` can run them to their end without an event loop.
     """
     if not is_one_shot(command):
         return None

@@ -97,11 +97,12 @@ class CommandCompleter(Completer):
 _SIMILARITY_CUTOFF: Final = 0.75
 _SECRET: Final = re.compile(
     r"add\W?auth"  # anywhere in the line, because pasted lines may be joined
-    r"|\b(?:digest|sasl|auth)[\s:]+\S+:\S"  # after a misspelt command, in an ACL, or in a flag
+    r"|\b(?:digest|sasl|auth)[\s:]+\S+:\S"  # "digest bob:pw" after a misspelt command, in an ACL, or in a flag
     r"|passw|passphrase|pasword|secret|token|credential",
     re.IGNORECASE,
 )
 _ENTRY: Final = re.compile(rb"(?:^\#[^\n]*\n)?(?:^\+[^\n]*(?:\n|\Z))+", re.MULTILINE)
+"""Matches one entry of prompt_toolkit's file: an optional `# time` line, then the command's lines, each after a `+`."""
 
 
 def holds_secret(line: str) -> bool:

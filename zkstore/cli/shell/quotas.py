@@ -60,6 +60,7 @@ _OPTIONS: Final = {"-n": "soft_count", "-b": "soft_bytes", "-N": "hard_count", "
 
 
 def _znode(path: str) -> str:
+    """Return the znode below /zookeeper/quota whose children hold the limits and the usage of `path`."""
     return _ROOT if path == "/" else _ROOT + path
 
 
@@ -143,6 +144,7 @@ async def _refuse_nesting(client: Operations, path: str) -> None:
 
 
 async def _create_parents(client: Operations, path: str) -> None:
+    """Create `path` and its missing ancestors below /zookeeper/quota."""
     parts = path.split("/")
     for length in range(len(_ROOT.split("/")) + 1, len(parts) + 1):
         with suppress(NodeExistsError):

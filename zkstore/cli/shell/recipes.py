@@ -24,12 +24,17 @@ from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
 
-_PADDED_MAX: Final = 40
-_DEPTH_MAX: Final = 100
+_PADDED_MAX: Final = 40  # A longer cell does not widen its column.
+_DEPTH_MAX: Final = 100  # how deeply a service's metadata may be nested in the JSON output
 
 
 class _ZnodeCache:
-    """A caching `VisibleZnodes`. It records cache misses, so that `fetch` can load them in batches."""
+    """A caching `VisibleZnodes`. It records cache misses, so that `fetch` can load them in batches.
+
+    Attributes:
+        listings: the sorted names of each znode's children, or None if it is gone or may not be listed.
+        closed: the znodes whose ACLs do not let this client list them.
+    """
 
     def __init__(self, client: Operations) -> None:
         self._client = client
@@ -75,6 +80,7 @@ class _ZnodeCache:
                     self._znodes[path] = None
                 else:
                     data, stat = znode
+                    # The extra byte shows that the data is longer than the limit.
                     head = None if data is None else data[: detection.DATA_BYTES_MAX + 1]
                     self._znodes[path] = head, stat
         self._requested |= self._to_read
@@ -90,6 +96,7 @@ async def _walk(source: _ZnodeCache, top: str, limit: int) -> bool:
         below: list[str] = []
         for parent in level:
             names = source.listings[parent] or []
+            # The znodes of a lock's holders and waiters are not searched.
             contenders = {place.znode for place in detection.parse_contenders(names, of_any_client=True)}
             below += (child_of(parent, name) for name in names if name not in contenders)
         await source.list(below[:left])
@@ -103,6 +110,7 @@ async def _walk(source: _ZnodeCache, top: str, limit: int) -> bool:
 async def _recognise(
     source: _ZnodeCache, recognise: Callable[[str, VisibleZnodes], DetectedRecipe | None]
 ) -> list[DetectedRecipe]:
+    """Run `recognise` on each znode that has children. After a cache miss, fetch what it lacked, and run it again."""
     uses: dict[str, DetectedRecipe] = {}
     paths = [path for path, names in source.listings.items() if names]
     while paths:

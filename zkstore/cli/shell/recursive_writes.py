@@ -57,7 +57,7 @@ async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_ru
 
 
 async def _warn_of_nearby_ephemerals(shell: LiveShell, top: str) -> list[str]:
-    """Print the preview of the first part of a subtree, and return its sentences."""
+    """Warn of the ephemerals that a limited search from `top` finds, and return the warnings."""
     outline = await recursive.read_outline(shell.client, top, with_acls=False, visits_max=_SEARCHED_PARENTS_MAX)
     ephemerals = {path: record for path, record in outline.records.items() if is_ephemeral(record)}
     plan = recursive.plan_delete(outline._replace(records=ephemerals), checks_versions=False)
@@ -75,6 +75,7 @@ def _warn(shell: LiveShell, warnings: list[str]) -> None:
 
 
 async def _delete_at_once(shell: LiveShell, top: str) -> int | None:
+    """Delete the subtree in one txn. Return the number of znodes, or None if nothing was deleted."""
     try:
         return await shell.client._delete_atomically(top)
     except BaseException as error:

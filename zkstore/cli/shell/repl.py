@@ -156,7 +156,7 @@ class LineJoiner:
     def __init__(self) -> None:
         self._parts: list[str] = []
         self._quote = ""
-        self._ends: set[str] = set()
+        self._ends: set[str] = set()  # the kinds of line endings seen so far
 
     def add(self, line: str) -> Iterator[str]:
         """Add a line, and yield the command that it completes, if any."""

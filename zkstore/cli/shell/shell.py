@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from zkstore.client import Watch
 
 HISTORY_LINES: Final = 11
+"""How many commands `history` shows: itself and the ten before it."""
 
 INTERRUPTED: Final = 130
 """The exit status after Ctrl-C: 128 + SIGINT, as in other shells."""

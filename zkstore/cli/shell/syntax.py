@@ -20,19 +20,20 @@ from zkstore.model.escaping import escape_line
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
 
-# A quote is special only at the beginning of a word, and there is no escape character.
+# Matches one word: "a b", 'a b' or ab. A quote is special only at its beginning, and there is no escape character.
 _WORD: Final = re.compile(r"""\s*(?:"(?P<double>[^"]*)"|'(?P<single>[^']*)'|(?P<plain>[^\s"']\S*))""")
 
 _BLANK: Final = re.compile(r"\s")
 
 _COMMENT: Final = "#"
 
-_NUMBER: Final = re.compile(r"-\d+(\.\d+)?")
-_INTEGER: Final = re.compile(r"[+-]?[0-9]{1,4000}")
+_NUMBER: Final = re.compile(r"-\d+(\.\d+)?")  # A negative number, such as -1 or -0.5, is a word and not an option.
+_INTEGER: Final = re.compile(r"[+-]?[0-9]{1,4000}")  # `int` raises for more than 4,300 digits.
 
 _LEGACY_ARGUMENTS: Final = {"-w": re.compile("watch|true|1", re.IGNORECASE), "-v": re.compile(r"-?\d+")}
+"""The last words that can stand for each option. See `Command.legacy_option`."""
 _ACL_SEPARATOR: Final = r"(?<!\\),(?!\s*[\w.]+\s*=)"
-"""A comma that separates ACL entries. One followed by `name=` belongs to a certificate's subject instead."""
+"""A comma that separates ACL entries. One after a backslash or before `name=`, as in `CN=a,O=b`, is part of an id."""
 
 _PERMS: Final = {"r": 1, "w": 2, "c": 4, "d": 8, "a": 16}
 
@@ -67,7 +68,7 @@ class CommandLine(NamedTuple):
         if not _INTEGER.fullmatch(text):
             raise UsageError(f"{option} takes a number, not {text!r}")
         number = int(text)
-        most = (1 << bits - 1) - 1
+        most = (1 << (bits - 1)) - 1
         if not -most - 1 <= number <= most:
             raise UsageError(f"{option} takes a number up to {most}, not {text}")
         return number
@@ -193,7 +194,7 @@ def is_comment(line: str) -> bool:
 def quote_left_open(line: str, quote: str = "") -> str:
     """Return the quote that is open at the end of a line, or "". `quote` is the one open at its beginning."""
     at = line.find(quote) + 1 if quote else 0
-    if quote and not at:
+    if quote and not at:  # This line does not close the quote.
         return quote
     return line[_end_of_words(line, at) :].lstrip()[:1]  # Anything left after the words starts with an unclosed quote.
 

@@ -42,6 +42,7 @@ async def _create(shell: Shell, line: CommandLine) -> CommandResult:
         raise UsageError("TTLs cannot be used with Ephemeral or Container znodes")
 
     path = line.word(0)
+    # A sequential path may end with a slash, because the server appends the number.
     if not sequential:
         check_path(path)
     data = data_of(line.word(1)) if len(line.words) > 1 else None
@@ -55,6 +56,7 @@ async def _create(shell: Shell, line: CommandLine) -> CommandResult:
         ttl_ms=ttl_ms,
     )
     has_login = len(shell.settings.auth) > 0 or shell.settings.tls or shell.added_logins
+    # No ACL was given, and the new znode is a child of the root.
     if has_login and len(line.words) < 3 and created.count("/") == 1:
         await _warn_of_inherited_acl(shell, created)
     return CommandResult(notice=f"Created {created}", value=created)
@@ -206,7 +208,7 @@ async def _deleteall(shell: LiveShell, line: CommandLine) -> CommandResult:
 
 async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
     path = check_path(line.word(0, "/"))
-    depth = line.number("--depth", 1 << 30)
+    depth = line.number("--depth", 1 << 30)  # The default is deeper than any tree.
     if depth < 0:
         raise UsageError("--depth takes a number from 0 up")
 
@@ -229,7 +231,7 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
 async def _get_ephemerals(shell: Shell, line: CommandLine) -> CommandResult:
     prefix = line.word(0, "/")
     if not prefix.startswith("/"):
-        check_path(prefix)
+        check_path(prefix)  # This raises. Otherwise, a prefix need not be a valid path.
     paths = await shell.client.ephemerals(prefix)
     return CommandResult(f"[{', '.join(map(on_a_line, paths))}]", paths)
 

@@ -1,4 +1,8 @@
-"""Lays out an ensemble's load as lines of text that fit the terminal. All text from servers is escaped here."""
+"""Lays out an ensemble's load as lines of text that fit the terminal. All text from servers is escaped here.
+
+`load` is the servers' merged report from `server.load.load_merging`. A string such as "<<>" aligns a table's columns,
+with < for left and > for right.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ VIEWS: Final = ("overview", "clients", "paths", "slow", "hour")
 _HEADINGS: Final = {"time": "TIME", "requests": "REQ/s", "bytes": "B/s", "events": "EVT/s", "watches": "WATCH"}
 _WARNINGS_MAX: Final = 3
 _WIDE: Final = 120  # From this width on, there is room for a client's session, identity and server.
-_TEXT_MIN: Final = 12
+_TEXT_MIN: Final = 12  # No column is cut to fewer characters.
 
 
 class Line(NamedTuple):
@@ -49,13 +53,14 @@ def lines(load: Row, choices: Choices, width: int, height: int | None, rows_max:
     advice = _advice(load, choices, width) if choices.view in ("overview", "clients") else []
     if height is not None:
         room = height - len(head) - len(advice)
+        # The overview has two tables, with two headings and a blank line. The other views have one heading.
         rows_max = max(1, (room - 3) // 2 if choices.view == "overview" else room - 1)
     if choices.view == "overview":
         body = [*_clients(load, choices, width, rows_max), Line(""), *_paths(load, choices, width, rows_max)]
     else:
         table = {"clients": _clients, "paths": _paths, "slow": _slow, "hour": _hour}[choices.view]
         body = table(load, choices, width, rows_max)
-    if load["time_ms"] is None:
+    if load["time_ms"] is None:  # No server has answered.
         body = []
     return [Line(fit(line.text, width, keeps_end=False), line.colours) for line in (*head, *body, *advice)][:height]
 
@@ -230,7 +235,9 @@ def _usage(row: Row, load: Row) -> list[str]:
 
 
 def _share(row: Row, total: Row) -> str:
-    share = min(1.0, row["work_ms"] / total["work_ms"]) if total["work_ms"] else 0.0  # Paths are estimates.
+    """Format a row's share of the work, with a decimal unless it rounds to 10% or more."""
+    # A path's work is an estimate, and may exceed the total.
+    share = min(1.0, row["work_ms"] / total["work_ms"]) if total["work_ms"] else 0.0
     return f"{share:.0%}" if share >= 0.0995 else f"{share:.1%}"
 
 
@@ -304,6 +311,7 @@ def fit(text: str, width: int, *, keeps_end: bool = True) -> str:
 
 
 def _start(text: str, width: int) -> str:
+    """Return the beginning of the text that fits in `width` columns."""
     text = text[: max(0, width)]
     while text and _width(text) > width:
         text = text[:-1]
@@ -317,7 +325,10 @@ def _width(text: str) -> int:
 
 
 def _number(value: float) -> str:
-    """Format a number in at most four characters."""
+    """Format a number in at most four characters, such as 7, 0.5, 1.2k or 340M.
+
+    The limits 999.5 and 9.95 are where rounding would add a digit.
+    """
     for unit in ("", "k", "M", "G"):
         if value < 999.5:
             return f"{value:.1f}{unit}" if 0 < value < 9.95 and (unit or value % 1) else f"{value:.0f}{unit}"

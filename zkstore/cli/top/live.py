@@ -37,7 +37,9 @@ _FOOTER: Final = "1-5 view  4 slow log  s sort  g group  , . minute  p peak  n n
 _REFRESH_S: Final = 2.0
 _POLL_S: Final = 0.1
 _KEY: Final = re.compile(r"\x1b[\[O][0-9;]*[A-Za-z~]|.", re.DOTALL)
+"""Matches one key: an escape sequence, such as ESC [ A for the up arrow, or else a single character."""
 _ARROWS: Final = {"A": "k", "B": "j", "C": ".", "D": ","}
+"""Maps the last letter of the sequences for up, down, right and left to the keys that do the same."""
 _SORT_KEYS: Final = {name[0]: name for name in SORTS}
 _ENTER: Final = "\x1b[?1049h\x1b[?25l\x1b[?7l"  # the alternate screen, without a cursor and without wrapping
 _LEAVE: Final = "\x1b[?7h\x1b[?25h\x1b[?1049l"
@@ -80,7 +82,7 @@ class LiveView:
         self._collector = collector
         self._choices = choices
         self._load = collector.collect(choices.minute_ms)
-        self._is_wanted = threading.Event()
+        self._is_wanted = threading.Event()  # makes the thread ask the servers now
         self._screen = Screen()
         self._shows_help = False
         self._error: Exception | None = None
@@ -95,9 +97,10 @@ class LiveView:
                 readable, _, _ = select.select([keyboard], [], [], _POLL_S)
                 if readable:
                     keys = _KEY.findall(os.read(keyboard, 1024).decode(errors="replace"))
-                    if not keys or "q" in keys or "\x04" in keys:
+                    if not keys or "q" in keys or "\x04" in keys:  # the end of the input, q, or Ctrl-D
                         return
                     for key in keys:
+                        # Any other sequence becomes "-", a key without a meaning.
                         self._press(_ARROWS.get(key[-1], "-") if len(key) > 1 else key)
             raise self._error
 
@@ -131,7 +134,7 @@ class LiveView:
         lines.append(Line(layout.fit(_FOOTER, width, keeps_end=False), ("dim",)))
         # Each line is erased first. Erasing after a full line would take its last character.
         text = "\n".join(f"\x1b[K{self._screen.colour(line.text, *line.colours)}" for line in lines)
-        sys.stdout.write(f"\x1b[H{text}")
+        sys.stdout.write(f"\x1b[H{text}")  # ESC [ H moves to the top left corner.
         sys.stdout.flush()
 
 

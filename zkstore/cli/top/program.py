@@ -105,6 +105,7 @@ def parse_minute(word: str) -> int:
     """Return the start of a minute of the last hour, given as 14:05 or as 10m ago. Raises ArgumentTypeError."""
     now = datetime.fromtimestamp(time.time()).astimezone().replace(second=0, microsecond=0)
     if match := re.fullmatch(r"([01]?[0-9]|2[0-3]):([0-5][0-9])", word):
+        # The minutes since the clock last showed that HH:MM, which may have been before midnight.
         minutes = (now.hour * 60 + now.minute - int(match[1]) * 60 - int(match[2])) % (24 * 60)
     else:
         try:

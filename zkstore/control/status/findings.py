@@ -1,4 +1,7 @@
-"""What a survey can find wrong. Code decides by a finding's kind; its text is only for people."""
+"""The problems that `zkstore status` can find when it asks all servers, in a `survey`.
+
+Code decides by a finding's kind; its text is only for people.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ class Kind(Enum):
     SEVERAL_LEAD = auto()
     NO_ENSEMBLE = auto()
     TREE_DIFFERS = auto()
-    CLONE = auto()
+    CLONE = auto()  # Two different servers have answered under one id.
 
 
 class Finding(NamedTuple):

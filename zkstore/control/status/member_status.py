@@ -24,9 +24,9 @@ NOT_SERVING: Final = Finding(
 _ZKSTORE_ONLY: Final = ("version_", "downgrade_", "ensemble_version", "can_go_back")
 """Metrics about a zkstore ensemble. They do not apply to an observer of an Apache ensemble."""
 
-_IN_SYNC_MS_MAX: Final = 250  # Even an observer that has every txn measures a round trip.
+_IN_SYNC_MS_MAX: Final = 250  # Up to this lag, an observer is in sync: its measurement includes a round trip.
 
-_RELEASE: Final = re.compile(r"-zkstore-([^\s,]+)")
+_RELEASE: Final = re.compile(r"-zkstore-([^\s,]+)")  # finds 0.8.0 in a version that has "-zkstore-0.8.0,"
 
 
 class Said(StrEnum):
@@ -38,6 +38,7 @@ class Said(StrEnum):
     NAME_WITHOUT_ADDRESS = "server "
 
 
+# The texts for warnings that `mntr` only counts, without naming the file or the znode.
 _UNNAMED_WARNINGS: Final = {
     WarningKind.BACKUP: "there is no recent backup (zkstore.backupWarningHours)",
     WarningKind.CERTIFICATE: "a certificate expires soon, or has expired; the log names it",
@@ -76,7 +77,7 @@ class MemberStatus:
         refused_words: the four-letter words that its whitelist lacks.
         warnings: as the admin command `warnings` returns them. From `mntr`, each has only `kind` and `message`.
         server_id: its id, if it is known as a member of a zkstore ensemble.
-        symptoms: the faults that show in its `mntr`. They matter for a server that reports no facts.
+        symptoms: the faults that show in its `mntr`. They matter for a server that gives no health report.
     """
 
     address: str
@@ -154,7 +155,7 @@ def parse_word(word: str, text: str) -> Fields | None:
     stats = {
         "server_state": lines["Mode"].strip(),
         "last_processed_zxid": _number(lines.get("Zxid", ""), 16),
-        "num_alive_client_connections": None if connections is None else connections - 1,
+        "num_alive_client_connections": None if connections is None else connections - 1,  # without this one
     }
     return {"version": lines.get("Zookeeper version", ""), "server_stats": stats}
 
@@ -188,7 +189,7 @@ def _add_figures(server: MemberStatus, version: str, zxid: int | None, clients: 
     server.epoch = mntr.get("epoch")
     if server.epoch is None and zxid is not None and server.mode != "standalone":
         server.epoch = zxids.epoch_of(zxid)
-    server.connections = None if clients is None else clients + 1  # `srvr` counts its own connection.
+    server.connections = None if clients is None else clients + 1  # includes the asking connection, as in `srvr`
     server.sessions = mntr.get("global_sessions")
     server.voters = mntr.get("quorum_size")
     server.history_bytes = mntr.get("history_used_bytes")

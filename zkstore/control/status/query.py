@@ -30,6 +30,7 @@ _FAILURES: Final = (AdminError, OSError, trio.BrokenResourceError, ValueError, L
 """What a broken connection or a malformed response raises."""
 
 _RELAY_S: Final = 2.0  # how long the server waits for the others
+_TOKENS_MAX: Final = 4  # in one request; a process has a token for each server that it runs
 _RESPONSE_BYTES_MAX: Final = 16 << 20
 
 
@@ -37,7 +38,7 @@ class Access(NamedTuple):
     """How to query servers.
 
     Attributes:
-        probes: whether to ask for a probe; see `facts.PROBE`.
+        probes: whether the leader first proposes an empty txn, a probe, which reveals a disk that hangs.
         login: the client that asks servers on other machines for their details, or None without a login.
     """
 
@@ -97,6 +98,7 @@ class Query:
                 await trio.to_thread.run_sync(self._ask_details, self.access.login)
 
         if own := self.own_report:
+            # Only a detailed report has "warnings", and only a member of a zkstore ensemble has "votings".
             if self.server.trouble or "warnings" in own:
                 self.server = from_report(str(self.address), own)
             self.server.server_id = own["server_id"] if "votings" in own["facts"] else None
@@ -116,7 +118,9 @@ class Query:
                     self._responses[word] = fields = parse_word(word, text)
                     if word == "srvr" and "error" in (fields or {}):
                         break
-                    if "-zkstore-" in text:  # Apache resets a connection whose input it has not read.
+                    # The suffix keeps zkstore from logging a word that its whitelist refuses. Apache must not get it,
+                    # because it resets a connection whose input it has not read.
+                    if "-zkstore-" in text:
                         suffix = OPTIONAL
         except trio.TooSlowError:
             self.port_trouble = Finding(Kind.SILENT, f"no answer within {self.access.timeout_s:g} s")
@@ -159,7 +163,8 @@ class Query:
             self.server.server_id = own_id
 
     async def _ask_health_word(self, tls: ssl.SSLContext | None) -> None:
-        tokens = local_servers.tokens_at(*self.address)[:4] if is_local(self.address) else []
+        """Ask for the reports by the four-letter word `hlth`. The owner's token of a local server gets the details."""
+        tokens = local_servers.tokens_at(*self.address)[:_TOKENS_MAX] if is_local(self.address) else []
         line = " ".join([WORD, *tokens])
         if self.access.probes:
             line += f" {PROBE}"
@@ -176,6 +181,7 @@ class Query:
             if isinstance(fields, str):
                 return
             detailed = _checked(fields["servers"])
+            # A run id is random at each start, so equal ones show that both ports belong to the same server.
             run_ids = {each["facts"].get("run_id") for each in (*self.reports, *detailed) if each["is_own"]}
             if len(run_ids) == 1:
                 self.reports = _with_details(self.reports, detailed) if self.access.probes else detailed
@@ -194,7 +200,7 @@ def _with_details(probed: list[Fields], detailed: list[Fields]) -> list[Fields]:
 
 def _own_tls(files: Mapping[str, Path]) -> ssl.SSLContext | None:
     """Return a context with a local server's own certificate, if that is a readable PEM file without a password."""
-    # The kernel has said who listens there, which proves more than a certificate.
+    # The server is not verified, because the kernel has already shown that its process holds this port.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

@@ -86,6 +86,7 @@ async def survey(group: Mapping[Address, RunningServer | None], access: Access, 
     """
     queries = _queries_for(group, access, shows_all=shows_all)
     await _run_all(queries)
+    # A server of release 0.4.0 gives no health report, only a list of its members.
     old_members = {each["server_id"]: each for query in queries for each in query.old_members}
     reports = _merged(each for each in queries if each.server.server_id is not None or len(queries) == 1)
     with trio.move_on_after(access.timeout_s):
@@ -108,7 +109,8 @@ async def survey(group: Mapping[Address, RunningServer | None], access: Access, 
 
 def _queries_for(group: Mapping[Address, RunningServer | None], access: Access, *, shows_all: bool) -> list[Query]:
     if shows_all and group == {DEFAULT_TLS_ADDRESS: None} and access.tls is None:
-        # The HTTP port shows the servers' states to any local user. But it runs no probe for them, as that is a txn.
+        # The HTTP port shows the servers' states to any local user. But such a user may not ask for a probe, the
+        # empty txn that tests the disks.
         http = None if access.probes else AdminPort(Address("localhost", DEFAULT_PORT), is_secure=True, is_public=True)
         return [Query(DEFAULT_TLS_ADDRESS, access, http, is_closed=True)]
 
@@ -163,6 +165,7 @@ def _merged(queries: Iterable[Query]) -> dict[int, Fields]:
 
 
 def _fullness(report: Fields) -> tuple[bool, ...]:
+    """Return a sort key by which the most detailed report on a member comes last, and overrides the others."""
     return "facts" in report, "warnings" in report, report["is_own"]
 
 
@@ -243,7 +246,7 @@ def _completed(server: MemberStatus, reports: Mapping[int, Fields]) -> MemberSta
 
 
 def _clones(queries: Sequence[Query]) -> Iterator[Finding]:
-    """Yield a finding for each id under which different servers have answered."""
+    """Yield a finding for each id under which different servers have answered. Each start has its own run id."""
     first: dict[int, tuple[Address, str]] = {}
     for query in queries:
         if (own := query.own_report) and query.server.server_id is not None:
@@ -267,6 +270,7 @@ def _findings(found: Survey, queries: Sequence[Query], *, may_lack_leader: bool)
         if server_id is None:
             name = ""
         else:
+            # Without `votings`, the quorum systems, the server is no member of an ensemble.
             name = member_text(found, server_id) if health.votings else servers[0].address
         yield Finding(kind, cause, name, cure)
     yield from (*_clones(queries), *symptoms)

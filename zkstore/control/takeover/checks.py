@@ -22,6 +22,7 @@ from zkstore.server.takeover.client_settings import AGREES, USERS, Values
 
 NAMES: Final = ("servers", "handshakes", "election-ports", "clients", "machines", "identity", "settings")
 ACCEPTABLE: Final = ("election-ports", "clients", "identity", "settings", *AGREES)
+"""The names for --accept. `AGREES` maps each compared setting to a test of whether its old and new values agree."""
 
 
 class Outcome(Enum):
@@ -158,7 +159,7 @@ def settings(files: Mapping[OldServer, OldFiles], new: Mapping[Address, Values])
 
 def _difference(key: str, server: OldServer, old: Any, new: Mapping[Address, Any]) -> str:
     where = ", ".join(map(str, new))
-    if key == USERS:
+    if key == USERS:  # the logins in the JAAS file, by user name
         lacking = sorted({name for users in new.values() for name, _ in old.items() - users.items()})
         found = f"these logins of {server} are missing or differ on {where}: {', '.join(lacking)}"
     elif BY_NAME[key].secret:

@@ -1,4 +1,8 @@
-"""Executes the actions of the takeover's state machine (`coordinator`) on the new servers and the old machines."""
+"""Executes the actions of the takeover's state machine (`coordinator`) on the new servers and the old machines.
+
+The `held` servers are the old voters other than the leader, which are suspended and then killed. The `left` ones are
+the leader and the observers, which are killed last. `remote_script` explains the words that are sent to the machines.
+"""
 
 from __future__ import annotations
 
@@ -94,7 +98,7 @@ class TakeoverDriver:
         """Run the takeover on checked machines, to its end. Raises MachineError if it cannot begin."""
         self._machines = {machine.server.server_id: machine for machine in machines}
         for machine in machines:
-            await machine.expect("fence", "fenced")
+            await machine.expect("fence", "fenced")  # Switch off the server's automatic restart.
         await self._execute()
 
     async def _execute(self) -> None:

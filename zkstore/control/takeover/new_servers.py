@@ -1,4 +1,4 @@
-"""The takeover command's calls to the new servers."""
+"""The takeover command's calls to the new servers. A server's `number` is its index in `NewServers.addresses`."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class NewServers:
         return int(report["sees"])
 
     async def problems(self) -> list[str]:
-        """Return a line for each server that refuses commands. The probe withdraws a takeover that does not exist."""
+        """Return a line for each server that refuses commands. As a test, it withdraws a made-up takeover."""
         lines = []
         for number, address in enumerate(self.addresses):
             try:
@@ -64,6 +64,7 @@ class NewServers:
         return servers
 
     async def _after_look(self, server: plan.NewServer, looks_begun: int) -> plan.NewServer:
+        """Return the server's report once it has finished a search for old servers that began after `looks_begun`."""
         with trio.move_on_after(_LOOK_TIMEOUT_S):
             while server.stage is TakeoverStage.SUCCEEDED and server.report["looks_finished"] <= looks_begun:
                 await trio.sleep(_PROBE_INTERVAL_S)
@@ -80,11 +81,12 @@ class NewServers:
             while True:
                 (server,) = await plan.fetch_reports([address], self.tls)
                 if server.is_in_new_ensemble:
+                    # "digest_zxid" is the last zxid that the server has applied.
                     first_zxid = first_zxid or server.report["digest_zxid"]
                     if server.report["digest_zxid"] > first_zxid:
                         proved.add(address)
                         return
-                    # The leader answers a probe with an empty txn. That needs no session, and so no login.
+                    # `probes` makes the leader propose an empty txn. That needs no session, and so no login.
                     await Query(address, Access(self.tls, _PROBE_TIMEOUT_S, probes=True)).run()
                 await trio.sleep(_PROBE_INTERVAL_S)
 
@@ -97,6 +99,7 @@ class NewServers:
     async def send(self, number: int, message: Mapping[str, Any]) -> ParticipantReport:
         """Send a command and return the server's report. Raises OSError and ProtocolError."""
         report = await self.call(number, message)
+        # The stage is the first field, and the only one that needs a conversion.
         return ParticipantReport(
             TakeoverStage(report["stage"]), *(report[name] for name in ParticipantReport._fields[1:])
         )

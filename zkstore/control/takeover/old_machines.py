@@ -115,6 +115,7 @@ class OldMachine:
         if reply != "here":
             raise self._failure(reply)
         await self.expect("check", "able")
+        # The script searches /proc/net/tcp, which shows ports as four hex digits.
         if self.server == leader:
             await self.expect(f"leads {leader.peer_port:04X}", "listens")
         elif self.server.is_voter:
@@ -225,6 +226,7 @@ class ShellListener:
         while self._machines:
             for stream in await self._accept():
                 await stack.enter_async_context(stream)
+                # Which server has connected is known only from its first line, the secret.
                 placeholder = OldServer(0, "somebody", 0, 0, is_voter=False)
                 with trio.move_on_after(_HANDSHAKE_TIMEOUT_S):
                     caller = OldMachine(placeholder, stream, stream)

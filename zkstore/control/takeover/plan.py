@@ -25,7 +25,10 @@ _FREE_BYTES_MIN: Final = 256 << 20
 _SERVERS_MIN: Final = 3
 _HOLD_MS_MAX: Final = 5_000
 _HOLD_FRACTION: Final = 0.4
-"""The hold time as a fraction of the old leader's sync timeout. The leader must last until the barrier is passed."""
+"""How long the old followers may be suspended, as a fraction of the old leader's sync timeout.
+
+The leader must not give up on them before the new servers have received every acknowledged write from it.
+"""
 
 
 @dataclass(slots=True)
@@ -43,7 +46,10 @@ class NewServer:
 
     @property
     def is_in_new_ensemble(self) -> bool:
-        """Whether it has taken over, and has applied the first txn, which needs no quorum."""
+        """Whether it has taken over, and has applied the txn that founds the new ensemble.
+
+        That txn needs no quorum, so this does not prove that the ensemble commits.
+        """
         return self.stage is TakeoverStage.SUCCEEDED and self.report["digest_zxid"] >= self.report.get("first_zxid", 0)
 
 

@@ -46,6 +46,7 @@ async def find_ensembles(servers: NewServers) -> Ensembles:
         leader = plan.leader_of(listed, report["leader"])
     except ZkStoreError as error:
         raise NotReadyError([str(error)]) from None
+    # `leader_of` may have replaced a wildcard with the leader's real host, so use its entry in the list too.
     return Ensembles(new, [leader if each.server_id == leader.server_id else each for each in listed], leader)
 
 
@@ -72,7 +73,10 @@ async def run_checks(servers: NewServers, ensembles: Ensembles, machines: Sequen
 
 
 async def _rehearse(servers: NewServers, old: Sequence[OldServer]) -> dict[Address, Mapping[str, Any]]:
-    """Return the new servers' reports, once all their connections have worked or the time is up."""
+    """Have the new servers try the connections that they will need, to each other and to the old voters.
+
+    Return their reports, once all have worked or the time is up. "unproved" lists the connections that have not worked.
+    """
     request = {"verb": rpc.REHEARSE, "old_voters": plan.election_ports([each for each in old if each.is_voter])}
     give_up_s = trio.current_time() + _REHEARSAL_S_MAX
     reports = {}

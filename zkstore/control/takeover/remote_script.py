@@ -67,8 +67,12 @@ HIDDEN: Final = "hidden"
 
 _FENCE_FILE: Final = "zkstore-takeover.conf"
 
+# The brackets keep the pattern from matching a command line that contains this script.
 _FIND_ZOOKEEPER_PIDS: Final = "pgrep -f '[o]rg.apache.zookeeper.server.quorum.QuorumPeerMain'"
 
+# The functions behind `show`. `find_java` picks the JVM among the pids. `file_of` reads a file as that JVM sees it,
+# even in a container. `arguments` expands Java's @files, and the last argument is the zoo.cfg. `setting KEY` prints the
+# last value of a key in that file.
 _SHOW: Final = r"""
 strings_of() { tr '\0' '\n' <"/proc/$1/$2"; }
 find_java() { for p in $pids; do
@@ -100,6 +104,14 @@ _UNMANAGED: Final = (
 )
 """Tests that there is one process, which systemd will not start again after its death or a reboot."""
 
+# The command loop, and its helpers:
+#   family        prints a pid and those of all its descendants
+#   state         reads a process's state from /proc: T is suspended, Z and X are dead, and "" is gone
+#   stands        tests that all of the server's processes are suspended or dead
+#   find_socket   PORT COLUMN STATE finds a socket of the server in /proc/net/tcp. Column 2 is the local address, 3 the
+#                 remote one and 10 the inode. State 01 is established, and 0A is listening
+#   follows       tests that the connection which `look` has found is still established
+#   wait_for      repeats a test for about five seconds
 _BODY: Final = r"""
 family() { echo "$1"; for c in $(grep -ls "^PPid:.$1\$" /proc/[0-9]*/status | cut -d/ -f3); do family "$c"; done; }
 state() { state=; read -r state 2>/dev/null <"/proc/$1/stat"; state=${state##*) }; state=${state%% *}; }
