@@ -20,7 +20,7 @@ _BYTE_ORDER_MARKS: Final = (
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
-_INVALID: Final = "[\ud800-\udfff\ufffd]"
+_INVALID: Final = "[\ud800-\udfff\ufffd]"  # What `decode` makes of invalid bytes: a surrogate, or U+FFFD.
 _LINE_END: Final = r"\r\n|\n|\r"
 
 

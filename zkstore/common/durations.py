@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+# A number and its unit, such as `30m` or `1.5 hours, `. The quantifiers `++` and `*+` never backtrack.
 _PART: Final = r"([0-9]++(?:\.[0-9]++)?)\s*+([a-z]++)[\s,]*+"
 _UNITS_MS: Final = {
     **dict.fromkeys(("ms", "millisecond"), 1),

@@ -39,6 +39,7 @@ logger = logging.getLogger(__name__)
 
 VARIABLE: Final = "ZKSTORE_FAILPOINTS"
 
+# In `peer.send=delay(300)@5-9`, the groups are `peer.send`, `delay`, `300`, `5` and `-9`.
 _ITEM_PATTERN: Final = (
     r"(?P<name>[a-z_.]+)\s*=\s*(?P<verb>[a-z]+)(?:\((?P<argument>[A-Za-z0-9]*)\))?"
     r"(?:@(?P<first>[1-9][0-9]*)(?P<rest>\+|-[1-9][0-9]*)?)?"
@@ -406,6 +407,7 @@ def _parse_item(item: str) -> tuple[str, _ArmedAction]:
 
 
 def _range(item: str, first: str | None, rest: str | None) -> tuple[int, int | None]:
+    """Return the first and the last hit on which an action triggers. The last is None if there is no end."""
     if first is None:
         return 1, None
     if rest == "+":

@@ -27,6 +27,7 @@ _PRIVATE_CCACHE: Final = "MEMORY:zkstore"
 _FAILED: Final = 0xFFFF0000
 """The bits of a major status that indicate failure. The lower bits are supplementary information."""
 
+# These have the prefix GSS_S_ or GSS_C_ in RFC 2744: a status bit, two kinds of status code, three flags, a lifetime.
 _CONTINUE_NEEDED: Final = 1
 _GSS_CODE: Final = 1
 _MECH_CODE: Final = 2
@@ -34,6 +35,7 @@ _MUTUAL: Final = 2
 _SEQUENCE: Final = 8
 _INTEGRITY: Final = 32
 _INDEFINITE: Final = 0xFFFFFFFF
+# The OIDs of the Kerberos mechanism, and of the name types for a principal and for SERVICE@HOST.
 _KRB5: Final = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02"  # 1.2.840.113554.1.2.2
 _PRINCIPAL_NAME: Final = _KRB5 + b"\x01"
 _SERVICE_NAME: Final = b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04"  # 1.2.840.113554.1.2.1.4
@@ -101,6 +103,7 @@ def default_realm() -> str:
 
 def use_keytab(keytab: str, principal: str) -> None:
     """Log this process in as `principal` from a keytab, with a private ticket cache. Raises GssError."""
+    # Acquiring the credential fills the ticket cache, so the object itself is not needed.
     Credential(CredentialUse.INITIATE, principal, {"client_keytab": keytab, "ccache": _PRIVATE_CCACHE})
     os.environ["KRB5CCNAME"] = _PRIVATE_CCACHE
 
@@ -125,7 +128,7 @@ def _call(function: str, *arguments: Any) -> int:
     """Call a GSSAPI function, supplying its minor status argument, and return the major status. Raises GssError."""
     minor = c_uint32()
     routine: Callable[..., int] = getattr(_library(), function)
-    major = routine(byref(minor), *arguments) & 0xFFFFFFFF
+    major = routine(byref(minor), *arguments) & 0xFFFFFFFF  # ctypes returns a signed int.
     if major & _FAILED:
         reason = _status(minor.value, _MECH_CODE) if minor.value else _status(major, _GSS_CODE)
         raise GssError(reason)

@@ -11,7 +11,10 @@ _CLIENTS_MAX: Final = 5
 _EXACT_KINDS_MAX: Final = 64
 _KINDS_MAX: Final = 512
 _VARYING_PARTS: Final = re.compile(r"""-?\b\d\w*|['"].*['"]""")
-"""The numbers and quoted names in a line. By varying them, a client can cause any number of distinct lines."""
+"""The numbers and quoted names in a line, such as `-12`, `0x1f` or `'/app'`.
+
+By varying them, a client can cause any number of distinct lines.
+"""
 
 
 @dataclass(slots=True)

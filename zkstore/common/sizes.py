@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+# In `1.5 GiB`, the groups are `1`, `5` and `G`. A fraction needs one of K, M, G and T; `i` and `B` are optional.
 _SIZE: Final = re.compile(r"(?i)([0-9]{1,18})(?:(?:\.([0-9]{1,9}))? ?([KMGT])i?| ?)B?")
 _UNITS: Final = "BKMGT"
 

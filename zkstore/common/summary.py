@@ -118,6 +118,7 @@ def _value_at(ordered: list[tuple[int, int]], rank: float) -> float:
     for bucket, times in ordered:
         rank -= times
         if rank <= 0:
+            # Reverse the numbering in `Summary._flush`, which gives the lowest value of the bucket.
             shift = (bucket >> _BITS) - 1
             steps = bucket if shift <= 0 else (bucket - (shift << _BITS)) << shift
             return steps / _STEPS

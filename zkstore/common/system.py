@@ -1,4 +1,4 @@
-"""Everything that differs between Linux and macOS, or between Python builds. No other module depends on these.
+"""Everything that differs between Linux and macOS, or between Python builds. Other modules get it from here.
 
 `os`, `select` and `socket` only have the names that were available on the machine that built Python, and conda-forge's
 build lacks some even on Linux. So this module tests for features, and checks the platform only where that is not
@@ -172,7 +172,7 @@ _RANGE_WRITE: Final = 2  # SYNC_FILE_RANGE_WRITE
 _RANGE_WRITE_AND_WAIT: Final = 7  # with _WAIT_BEFORE and _WAIT_AFTER
 _MS_SYNC: Final = 4
 _OVERLAYFS: Final = 0x794C7630  # linux/magic.h
-_IN_MEMORY: Final = (0x01021994, 0x858458F6)
+_IN_MEMORY: Final = (0x01021994, 0x858458F6)  # TMPFS_MAGIC and RAMFS_MAGIC
 _SHARED_MEMORY: Final = "/dev/shm"
 _DESCRIPTORS: Final = Path("/dev/fd")
 
@@ -477,6 +477,7 @@ _IMPORTED_S: Final = time.time()
 
 def can_have_extension() -> bool:
     """Return whether the C extension can be built for this system and this Python."""
+    # It needs a 64-bit CPython with the GIL. The flag "t" marks a free-threaded build.
     return _is_linux() and sys.implementation.name == "cpython" and "t" not in sys.abiflags and sys.maxsize > 1 << 32
 
 
@@ -536,6 +537,7 @@ def grow_descriptor_table() -> None:
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     count = min(soft, _DESCRIPTORS_RESERVED)
     with suppress(OSError), Path(os.devnull).open("rb") as file:
+        # A descriptor with a high number makes the kernel grow the table, which stays large after it is closed.
         os.close(fcntl.fcntl(file, fcntl.F_DUPFD_CLOEXEC, count - 1))
 
 

@@ -33,7 +33,7 @@ _SECOND_LEADER_WAIT_S: Final = 0.2
 _RETRY_S: Final = 0.5
 
 _LEADER_INFO_PREFIX: Final = jute.int32(packets.LEADER_INFO)
-_TLS_ALERT: Final = b"\x15\x03"
+_TLS_ALERT: Final = b"\x15\x03"  # The first two bytes of a TLS alert record.
 
 
 class Failure(NamedTuple):
@@ -85,7 +85,11 @@ class ApacheLink:
 async def find_leader(
     servers: Sequence[ServerLine], interpreted: Callable[[], LeaderAdapter], proof: QuorumCredentials
 ) -> ApacheLink:
-    """Dial all servers, and return the link to the one with the highest epoch. Raises NoLeaderError."""
+    """Dial all servers, and return the link to the one with the highest epoch. Raises NoLeaderError.
+
+    `interpreted` makes a new adapter for each connection, which interprets Apache's packets. `proof` has this server's
+    credentials.
+    """
     links: list[ApacheLink] = []
     reasons: dict[int, Failure] = {}
     leading: set[int] = set()
@@ -142,14 +146,14 @@ async def _probe(server_id: int, dialler: Dialler, interpreter: LeaderAdapter, p
                 interpreter.feed(await log_in(stream, proof.login()))
             await stream.send_all(b"".join(interpreter.to_leader))
             interpreter.to_leader.clear()
-            begin = b""
+            first_bytes = b""
             while not interpreter.epoch:
                 data = bytes(await stream.receive_some())
                 if not data:
                     raise PeerMessageError(_closed_reason(proof))
-                begin = begin or data
-                if not _LEADER_INFO_PREFIX.startswith(begin[: len(_LEADER_INFO_PREFIX)]):
-                    raise PeerMessageError(_wrong_protocol_reason(begin))
+                first_bytes = first_bytes or data
+                if not _LEADER_INFO_PREFIX.startswith(first_bytes[: len(_LEADER_INFO_PREFIX)]):
+                    raise PeerMessageError(_wrong_protocol_reason(first_bytes))
                 interpreter.feed(data)
         if not interpreter.epoch:
             raise PeerMessageError(_timeout_reason(proof))
@@ -179,15 +183,15 @@ def _closed_reason(proof: QuorumCredentials) -> str:
     return f"it closes the connection without an answer. Either {', or '.join(reasons)}"
 
 
-def _wrong_protocol_reason(begin: bytes) -> str:
-    if begin.startswith(_TLS_ALERT):
+def _wrong_protocol_reason(first_bytes: bytes) -> str:
+    if first_bytes.startswith(_TLS_ALERT):
         return "it speaks TLS: set sslQuorum=true, and copy the ssl.quorum.* settings from that server"
-    if MAGIC.encode() in begin[:32]:
+    if MAGIC.encode() in first_bytes[:32]:
         return (
             "it is a zkstore server, and you can observe only Apache ZooKeeper. To add a server to its ensemble, give"
             " the new server its own server.N line (`zkstore manual ensemble`)"
         )
-    return f"it is not a ZooKeeper server (it answers {begin[:20]!r}): name the first port of a server.N line"
+    return f"it is not a ZooKeeper server (it answers {first_bytes[:20]!r}): name the first port of a server.N line"
 
 
 def _timeout_reason(proof: QuorumCredentials) -> str:

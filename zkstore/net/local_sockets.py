@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from zkstore.common import system
 
 _PROC: Final = system.PROCESSES
-_LISTENING: Final = "0A"
+_LISTENING: Final = "0A"  # TCP_LISTEN, as the state column of /proc/net/tcp shows it.
 
 
 class TcpSocket(NamedTuple):
@@ -46,7 +46,7 @@ def tcp_sockets(port: int | None = None) -> set[TcpSocket]:
                 _, own, remote, state, *_, inode = line.split()[:10]
                 own_port = int(own[-4:], 16)  # An address is HOST:PORT, and the port has four hex digits.
                 remote_port = int(remote[-4:], 16)
-                if port in (None, own_port) and inode != "0":
+                if port in (None, own_port) and inode != "0":  # No process holds a socket whose inode is 0.
                     name = f"socket:[{inode}]"
                     sockets.add(TcpSocket(_host(own[:-5]), own_port, remote_port, state == _LISTENING, name))
     return sockets

@@ -33,7 +33,7 @@ class PeerStream:
         self._source = -1
         self._on_data: Callable[[bytes], None] = lambda _: None
         self._is_full: Callable[[], bool] = lambda: False
-        self._pause = trio.Event()
+        self._pause = trio.Event()  # `turn` sets it when the stream has ended, or the receiver is full.
         self._is_over = False
         self._error: OSError | None = None
 
@@ -78,7 +78,7 @@ class PeerStream:
 
         The caller sends the rest through the stream. Over TLS, this writes nothing.
         """
-        if self._source < 0:
+        if self._source < 0:  # No plain socket is being watched.
             return 0
         try:
             return os.write(self._source, data)

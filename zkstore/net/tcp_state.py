@@ -9,7 +9,7 @@ from typing import Final
 from zkstore.common import system
 
 _RETRANSMISSION_PAUSE_MS: Final = 1_000
-_DEFAULT_PAUSE_MS: Final = 120_000  # Linux derives its default timeout from the pause.
+_DEFAULT_PAUSE_MS: Final = 120_000  # Linux's own limit on the pause between retransmissions.
 
 PROBE_MS: Final = 6_000
 """A socket that has survived `probe` for this long has a live peer."""
@@ -34,6 +34,7 @@ def unacknowledged_bytes(sock: socket.socket) -> int:
 
 def fail_unless_acknowledged(sock: socket.socket, timeout_ms: int) -> None:
     """Let the socket fail once sent bytes stay unacknowledged for so long. 0 is the default of about 15 minutes."""
+    # Linux derives its default timeout from the pause, so the pause has to return to its default too.
     pause_ms = _RETRANSMISSION_PAUSE_MS if timeout_ms else _DEFAULT_PAUSE_MS
     system.limit_retransmission(sock, pause_ms=pause_ms, timeout_ms=timeout_ms)
 

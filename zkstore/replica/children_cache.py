@@ -3,6 +3,9 @@
 A listing is kept as chunks of encoded names, which replies share by reference. After a change, only the chunks that
 have lost a name are encoded again. The commit reports each deletion. Creations need no report, because new children are
 the last ones in the tree's index.
+
+A vector is Jute's encoding of a list: a 4-byte count, and then each name with its 4-byte length. `name_at` is the
+offset at which a child's name starts in its path.
 """
 
 from __future__ import annotations
@@ -45,7 +48,7 @@ class _Chunk:
     def __init__(self, paths: dict[bytes, None], name_at: i64) -> None:
         self.paths: dict[bytes, None] = paths
         vector = encode(paths, name_at, None)
-        self.data: bytes = vector[4:]
+        self.data: bytes = vector[4:]  # Without the count.
 
 
 @compiled
@@ -215,6 +218,7 @@ class ChildrenCache:
         if not count:
             return
         new: list[bytes] = list(islice(reversed(children), count))
+        # Each path loses its parent's part, and gains a length.
         size: i64 = sum(map(len, new)) + (4 - listing.name_at) * count
         if size > _SHORT_BYTES and demand is not None:
             demand(size)
@@ -240,6 +244,7 @@ class ChildrenCache:
 
     @compiled
     def _keep(self, parent: bytes, listing: _Listing) -> None:
+        """Store a listing as the most recently used one, and evict the oldest ones until the cache fits."""
         self._evict(parent)
         self._listings[parent] = listing
         listing.is_used = True

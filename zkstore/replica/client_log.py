@@ -53,9 +53,10 @@ Departure: TypeAlias = tuple[tuple[str, int], int, int, int]
 
 _EXPIRY_WINDOW_MS: Final = 10_000
 _WINDOW_MS: Final = 60_000
-_HANG_UP_MS: Final = 10_000
-_PATHS_MAX: Final = 3
-_SLACK: Final = 1_000
+_HANG_UP_MS: Final = 10_000  # If a client leaves this soon after a large reply, the reply is taken to be the cause.
+_PATHS_MAX: Final = 3  # A line names at most this many ephemerals.
+_LOGINS_MAX: Final = 3  # A line names at most this many of a client's logins.
+_SLACK: Final = 1_000  # The records of ended sessions are not worth removing while there are fewer than this.
 _EXPIRED: Final = "sessions expired; `zkstore inspect DIR sessions --ended` lists them"
 
 
@@ -109,10 +110,11 @@ class ClientLog:
         `closed_path` is the request's path if an ACL has refused the request.
         """
         host, _ = connection.peer
-        if not self.admits(f"requests got {cause}", (host, connection.identities[-1], what)):
+        latest_identity = connection.identities[-1]
+        if not self.admits(f"requests got {cause}", (host, latest_identity, what)):
             return
 
-        identities = connection.identities[1 : _PATHS_MAX + 1]  # The first identity is the client's IP address.
+        identities = connection.identities[1 : _LOGINS_MAX + 1]  # The first identity is the client's IP address.
         logins = ", ".join(map(identity_text, identities))
         as_whom = f"as {shorten(logins)}" if logins else "without a login"
         hints = self._wrong_passwords(identities, closed_path.encode(errors="replace")) if closed_path else []
@@ -157,7 +159,8 @@ class ClientLog:
         Java's client does that if a reply is too large for it.
         """
         what, size, sent_ms = connection.stats.large_reply or ("", 0, 0)
-        if not size or (self._replica.now_ms - sent_ms > _HANG_UP_MS and not connection.out):
+        was_sent_long_ago = self._replica.now_ms - sent_ms > _HANG_UP_MS and not connection.out
+        if not size or was_sent_long_ago:
             return
         if self.admits("clients hung up on a large reply", (connection.peer[0], what)):
             self._lines.append(

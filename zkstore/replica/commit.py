@@ -7,14 +7,15 @@ Invariants:
 
 - A client receives a watch event before any reply that shows the change, including the reply to the write itself.
   ZooKeeper's clients rely on that.
-- Where many clients watch one path, `fan_out` batches their events. A connection receives its batched events
+- Where many clients watch one path (a crowd), `fan_out` batches their events. A connection receives its batched events
   (`catch_up`) before it is sent anything else or is closed. Otherwise a reply could overtake an event.
 - A connection gets its replies in the order of its requests.
 - At the same zxid, this tree has the same digest as the leader's. A server that finds a difference stops.
 
 For example, a client watches /a, and sends a setData and then a getData for /a. The setData becomes txn 7. When txn 7
 commits, the tree gets the new value, and the client is sent the NodeDataChanged event, the reply to setData, and the
-reply to getData, in that order. Only then is txn 8 applied, so the getData cannot see a later write of that client.
+reply to getData, in that order. The getData is served before that client's next write is applied, so it cannot see
+that write.
 
 Follow one txn through `commit_to`, `commit_all`, `commit` and `_change`.
 """
@@ -179,7 +180,7 @@ class Committer:
             zxid, digest = digests[0]
         if zxid == segment.digest_zxid and digest != segment.digest:
             text = f"the tree's digest is {digest:016x}, the leader's was {segment.digest:016x}"
-            raise InvariantError("I15", zxid, text)
+            raise InvariantError("I15", zxid, text)  # `zkstore manual consensus` lists the invariants.
 
     @compiled
     def commit_all(self, segment: Segment, proposals: list[Proposal]) -> None:
@@ -241,6 +242,7 @@ class Committer:
         window = self._replica.window
         proposal: Proposal
         for proposal in reversed(proposals):
+            # Only the writes of this server's clients have a `work_ns`.
             if proposal.work_ns or (proposal.started_ms and not window.count):
                 window.note_commit(self._replica.now_ms - proposal.started_ms)
                 return
@@ -293,6 +295,7 @@ class Committer:
                 self._move_session(txn.session_id, zxid)
             return
 
+        # One of ClickHouse Keeper's writes, outside a multi: the leader has worked out its response (`outcomes`).
         if is_awaited and proposal.outcomes and not proposal.operations:
             body = only_response(proposal.outcomes)
         self._reply(proposal, zxid, 0, body)

@@ -281,8 +281,8 @@ class ClientConnection:
         self._ready = ready
         self._leave = leave
         self._memory = memory
-        # After a refusal, every allocation is checked. Otherwise the connection could keep growing by the slack of each
-        # count.
+        # After a refusal, every allocation is checked. Otherwise the connection could keep growing, because each
+        # measurement lets it take a little more memory unchecked.
         self._was_refused: bool = False
         self.fixed_bytes = fixed_bytes
         self.sasl: SaslLogin | None = None
@@ -410,6 +410,7 @@ class ClientConnection:
 
     @compiled
     def _is_shared(self, size: i64) -> bool:
+        """Return whether a body of this size is queued by reference instead of being copied."""
         return size > _SHARED_BYTES or (size > _SHARED_IN_BACKLOG_BYTES and self.out_bytes > _BACKLOG_BYTES)
 
     @compiled
@@ -508,6 +509,7 @@ class ClientConnection:
 
 @compiled
 def _with_long_xids(events: bytes) -> bytes:
+    """Widen the xid of each event's frame from 32 to 64 bits. An event's xid is always -1."""
     parts: list[bytes] = []
     start: i64 = 0
     while start < len(events):

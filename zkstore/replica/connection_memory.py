@@ -94,7 +94,7 @@ class ConnectionMemory:
         self._share_bytes = 0  # The usual limit: the connections' share of the server's memory.
         self._fitting_bytes = 0  # The most that fits beside the tree.
         self._lasting_bytes_max = 0  # The lower limit for watches and mirrors.
-        self._margin_bytes = 0
+        self._margin_bytes = 0  # How far below the limit the total is brought when connections are closed.
         self._restored: dict[ClientConnection, int] = {}  # The memory of each connection's restored watches.
         self._restored_bytes = 0
 
@@ -189,6 +189,8 @@ class ConnectionMemory:
             connection.unsent_bytes_max = self.unsent_bytes_max + connection.excused_bytes
         elif connection in self._counted:
             spare = self._lasting_bytes_max - self.counted_bytes
+            # It may grow unmeasured by an eighth of its size. As spare memory runs out, that shrinks to an eighth of
+            # its queued bytes.
             slack = max(min(held, connection.queued_bytes()), min(held, spare)) // _SLACK_PARTS
             self._account(connection, held, slack)
             if self.counted_bytes > self.bytes_max:
@@ -208,6 +210,7 @@ class ConnectionMemory:
         if self.counted_bytes + size > most and (size > _LONG_BYTES or self._is_recount_due()):
             self._recount(is_exact=self._is_recount_due())
 
+        # Refuse only a connection that would not be small, and would have over half the size of the largest one.
         if self.counted_bytes + size > most and held + size > max(_SMALL_CONNECTION_BYTES, self._largest_bytes // 2):
             self._log_refusal(connection, held, size)
             if is_lasting:

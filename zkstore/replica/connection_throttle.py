@@ -25,7 +25,7 @@ class TokenBucket:
         self.drop_probability = 0.0
         self._settings = settings
         new_weight = settings.throttle_new_weight if settings.throttle_weighs else 1
-        self._tokens = settings.throttle_tokens * new_weight
+        self._capacity = settings.throttle_tokens * new_weight
         self._fill_count = settings.throttle_fill_count * new_weight
         self._filled_ms: int | None = None
         self._frozen_until_ms = 0
@@ -36,7 +36,7 @@ class TokenBucket:
         A resumed session costs `throttle_renewed_weight`, whether or not it is local.
         """
         settings = self._settings
-        if self._tokens == 0:
+        if self._capacity == 0:  # Throttling is off.
             return True
         if self._filled_ms is None:
             self._filled_ms = now_ms
@@ -49,17 +49,18 @@ class TokenBucket:
         if settings.throttle_weighs:
             new_weight = settings.throttle_local_weight if is_local else settings.throttle_new_weight
             weight = settings.throttle_renewed_weight if is_renewed else new_weight
-        if self.deficit + weight > self._tokens:
+        if self.deficit + weight > self._capacity:
             return False
         self.deficit += weight
         return True
 
     def _should_drop(self, freeze_ms: int, now_ms: int) -> bool:
+        """Decide at random whether to refuse a session. The probability is adjusted at most once in `freeze_ms`."""
         settings = self._settings
         if now_ms > self._frozen_until_ms:
             self._frozen_until_ms = now_ms + freeze_ms
-            if self.deficit == self._tokens:
+            if self.deficit == self._capacity:
                 self.drop_probability = min(1.0, self.drop_probability + settings.throttle_drop_increase)
-            elif self.deficit <= round(self._tokens * settings.throttle_decrease_ratio):
+            elif self.deficit <= round(self._capacity * settings.throttle_decrease_ratio):
                 self.drop_probability = max(0.0, self.drop_probability - settings.throttle_drop_decrease)
         return settings.chance() < self.drop_probability

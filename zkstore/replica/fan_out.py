@@ -121,7 +121,7 @@ class FanOut:
             joined = self._joined[mask, start] = b"".join(frames), len(frames)
         events, count = joined
         if count:
-            connection.stats.sent += count - 1
+            connection.stats.sent += count - 1  # `send_event` counts one more.
             connection.stats.events += count
             connection.send_event(events)
 

@@ -32,7 +32,7 @@ KEEPER_ZNODES: Final = frozenset(
     {keeper.FEATURE_FLAGS, keeper.API_VERSION, keeper.MAX_REQUEST_SIZE, keeper.AVAILABILITY_ZONE}
 )
 
-_UNSTORED: Final = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+_UNSTORED: Final = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)  # The Stat of a znode that exists only for getData.
 _FLAGS_BYTES_MAX: Final = 4  # Room for twice as many flags as Keeper has.
 
 
@@ -67,7 +67,7 @@ class KeeperFeatures:
             self._enabled -= {Feature.CREATE_TTL}
         multi_read_bytes_max = limits.MULTI_READ_BYTES_MAX if Feature.MULTI_READ in self._enabled else 0
         self.request_bytes_max = max(settings.frame_bytes_max, multi_read_bytes_max)
-        self._has_able_leader = True
+        self._has_able_leader = True  # Whether the leader knows Keeper's requests.
         self.refused: frozenset[int] = frozenset()
         self.old_servers: Callable[[], Set[int]] = frozenset
         self.set_leader(is_able=True)

@@ -114,6 +114,7 @@ class LearnerRole:
 
     def on_memory_changed(self) -> None:
         """Report the memory state to the leader now, because fast writes can fill memory before the next heartbeat."""
+        # `Member` adds the memory state to each Pong that it sends.
         self._ensemble.relay(self.link, Pong(PONG, 0, self._replica.tree.zxid, ()))
 
     # --- requests to the leader -------------------------------------------------------------------

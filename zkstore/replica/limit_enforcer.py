@@ -29,7 +29,7 @@ class LimitEnforcer:
         self._replica = replica
         self._records: dict[bytes, bytes | None] = {}  # the parent and super's znodes below it, as last read
         self._stored: list[ClientLimit] = []
-        self._emptied: list[bytes] = []
+        self._emptied: list[bytes] = []  # the znodes that hold no limit, which the leader deletes
         self._in_force: list[ClientLimit] = []
         self._ignored: set[bytes] = set()
         self._seen_alive: set[bytes] = set()  # the limits whose session this server has seen
@@ -57,7 +57,7 @@ class LimitEnforcer:
 
         leads = isinstance(replica.role, LeaderRole)
         for limit in self._stored:
-            has_session_ended = limit.target.kind is Kind.SESSION and self._is_done(limit)
+            has_session_ended = limit.target.kind is Kind.SESSION and self._check_session(limit)
             if has_session_ended or (leads and limit.has_expired(time_ms)):
                 self._delete(limit.path)
         if leads:
@@ -117,7 +117,7 @@ class LimitEnforcer:
                 if refusal := replica.limiter.refusal_of(connection):
                     connection.abort(refusal)
 
-    def _is_done(self, limit: ClientLimit) -> bool:
+    def _check_session(self, limit: ClientLimit) -> bool:
         """End the session if the limit asks for that. Return whether this server has ended it, or has seen it end."""
         replica = self._replica
         session_id = parse_long(limit.target.text)

@@ -61,7 +61,7 @@ class LongRequest:
     """
 
     __slots__ = (
-        "_arrivals",
+        "_all_requests",
         "_buffer",
         "_head_bytes",
         "_is_skipped",
@@ -70,16 +70,16 @@ class LongRequest:
         "unreserved_bytes",
     )
 
-    def __init__(self, arrivals: LongRequests, reserved_bytes: int, length: int, head: bytes) -> None:
+    def __init__(self, all_requests: LongRequests, reserved_bytes: int, length: int, head: bytes) -> None:
         self.unreserved_bytes = 0
-        self._arrivals = arrivals
+        self._all_requests = all_requests
         self._reserved_bytes = reserved_bytes
         self._head_bytes = len(head)
         self.missing_bytes = 4 + length - len(head)
         self._is_skipped = False
         self._buffer = io.BytesIO()
         self._buffer.write(head)
-        arrivals.reserved_bytes += reserved_bytes
+        all_requests.reserved_bytes += reserved_bytes
 
     def replace_by(self, frame: bytes) -> None:
         """Discard the request as it arrives, and let `frame` take its place."""
@@ -89,6 +89,7 @@ class LongRequest:
 
     def feed(self, data: bytes) -> bool:
         """Add a piece, and return whether the request is now complete."""
+        # If the request is discarded, keep only the bytes that follow it.
         self._buffer.write(data[max(0, self.missing_bytes) :] if self._is_skipped else data)
         self.missing_bytes -= len(data)
         if not self._reserved_bytes:
@@ -96,9 +97,13 @@ class LongRequest:
         return self.missing_bytes <= 0
 
     def complete(self, inbox: bytes) -> bytes:
-        """Return all input, given what was buffered up to the end of the request's head. This rarely copies."""
+        """Return the connection's unprocessed input, including the whole request.
+
+        `inbox` ends with the request's head, which the buffer replaces. Usually nothing precedes the head, and then
+        nothing is copied.
+        """
         return inbox[: -self._head_bytes] + self._buffer.getvalue()
 
     def drop(self) -> None:
         """Release the request's reservation, because it is complete or its connection has ended."""
-        self._arrivals.reserved_bytes -= self._reserved_bytes
+        self._all_requests.reserved_bytes -= self._reserved_bytes

@@ -66,7 +66,7 @@ from zkstore.replica.read_only import ReadOnlyRole
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import OWN_WRITE_RETRY_MS
 
-_NEVER_CONFIRMED: Final = 1 << 62
+_NEVER_CONFIRMED: Final = 1 << 62  # Leadership checks are numbered by tickets, and none reaches this number.
 
 
 @compiled
@@ -403,6 +403,7 @@ class Member:
         current = self.members.ensemble_version
         oldest = versions.SUPPORTED_BY_0_1.most
         own = self.peer.state.settings.ability
+        # `holds` means that a server asks not to raise the version.
         own = own._replace(holds=own.holds or goes_back)
         if own.holds:
             is_at_target = current <= oldest
@@ -443,6 +444,7 @@ class Member:
         # If a connected voter still uses the committed server lines, the servers have not moved. This server's own
         # lines then only spell the hosts differently.
         crcs = {learner.local_members_crc for learner in self.peer.state.learners() if learner.votes}
+        # A learner reports 0 if its own server lines do not apply.
         has_stayed = bool(crcs & {0, self.members.members_crc})
         return not has_stayed and local_config.is_moving(self.peer.state.local_members, self.members)
 
@@ -610,6 +612,7 @@ class Member:
         role = self.replica.role
         try:
             if type(effect.message) is Touch or type(effect.message) is Touched:
+                # A Touch reports active sessions (`leases`). One with an age is a repeat, and announces nothing new.
                 if self._leading is not None and type(effect.message) is Touch and not effect.message.age_ms:
                     self._leading.sessions.announce(effect.message.resumed, effect.server_id)
                 self._contact.on_link(effect.link, effect.server_id, effect.message)

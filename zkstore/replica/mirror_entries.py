@@ -1,6 +1,9 @@
 """Builds the contents of a mirror's stream (`protocol.mirror`): entries from txns, and rows from a subtree.
 
 The same code handles live commits and txns replayed from the log, so a client receives the same entries either way.
+
+A mirror is a client's live copy of the subtree at the path `top`. A mirror ticket is a hash that names the state of
+that copy. The client presents it when it reconnects, so that the stream can resume from there.
 """
 
 from __future__ import annotations
@@ -169,6 +172,7 @@ class EntryBuilder:
                     self._is_visible.pop(path, None)
                 if not self.is_visible(path):
                     if path != self._top and self.is_visible(parent_of(path)):
+                        # The client may not see this child, but it sees the parent's number of children change.
                         entries.append((mirror.COUNTED, zxid, parent_of(path), -1 if kind == kinds.DELETE else 1))
                 elif kind == kinds.DELETE:
                     entries.append((mirror.DELETED, zxid, path))
@@ -210,7 +214,7 @@ class EntryBuilder:
             return [(mirror.ACL_SET, zxid, path, part[_VERSION])] if was_visible else []
         if not was_visible:
             self.opened.append(path)
-        return [(mirror.REPLACED, zxid, path, False)]
+        return [(mirror.REPLACED, zxid, path, False)]  # False: the client has missed no change.
 
 
 class OldRecords:
@@ -298,7 +302,7 @@ class SubtreeSnapshot:
         for path in filterfalse(saved.__contains__, old.records):
             saved[path] = record = old.records[path]
             self._saved_bytes += _SAVED_BYTES + len(path) + len(record)
-        for path in filter(saved.__getitem__, old.deleted):
+        for path in filter(saved.__getitem__, old.deleted):  # Those that existed at the snapshot's zxid.
             self._deleted.setdefault(parent_of(path), {})[path] = None
         self._transient = [path for path, is_gone in old.deleted.items() if is_gone and not saved[path]]
 

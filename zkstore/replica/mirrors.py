@@ -9,6 +9,9 @@ stream ends, and the client resumes from the log. So a slow client costs bounded
 
 Reading a subtree is a job (`flow.turns`) of the mirror's connection. One more job sends a change to its mirrors if
 there are many.
+
+`top` is the path of a mirrored subtree. A ticket is a hash that names the state of a client's copy. The client presents
+it when it reconnects, so that the stream can resume from there.
 """
 
 from __future__ import annotations
@@ -113,7 +116,7 @@ class MirrorStream:
         self.number = number
         self.top = top
         self.queue: deque[Piece | SubtreeSnapshot] = deque()
-        self.rows: list[SubtreeSnapshot] = []
+        self.rows: list[SubtreeSnapshot] = []  # The snapshots that are in `queue`.
         self.gap: Gap | None = None
         self.zxid = -1
         self.queued_bytes = self.unacked_bytes = 0
@@ -278,8 +281,8 @@ class Mirrors:
 
     def weight_bytes(self, connection: ClientConnection) -> int:
         """Estimate the memory of a connection's streams."""
-        feeds = self._by_connection.get(connection)
-        return sum([stream.weight_bytes for stream in feeds.values()]) if feeds else 0
+        own_streams = self._by_connection.get(connection)
+        return sum([stream.weight_bytes for stream in own_streams.values()]) if own_streams else 0
 
     def on_identified(self, connection: ClientConnection) -> None:
         """Resend a connection's mirrors after a login, because it may now read more."""
@@ -302,17 +305,17 @@ class Mirrors:
                 replica.turns.start(self._sweep())
 
     def _sweep(self) -> Iterator[None]:
-        for feeds in list(self._by_connection.values()):
-            for stream in list(feeds.values()):
+        for own_streams in list(self._by_connection.values()):
+            for stream in list(own_streams.values()):
                 if stream.zxid < self._replica.tree.zxid and not stream.queue:
                     self._mark(stream)
-            self._limit_saved_records([stream for stream in feeds.values() if stream.rows])
+            self._limit_saved_records([stream for stream in own_streams.values() if stream.rows])
             yield
 
-    def _limit_saved_records(self, feeds: list[MirrorStream]) -> None:
+    def _limit_saved_records(self, own_streams: list[MirrorStream]) -> None:
         """End streams of one connection if their unsent snapshots keep more old records than a tree copy would."""
         room = 2 * len(self._replica.tree.records) + SAVED_RECORDS_SLACK
-        for stream in feeds:
+        for stream in own_streams:
             count = sum(rows.saved_count for rows in stream.rows)
             if count <= room:
                 room -= count
@@ -349,6 +352,7 @@ class Mirrors:
         `after_txn` for each txn, and `finish_segment` at the end.
         """
         tops = self.streams
+        # Skip a segment whose bytes contain no mirrored path. A reconfig changes `CONFIG` without naming it.
         if len(tops) <= _FEW_TOPS and not any(top in segment.data or is_at_or_below(CONFIG, top) for top in tops):
             return False
         self._sends_left = _SENDS_AT_ONCE
@@ -371,7 +375,7 @@ class Mirrors:
 
     def finish_segment(self) -> None:
         """Mark the end of a segment that was published txn by txn."""
-        for stream in [stream for feeds in self.streams.values() for stream in feeds if stream.zxid < 0]:
+        for stream in [stream for streams in self.streams.values() for stream in streams if stream.zxid < 0]:
             self._publish(stream, Piece(_NOTHING, self._replica.tree.zxid, self._replica.applied_crc))
 
     def _publish_steps(

@@ -2,7 +2,7 @@
 
 Keeper's createIfNotExists, tryRemove and removeRecursive make no change, one, or many, and a txn holds only the
 changes. So the leader notes an outcome for each such operation, in order: the number of its changes as an int, and its
-response as a buffer. The client's server gets them in its claim, and needs them for the reply and the audit log.
+response as a buffer. The client's server gets them along with the txn, for the reply and the audit log.
 
 Each of Keeper's writes that is sent outside a multi has one outcome, even if it is a check.
 """
@@ -20,7 +20,7 @@ from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import Op
 from zkstore.protocol.opcodes import CHECKS, CONDITIONAL_WRITES
 
-_RESPONSE_AT: Final = 8
+_RESPONSE_AT: Final = 8  # The response follows two ints: the number of changes, and its own length.
 
 
 @compiled

@@ -27,8 +27,8 @@ _COUNTERS: Final = Struct(">iiiq4xi")  # The fields of a Stat from version to nu
 class ChangeRecord:
     """A znode's state after txn `zxid`. The zxid is 0 if no outstanding txn changes the znode.
 
-    `created` counts the children ever created, as a signed 32-bit number. `owner` is the stored owner. `exists` is
-    False if the znode will be deleted.
+    `created` counts the children ever created, as a signed 32-bit number. `owner` is a session id, the code
+    for a container or a TTL (`model.record`), or 0. `exists` is False if the znode will be deleted.
 
     `czxid`, `mzxid` and `pzxid` are 0 unless an outstanding txn sets them. `ctime_ms` is valid only if `czxid` is set,
     and `mtime_ms` and `data_length` only if `mzxid` is set. Only `Outstanding.stat` needs these fields, so only that
@@ -132,7 +132,7 @@ class Outstanding:
         version, cversion, aversion, owner, num_children = _COUNTERS.unpack_from(record, end - VERSION_FROM_END)
         acl: tuple[Acl, ...] = OPEN_ACL
         has_overflowed: bool = False
-        if end != len(record):
+        if end != len(record):  # The record has more than data and a Stat, such as an ACL.
             extras = self._tree.special[path]
             owner = extras.owner
             acl = extras.acl
@@ -148,7 +148,7 @@ class Outstanding:
             stat = stat._replace(mzxid=znode.mzxid, mtime_ms=znode.mtime_ms, data_length=znode.data_length)
         return stat._replace(
             version=znode.version,
-            cversion=wrap32(2 * znode.created - znode.num_children),
+            cversion=wrap32(2 * znode.created - znode.num_children),  # The creations plus the deletions of children.
             aversion=znode.aversion,
             ephemeral_owner=znode.owner if znode.is_ephemeral() else 0,
             num_children=znode.num_children,

@@ -13,7 +13,7 @@ OPERATION_BYTES: Final = 400
 REQUEST_HEAD_BYTES: Final[i64] = 256
 """Enough of a write's body to hold as much of its first path as the slow log shows."""
 LONG_WRITE_BYTES: Final[i64] = 256 * OPERATION_BYTES
-"""Writes of this `size` take about a millisecond. Each gets a segment, and earlier replies do not wait for them."""
+"""Writes of this `size` take about a millisecond. Earlier replies are sent before such a write is applied."""
 
 
 class Requester(Protocol):
@@ -95,7 +95,7 @@ class RemoteRequester:
     """The leader's stand-in for the client connection of a request that a learner forwarded.
 
     The learner replies to its client when it applies the txn. The leader only tells it, over `link`, which txn belongs
-    to which `ticket`. If `is_local` is set, only the learner knows the session.
+    to which `ticket`, the learner's number for the request. If `is_local` is set, only the learner knows the session.
     """
 
     __slots__ = ("identities", "is_local", "link", "server_id", "session_id", "ticket")

@@ -6,6 +6,9 @@ It chooses whether sessions have `leases`, carries their messages, and runs thei
     a report is a tick late, or no leader for 1.5 ticks  connecting clients are turned away
     nothing has reached the leader for 1.5 ticks         connections whose writes have waited too long are closed
     no leader for syncLimit, or an election is stuck     all connections are closed
+
+A report (a Touch) tells the voters which sessions are active here. It travels by gossip, directly between any two
+servers, or on a link between the leader and a learner.
 """
 
 from __future__ import annotations
@@ -73,6 +76,7 @@ class QuorumContact:
         self._progress_ms = state.running_ms
         replica.go_idle(reason, expects_leader=state.expects_leader, keeps_connections=state.keeps_connections)
         self._leases.take_newcomers()  # They are pending connections, which the next role tries again.
+        # A server that lags, or whose history may have diverged (`consensus.forks`), will not serve again soon.
         if state.is_lagging or state.forked.must_wait:
             replica.end_failover(reason)
 
@@ -88,7 +92,7 @@ class QuorumContact:
         Call this before any socket is read, so that no such client gets a reply.
         """
         self._close_if_out_of_touch()
-        self._leases.send_away(thirds=2)
+        self._leases.send_away(thirds=2)  # Those whose leases ended two thirds of their timeout ago, or earlier.
         self._leases.forget_departed()
 
     def _close_if_out_of_touch(self) -> None:
@@ -214,6 +218,7 @@ class QuorumContact:
         return message
 
     def _takes_part(self, server_id: int) -> bool:
+        """Return whether a server knows the messages of leases, and its history has not diverged from this one's."""
         return self.state.version_with(server_id) >= RELEASE_0_6 and server_id not in self.state.forked.by_id
 
     def send_on_links(self, message: Touch) -> None:

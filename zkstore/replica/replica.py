@@ -82,7 +82,7 @@ class Replica(ReplicaState):
         self._end_read_only()
         self.local_sessions.touch_all(self.now_ms)
         reconfiguration = Reconfiguration(self, ensemble, members)
-        self.epoch_zxid = epoch << 32
+        self.epoch_zxid = epoch << 32  # The epoch is the upper half of a zxid.
         # An ensemble's leader notifies its learners before it replies, so that the writer rarely finds them behind.
         self._replies_early = members is None
         self.role = leading = LeaderRole(self, epoch, ensemble, reconfiguration)
@@ -139,13 +139,13 @@ class Replica(ReplicaState):
             if isinstance(self.role, HoldingRole):
                 self.role = IdleRole(self.role.reason)
 
-    def set_switching(self, is_parting: bool) -> None:
+    def set_switching(self, is_switching: bool) -> None:
         """Set whether this server is about to switch to another ensemble.
 
         Until then, connecting clients wait, for at most one tick after the last call, so that they need not connect
         twice.
         """
-        if is_parting:
+        if is_switching:
             self.held_for_switch = self.held_for_switch or {}
             self.hold_until_ms = self.now_ms + self.settings.tick_ms
         else:

@@ -24,7 +24,10 @@ from zkstore.replica.proposal import Proposal
 from zkstore.replica.waiting import PendingSync
 
 Claim = tuple[int, int, int, bytes]
-"""Links a txn to a forwarded request (see `messages.Propose`): index in the segment, ticket, error code and body."""
+"""Links a txn to a forwarded request (see `messages.Propose`): index in the segment, ticket, error code and body.
+
+The ticket is the number that the learner has given the request.
+"""
 
 UNKNOWN_TXN: Final = ErrorTxn(ERROR, 0, 0, 0, 0)
 """A placeholder for a txn that the leader has not built yet."""
@@ -40,9 +43,10 @@ class OtherServers(Protocol):
         """Return whether that server and this one both speak a version of the protocol."""
 
     def confirm_leadership(self) -> int:
-        """Ask a quorum to confirm this leader, and return a ticket. `LeaderRole.on_confirmed` gets tickets in order.
+        """Ask a quorum to confirm this leader, and return the number of that check, its ticket.
 
-        Return 0 if no other server could be the leader, so that no check is needed.
+        `LeaderRole.on_confirmed` gets the tickets in order. Return 0 if no other server could be the leader, so that no
+        check is needed.
         """
 
     def has_synced_quorum(self, members: Membership, without: Set[int] = frozenset()) -> bool:

@@ -99,7 +99,7 @@ class DigestMd5Login:
         fits = (
             fields.get(b"realm") == REALM.encode()
             and fields.get(b"nonce") == self._nonce.encode()
-            and fields.get(b"nc") == b"00000001"
+            and fields.get(b"nc") == b"00000001"  # The nonce count: this is the nonce's first use.
             and fields.get(b"qop", b"auth") == b"auth"
             and fields.get(b"digest-uri", b"").lower() == DIGEST_URI.encode()
             and b"cnonce" in fields

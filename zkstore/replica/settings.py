@@ -69,9 +69,10 @@ class ReplicaSettings(CoreSettings):
         chance: returns a random number from 0 to 1, for the connection throttle.
         turn_ns, window_ns, output_bytes_max, deferred_bytes_max: the limits of flow control; see `limits`.
         closing_batch_paths, crowd_watchers_min: see `limits`. Only tests and the simulator lower them.
-        standalone_enabled: whether a reconfig must leave at least two voters.
+        standalone_enabled: ZooKeeper's standaloneEnabled. If it is set, a reconfig must leave at least two voters.
         go_over_ms: how long all members must have supported a newer version before the ensemble switches to it.
-        given_up_zxids: the exclusive bounds of the zxids that clients may have seen before a backup was restored.
+        given_up_zxids: the exclusive bounds of the zxids that the restore of a backup has undone. Clients may have
+            seen those txns.
     """
 
     server_id: int = 1

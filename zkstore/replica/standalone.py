@@ -67,11 +67,12 @@ def standalone_member(
         is_standalone=True,
         leaves_ensemble=leaves_ensemble,
     )
+    # A membership needs a server line, although a standalone server opens neither of these ports.
     line = membership.parse_member(settings.server_id, "localhost:2888:3888", "a standalone server")
     members = Membership((line,), ensemble_version=version)
     zxid, crc = replica.learned_zxid, replica.learned_crc
     epoch = zxids.epoch_of(zxid)
     promised_epoch = max(promised_epoch, epoch)
-    enrolment = FRESH if ensemble_id is None else ENROLLED
+    enrolment = FRESH if ensemble_id is None else ENROLLED  # Whether the data belongs to an ensemble.
     state = DurableState(promised_epoch, max(adopted_epoch, epoch), zxid, crc, zxid, ensemble_id, enrolment)
     return make(settings, members, state, StandaloneHistory(replica), replica, names_members=False)

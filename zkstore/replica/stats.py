@@ -189,6 +189,7 @@ class Stats:
     def note_quota(self, path: str) -> None:
         """Count a write to `path` that was refused for a quota."""
         name = path[1:].partition("/")[0]
+        # Reinserting moves the name to the end, so the name that is dropped is the one that was counted longest ago.
         self.quotas_exceeded[name] = self.quotas_exceeded.pop(name, 0) + 1
         if len(self.quotas_exceeded) > _QUOTA_NAMES_MAX:
             del self.quotas_exceeded[next(iter(self.quotas_exceeded))]

@@ -6,7 +6,7 @@ server never slept.
 
 The server notices a pause of its process by a late tick, so it misses a pause that ends soon after a sleep. The
 frequent ticks therefore resume some time before each deadline. Any pause that reaches a client's deadline is then
-noticed, and stops the running clock.
+noticed, and does not count towards the client's timeout.
 """
 
 from __future__ import annotations
@@ -70,15 +70,18 @@ class TickSchedule:
             self._member.skip_ticks(now_ms)
 
     def _due_after(self, delay_ms: int) -> int:
+        """Return the time after this delay, or the consensus peer's next deadline if that comes sooner."""
         peer = self._member.peer
         if (peer_ms := peer.next_due_ms) is not None:
             delay_ms = min(delay_ms, max(peer_ms - peer.state.running_ms, _DELAY_MS_MIN))
         return self._replica.now_ms + delay_ms
 
     def _signs_of_work(self) -> tuple[int, ...]:
+        """Return counters that stay the same while only pings arrive."""
         replica = self._replica
         return replica.stats.received - replica.stats.pings, replica.tree.zxid, len(replica.connections)
 
     def _may_sleep_until(self, wake_ms: int) -> bool:
+        """Return whether all deadlines are so long after `wake_ms` that a pause which reaches one would be noticed."""
         until_ms = wake_ms + self._member.stall_ms + 1
         return self._replica.next_due_ms(until_ms) >= until_ms and self._host_due_ms() >= until_ms

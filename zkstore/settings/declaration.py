@@ -49,6 +49,7 @@ class Setting(NamedTuple):
             case bool(value):
                 return str(value).lower()
             case frozenset(items) | tuple(items):
+                # The member TLSv1_2 is written TLSv1.2.
                 names = (item.name.replace("_", ".") if isinstance(item, Enum) else item for item in items)
                 return ",".join(sorted(names))
             case value:

@@ -19,7 +19,10 @@ FRAME_BYTES_CEILING: Final = 1 << 30
 FRAME_BYTES_MIN: Final = 64
 """A client needs this much for its handshake."""
 
+# A non-negative number as Java writes it, such as `0.02`, `.5`, `2e-3` or `0.5f`.
 _DECIMAL: Final = r"\+?(?:\d{1,20}\.?\d{0,20}|\.\d{1,20})(?:[eE][+-]?\d{1,3})?[dDfF]?"
+# `USER:HASH`, where the hash is base64 in whole groups of four characters. SHA-1 gives 27 characters before the
+# padding, and SHA-512 gives 86.
 _SUPER_DIGEST: Final = r"[^:]+:(?=(?:.{4})+$)[A-Za-z0-9+/]{27,86}={0,2}"
 _DIGEST_ALGORITHMS: Final = {
     "SHA1": "sha1",

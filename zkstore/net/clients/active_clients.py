@@ -32,7 +32,7 @@ class ActiveClients:
         self._clients = clients
         self._count_max = count_max
         self._descriptors: set[int] = set()
-        self._herd_until_ms: i64 = -1 << 60
+        self._herd_until_ms: i64 = -1 << 60  # Nobody overtakes until then. It starts in the distant past.
 
     @compiled
     def note(self, events: Sequence[Event], now_ms: i64) -> None:

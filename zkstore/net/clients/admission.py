@@ -84,7 +84,7 @@ class Admission:
 
     def refusal_of_all(self) -> str | None:
         """Return the reason to refuse a connection from any address, if there is one."""
-        return self._too_many("")
+        return self._too_many("")  # No address is named, so this checks the limits on the total.
 
     @compiled
     def _too_many(self, host: str) -> str | None:

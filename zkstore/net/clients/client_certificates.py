@@ -15,7 +15,7 @@ from zkstore.replica.clients.authentication import authenticate_certificate
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.replica import Replica
 
-_ENDED_MAX: Final = 1000
+_ENDED_MAX: Final = 1000  # At most this many certificates of disconnected clients are remembered.
 
 
 class ClientCertificates:
@@ -30,7 +30,8 @@ class ClientCertificates:
     def add(self, connection: ClientConnection, certificate: bytes, intermediates: list[bytes]) -> None:
         """Authenticate a connection by its trusted certificate (DER). Raises ProtocolError."""
         authenticate_certificate(self._replica, connection, certificate)
-        with suppress(ProtocolError):  # OpenSSL has accepted its dates.
+        # OpenSSL has checked the dates already. If they cannot be parsed here, only the warning is lost.
+        with suppress(ProtocolError):
             summary = summary_of(certificate)
             first = min([summary, *map(summary_of, intermediates)], key=lambda each: each.not_after_ms)
             name = summary.name if first is summary else f"{summary.name} (through its authority {first.name})"

@@ -83,7 +83,7 @@ _BUSY_POLL_S: Final = 0.00006
 _SLEEPS_MAX: Final = 255  # the most blocking waits between two attempts at busy polling
 _CLOSE_WINDOW_MS: Final = 10_000
 _SWEEP_MS: Final = 500
-_RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
+_RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)  # SO_LINGER on, for 0 seconds: `close` then resets the connection.
 _IGNORING_ERRORS: Final = contextlib.suppress(OSError)
 _LIMIT_WORDS: Final = (
     "jute.maxbuffer",
@@ -242,7 +242,8 @@ class ClientPort:
             if len(self.clients) >= EVENTS_MAX:
                 events[:0] = self._active.overtaking(events, self._replica.now_ms)
         elif len(self.clients) >= EVENTS_MAX and len(events) <= _BATCH_MIN:
-            self._events_max = EVENTS_MIN  # The next herd begins with a short turn, as its cost is unknown.
+            # If many clients wake up at once, their first turn is short, because their cost is not known yet.
+            self._events_max = EVENTS_MIN
         self._active.note(events, self._replica.now_ms)
 
         self._loop.begin()
@@ -476,6 +477,7 @@ class ClientPort:
             while connection.out and not client.has_postponed_output:
                 if connection.out_bytes > _LONG_OUTPUT_BYTES and turns.work_ns >= turns.end_ns:
                     client.has_postponed_output = True
+                    # The last argument estimates the work: half a nanosecond for each byte.
                     turns.start(self._send_later(client), connection, min(connection.out_bytes // 2, SLICE_NS))
                     break
                 sent, is_full = client.send_some()
@@ -568,7 +570,8 @@ class ClientPort:
         with _IGNORING_ERRORS:  # An in-process client has no TCP, and macOS refuses options after a reset.
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection = self._replica.open_connection((host, port), fixed_bytes)
-        if not tcp_state.is_open(accepted):  # The kernel accepts connections while the server stands still.
+        # The kernel accepts connections even while the server is paused, so this client may have left already.
+        if not tcp_state.is_open(accepted):
             connection.left_ms = self._replica.now_ms - tcp_state.silence_ms(accepted)
         client = ClientSocket(accepted, connection, _IN, self._replica.now_ms)
         if encryption is not _PLAIN:

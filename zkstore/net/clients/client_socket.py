@@ -22,9 +22,11 @@ from zkstore.replica.waiting import ConnectionState
 Event = tuple[int, int]
 """A descriptor and its poller events."""
 
-_BATCHED_BYTES_MAX: Final = 64 << 10  # A whole batch is joined at once, and many clients may share a longer reply.
-_JOINED_BYTES_MAX: Final = 256 << 10
-_RESTS_BYTES_MAX: Final = 1 << 20  # One batch may read this much extra, to complete requests that exceed one read.
+# `send_all` leaves out a client with more output. It copies the output of all its clients at once, which would multiply
+# a long reply that they share.
+_BATCHED_BYTES_MAX: Final = 64 << 10
+_JOINED_BYTES_MAX: Final = 256 << 10  # `send_some` joins a client's frames if they total at most this much.
+_EXTRA_READ_BYTES_MAX: Final = 1 << 20  # One batch may read this much more, to finish requests that exceed one read.
 _FRAMES_AT_ONCE: Final = 1024  # the most buffers that one sendmsg call accepts
 _LAST_RECEIVES_MAX: Final = 64  # enough to empty a socket's buffer; a client that sends even more is reset
 _BEFORE_REPLY: Final = (ConnectionState.CONNECTING, ConnectionState.REPORTING)
@@ -77,7 +79,7 @@ class ClientSocket:
     connection: ClientConnection
     interest: i64
     accepted_ms: int
-    ready_ms: i64 = -1 << 60
+    ready_ms: i64 = -1 << 60  # the distant past
     channel: ClientTls | None = None
     may_be_plain: bool = False
     draining_until_ms: int | None = None
@@ -156,7 +158,7 @@ def receive_all(
     flags: i64
     for descriptor, flags in events:
         client = clients.get(descriptor)
-        if client is not None and flags & ~_OUT:
+        if client is not None and flags & ~_OUT:  # It is readable, or has an error or a hang-up to report.
             readable.append(client)
             sockets.append(client.socket)
         if client is None or flags & _OUT:
@@ -166,7 +168,7 @@ def receive_all(
     plain = []
     index: i64
     size: i64 = limits.RECEIVE_BYTES
-    room: i64 = _RESTS_BYTES_MAX
+    room: i64 = _EXTRA_READ_BYTES_MAX
     for index, received in enumerate(receive_each(sockets, size) if sockets else []):
         client = readable[index]
         data = received

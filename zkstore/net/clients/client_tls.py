@@ -51,6 +51,7 @@ class ClientTls(TlsChannel):
             self._on_client(certificate, self._intermediates())
 
     def _intermediates(self) -> list[bytes]:
+        """Return the verified chain in DER, without its ends: the client's certificate and the trusted authority."""
         if sys.version_info >= (3, 13):
             return self._tls.get_verified_chain()[1:-1]
         chain = vars(self._tls)["_sslobj"].get_verified_chain() or []  # The method is not public yet.
@@ -112,4 +113,5 @@ class ClientTls(TlsChannel):
 
 
 def _is_frame(data: bytes) -> bool:
+    """Return whether `data` is exactly one frame: a length, followed by that many bytes."""
     return len(data) >= _LENGTH.size and _LENGTH.unpack_from(data)[0] == len(data) - _LENGTH.size

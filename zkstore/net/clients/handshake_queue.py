@@ -37,7 +37,7 @@ class HandshakeQueue:
         """Return whether the turn has room for a step. Otherwise queue it; the caller should then stop reading."""
         turns = self._replica.turns
         if client.postponed_input is None:
-            turns.charge(None)
+            turns.charge(None)  # This brings `work_ns` up to date.
             if turns.work_ns < turns.end_ns:
                 client.has_begun_handshake = True
                 return True
@@ -51,7 +51,7 @@ class HandshakeQueue:
 
     def _step_later(self, client: ClientSocket, queued_ms: int) -> Iterator[None]:
         data, client.postponed_input = client.postponed_input, None
-        client.accepted_ms += self._replica.now_ms - queued_ms
+        client.accepted_ms += self._replica.now_ms - queued_ms  # The wait does not count towards its timeout.
         self._traffic.queued_handshakes -= 1
         if not data or client.channel is None or client.socket.fileno() < 0:
             return

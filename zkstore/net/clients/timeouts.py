@@ -82,13 +82,13 @@ class Timeouts:
                 late = f"no ConnectRequest within {self._handshake_timeout_ms} ms of connecting"
                 self._drop(client, f"{late} (nio.sessionlessCnxnTimeout)")
         elif connection.flow.is_paused and not connection.out and not client.has_tcp_timeout:
-            # While the socket is not read, the gate keeps the session alive. So TCP has to notice if the client's
-            # machine has vanished.
+            # While the socket is not read, `replica.flow.gate` keeps the session alive. So TCP has to notice if the
+            # client's machine has vanished.
             client.has_tcp_timeout = True
             tcp_state.fail_unless_acknowledged(client.socket, connection.timeout_ms)
         elif client.has_tcp_timeout and not connection.flow.is_paused:
             client.has_tcp_timeout = False
-            tcp_state.fail_unless_acknowledged(client.socket, 0)
+            tcp_state.fail_unless_acknowledged(client.socket, 0)  # 0 restores the system's default.
 
     def _touch_if_reading(self, client: ClientSocket) -> None:
         """Renew the session of a client that reads slowly.

@@ -82,9 +82,9 @@ class Traffic:
         sampled = requests - self._began_requests
         if sampled <= 0:
             return False
-        times = requests - self._seen_requests
-        self.received_bytes += self._in_bytes * times // sampled
-        self.replied_bytes += self._out_bytes * times // sampled
+        since_last_sample = requests - self._seen_requests
+        self.received_bytes += self._in_bytes * since_last_sample // sampled
+        self.replied_bytes += self._out_bytes * since_last_sample // sampled
         if reads > self._seen_reads:
             self.reads_ms.add((now_s - self._began_s) * 1000, reads - self._seen_reads)
         self._seen_requests = requests

@@ -24,7 +24,7 @@ from zkstore.net.http.slots import Slot
 
 _RECEIVE_BYTES: Final = 1 << 16
 _SEND_BYTES: Final = 1 << 16
-_RESPONSE_COPIES: Final = 2
+_RESPONSE_COPIES: Final = 2  # A buffered response is in memory twice: as its content, and in the send buffer.
 _BODY_COPIES: Final = 8
 """How many copies of a body may exist at once: in chunks, joined, as text, parsed, decoded, and as a client request."""
 _STORED_BYTES_MIN: Final = 1 << 40
@@ -39,7 +39,7 @@ _LINGER_S: Final = 1.0
 
 _TIMEOUT_MESSAGE: Final = "the client took too long to send the request"
 _FIELDS_MAX: Final = 100
-_CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f]")
+_CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f]")  # a control character
 
 
 class ConnectionLimits(NamedTuple):
@@ -249,6 +249,7 @@ class HttpConnection:
             await content(self._send_piece)
 
     async def _send_pieces(self, pieces: Iterator[bytes]) -> None:
+        # All connections of this event loop share one lock, which the first of them creates.
         producing = _PRODUCING.get(trio.Lock())
         _PRODUCING.set(producing)
         is_done = False
@@ -302,7 +303,7 @@ class HttpConnection:
         for start in range(0, len(data), _SEND_BYTES):
             if self._is_broken:
                 raise trio.BrokenResourceError("the response was already interrupted")
-            self._is_broken = True
+            self._is_broken = True  # It stays set if the send times out or is cancelled.
             with trio.move_on_after(self._bounds.idle_s):
                 await self._stream.send_all(data[start : start + _SEND_BYTES])
                 self._is_broken = False

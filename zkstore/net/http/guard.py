@@ -76,8 +76,9 @@ def _is_proxied(request: Request, host: str) -> bool:
     A rebinding page can forge X-Forwarded-For. But it cannot send Via, and its Host includes the port that it connects
     to.
     """
-    has_usual_port = ":" not in host and request.own_port not in (80, 443)
-    return "via" in request.headers or (has_usual_port and locality.names_a_proxy(request.headers))
+    # A Host without a port means port 80 or 443.
+    names_another_port = ":" not in host and request.own_port not in (80, 443)
+    return "via" in request.headers or (names_another_port and locality.names_a_proxy(request.headers))
 
 
 def check_origin(request: Request, route: Route) -> None:
@@ -112,6 +113,7 @@ def _is_own_address(address: str, request: Request) -> bool:
 def _is_browser(headers: Mapping[str, str]) -> bool:
     agent = headers.get("user-agent", "")
     wanted = headers.get("accept", "")
+    # PowerShell's HTTP client also calls itself Mozilla.
     return (agent.startswith("Mozilla/") and "PowerShell" not in agent) or wanted.startswith("image/")
 
 

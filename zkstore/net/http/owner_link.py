@@ -1,4 +1,7 @@
-"""Carries the owner's token over HTTP: in a link and then a cookie, or in the `Authorization` header."""
+"""Carries the owner's token over HTTP: in a link and then a cookie, or in the `Authorization` header.
+
+The owner is whoever can read the server's data directory, and so its token (`net.locality`).
+"""
 
 from __future__ import annotations
 

@@ -115,7 +115,7 @@ class HttpServer:
     async def _serve_requests(self, socket_stream: trio.SocketStream, encryption: Encryption, slot: Slot) -> None:
         stream: trio.abc.Stream = socket_stream
         certificate = None
-        is_open = encryption is not Encryption.TLS
+        may_serve = encryption is not Encryption.TLS  # A port that requires TLS serves only after a handshake.
         if encryption is not Encryption.NONE and await self._starts_with_tls(socket_stream):
             assert self._certificates is not None, "TLS at a port without certificates"
             context = self._certificates.context
@@ -134,9 +134,9 @@ class HttpServer:
             revoked = self._certificates.trust.revoked  # The lists may have changed during the handshake.
             if revoked is not None and revoked.breaks(slot.chain):
                 return
-            is_open = True
+            may_serve = True
 
-        respond = partial(self._respond, slot) if is_open else _demand_tls
+        respond = partial(self._respond, slot) if may_serve else _demand_tls
         _, port, *_ = socket_stream.socket.getpeername()
         _, own_port, *_ = socket_stream.socket.getsockname()
         caller = Caller(slot.address, certificate, port, own_port, is_secure=stream is not socket_stream)
@@ -188,16 +188,16 @@ class HttpServer:
         else:
             request = replace(request, body=slot.read_body(request.body))
             await slot.take_turn()
-        is_kept = request.is_local
+        stays_busy = request.is_local  # A busy slot cannot be evicted while the response is sent.
         try:
             if route.is_stream:
                 slot.begin_stream(is_local=request.is_local)
             if not route.takes_any_host:
                 await self._let_clients_go_first()
             response = await self._dispatch(route, request)
-            is_kept = is_kept or response.is_endless
+            stays_busy = stays_busy or response.is_endless
         finally:
-            if is_kept:
+            if stays_busy:
                 slot.mark_busy()
             else:
                 slot.mark_idle()

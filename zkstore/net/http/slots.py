@@ -1,8 +1,8 @@
 """Limits an HTTP port's connections, and chooses which one to evict for a new one.
 
-No connection is refused, because it might be a probe's or the owner's. Instead, the port closes an idle one: a
-connection that is waiting for its client (to finish the handshake, send or read) or for its turn. Remote callers cannot
-keep every slot busy, because they are limited to:
+No connection is refused, because it might be a health probe's or the server owner's. Instead, the port closes an idle
+one: a connection that is waiting for its client (to finish the handshake, send or read) or for its turn. Remote callers
+cannot keep every slot busy, because they are limited to:
 
     a quarter of the slots   for requests in progress; further requests wait for a turn
     another quarter          for streams; further streams are refused
@@ -72,12 +72,12 @@ class Slot:
     def close(self) -> None:
         """End the connection, and free the slot."""
         self._slots.taken.discard(self)
-        self.mark_idle()
+        self.mark_idle()  # The slot is no longer taken, so this only releases what it holds.
         self.scope.cancel()
 
     def mark_idle(self) -> None:
         """Mark the connection as waiting for its client, which makes it eligible for eviction."""
-        self.mark_busy()
+        self.mark_busy()  # This releases the turn, and removes any older entry, so that `waiting` stays in order.
         self._slots.streaming.discard(self)
         if self in self._slots.taken:
             self._slots.waiting[self] = trio.current_time()

@@ -2,6 +2,8 @@
 
 TLS, if enabled, has proved that the ensemble's authority issued the other side's certificate. In the handshake, that
 side claims a server id, which is checked against the membership. From then on, it may send only under that id.
+
+A server's line is its server.N line. A lineage is an outline of a server's history (`consensus.forks`).
 """
 
 from __future__ import annotations

@@ -35,8 +35,8 @@ IN: Final[i64] = system.READABLE
 OUT: Final[i64] = system.WRITABLE
 
 _SEND_BYTES: Final = 1 << 18  # bytes per send; the next send waits until the kernel has transmitted most of them
-_PROBES: Final = 3
-_RTO_MS_MAX: Final = 1_000
+_PROBES: Final = 3  # unanswered TCP keepalive probes, after which the connection fails
+_RTO_MS_MAX: Final = 1_000  # the longest pause between two TCP retransmissions
 # sessions per Pong, at 9 bytes each; an urgent message must be short
 _TOUCHED_MAX: Final = limits.PEER_PART_BYTES_MAX // 16
 _CONGESTED_BYTES: Final[i64] = limits.PEER_PART_BYTES_MAX  # with more than this queued, heartbeats skip the queue
@@ -271,7 +271,7 @@ class PeerConnection:
                 self.outbox.put(message_codec.encode(Commit(COMMIT, message.committed_zxid)))
         else:
             assert isinstance(message, Pong), "only Ping and Pong skip the queue"
-            for at in range(0, len(message.touched) or 1, _TOUCHED_MAX):
+            for at in range(0, len(message.touched) or 1, _TOUCHED_MAX):  # A Pong without sessions is sent too.
                 part = message._replace(touched=message.touched[at : at + _TOUCHED_MAX])
                 self.outbox.put_first(message_codec.encode(part))
 
@@ -364,7 +364,7 @@ def tune(connected: socket.socket, silence_timeout_ms: int) -> None:
     # election is delayed for as long again as the outage lasted.
     system.limit_retransmission(connected, pause_ms=_RTO_MS_MAX, timeout_ms=silence_timeout_ms)
     system.delay_backoff(connected)
-    idle_s = silence_timeout_ms // 2000
+    idle_s = silence_timeout_ms // 2000  # Half of the timeout, in seconds. The probes take the other half.
     system.keep_alive(connected, idle_s=max(1, idle_s), interval_s=max(1, idle_s // _PROBES), probes=_PROBES)
 
 

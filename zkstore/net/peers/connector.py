@@ -81,6 +81,7 @@ class Connector:
         if self._dials_tls:
             assert self._certificates is not None and self._certificates.dialling_context is not None, "no certificates"
             ip, _ = dialled.where
+            # A guessed address does not come from the configuration or DNS, so a certificate for it proves nothing.
             hosts = (dialled.host,) if dialled.target.is_guess else (dialled.host, ip)
             wanted = dict.fromkeys(hosts) if self._certificates.checks_names else ()
             tls = PeerTls(self._certificates.dialling_context, dialled.host, tuple(wanted))
@@ -125,6 +126,7 @@ class Connector:
 
     def refused(self, connection: PeerConnection, reason: str, admission: PeerAdmission) -> None:
         """Record that the other server is running, although one of the two sides has refused the handshake."""
+        # `PeerAdmission.check` says "answers there" if a server with another id has replied instead of the dialled one.
         if connection.is_dialled and "answers there" not in reason:
             admission.note_heard(connection.server_id)
         elif not connection.is_dialled and "TLS" in reason:  # The caller has sent no id, so its address identifies it.
@@ -158,6 +160,7 @@ class HostnameVerifier:
 
     def __init__(self, member_of: Callable[[int], Dialler | None]) -> None:
         self._member_of = member_of
+        # For each non-member that has called: when its hosts were looked up, and the dialler that has the results.
         self._candidates: dict[int, tuple[float, Dialler]] = {}
 
     def mismatch(self, hello: Hello, names: CertificateNames, remote_host: str, *, is_proved: bool) -> str:

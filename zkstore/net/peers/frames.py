@@ -47,7 +47,7 @@ GOSSIP: Final = "gossip"
 LINK: Final = "link"
 """A connection's purpose: carrying votes (one connection per direction), or linking a learner to its leader."""
 
-_MOST: Final = "most"
+_MOST: Final = "most"  # The key in `fields` for the sender's highest version.
 _PURPOSES: Final = (GOSSIP, LINK)
 _PORT_MAX: Final = 0xFFFF
 ADDRESSES_MAX: Final = 4
@@ -66,7 +66,7 @@ def split(body: bytes) -> list[Frame]:
     """Split a non-empty message into frames, without copying it."""
     size: i64 = limits.PEER_PART_BYTES_MAX
     if len(body) <= size:
-        return [(_HEADER.pack(len(body)), body)]
+        return [(_HEADER.pack(len(body)), body)]  # The kind `_WHOLE` is 0, so the header is just the length.
     view = memoryview(body)
     frames = [_frame(_PART, view[at : at + size]) for at in range(0, len(body) - size, size)]
     frames.append(_frame(_LAST, view[len(frames) * size :]))
@@ -264,6 +264,7 @@ def decode_hello(body: bytes, spoken: Versions = SUPPORTED) -> Hello:
             named = _addresses(addresses)
             hello_fields = _named_fields(addresses[ADDRESSES_MAX:])
             if hello_fields is not None:
+                # Remove the padding that `encode_hello` has added.
                 named = tuple(address for address in dict.fromkeys(named) if address != _PADDING_ADDRESS)
             return _require_common_version(
                 Hello(version, purpose, sender, receiver, ensemble_id, named, hello_fields), spoken

@@ -333,7 +333,7 @@ class PeerLinks:
         for descriptor, event in events:
             connection: PeerConnection | None = self._reactor.connections.get(descriptor)
             if connection is not None:
-                if event & ~system.WRITABLE:
+                if event & ~system.WRITABLE:  # It is readable, or has an error or a hang-up to report.
                     self._receive(connection)
                 self._flush(connection)
             elif descriptor == self._connector.arrivals.descriptor:
@@ -393,8 +393,8 @@ class PeerLinks:
     def _dial_again(self, server_id: int) -> None:
         """Dial a member again, to find out which process answers at its address now.
 
-        A caller that seems to be a clone may be the member itself after a power cut, which leaves the old connection
-        looking open.
+        A caller that seems to be a clone (a second process with the member's id) may be the member itself after a power
+        cut, which leaves the old connection looking open.
         """
         connection = self._gossip.state.dialled.get(server_id)
         now_s = trio.current_time()
@@ -520,6 +520,7 @@ class PeerLinks:
         self._gossip.admitted(hello.sender, hello.addresses, connection.host)
         if hello.purpose == LINK:
             for link, other in list(self._links.items()):
+                # Accepted links have positive numbers.
                 if other is not None and link > 0 and other.server_id == hello.sender:
                     self._drop(other, "the server has opened a new link")
             self._last_accepted += 1

@@ -2,6 +2,8 @@
 
 The next occurrence of a warning says how many were suppressed. There usually is one, because servers keep dialling. In
 contrast, the client port's `log_throttle` reports the count on a timer, because a flood of clients may stop.
+
+A link connects a learner to its leader, and a gossip connection carries votes (`links`).
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ class PeerLog:
     def __init__(self, logger: logging.Logger, clock: Callable[[], float] = trio.current_time) -> None:
         self._logger = logger
         self._clock = clock
-        self._seen: dict[str, tuple[float, int]] = {}
+        self._seen: dict[str, tuple[float, int]] = {}  # when each line may be logged again, and its suppressed repeats
         self._said: deque[str] = deque(maxlen=_ENTRIES_MAX)
         self._replaced_s: dict[int, list[float]] = {}
 

@@ -1,6 +1,7 @@
 """Queries between servers. With them, one server collects the others' reports, or passes on an operator's command.
 
-They travel on the gossip connections, so they need no leader and never delay a write. Their bodies are opaque here.
+They travel on the gossip connections, which carry the votes, so they need no leader and never delay a write. Their
+bodies are opaque here. Each query has a number, its ticket, which the reply repeats.
 """
 
 from __future__ import annotations
@@ -82,6 +83,7 @@ class PeerQueries:
             raise QueryError("cannot be reached")
         if not self._abilities[server_id].takes_queries:
             raise QueryError(_OLD)
+        # Let the connection receive the longest reply. The second term leaves room for the fields around its body.
         connection.reader.message_bytes_max = limits.PEER_QUERY_REPLY_BYTES_MAX + limits.PEER_VOTE_BYTES_MAX
         ticket = next(self._tickets)
         waiter = self._waiters[ticket] = _Waiter(server_id)

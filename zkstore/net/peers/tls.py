@@ -55,7 +55,7 @@ class CertificateNames(NamedTuple):
         addresses = [address_of(value) for kind, value in alternatives if kind == "IP Address"]
         if not hosts and not addresses:  # Other entries, such as email addresses and URIs, do not name a host.
             parts = [part for parts in certificate.get("subject", ()) for part in parts]
-            hosts = [value for kind, value in parts if kind == "commonName"][-1:]
+            hosts = [value for kind, value in parts if kind == "commonName"][-1:]  # Of several, the last one counts.
         return cls(
             tuple(host.lower().rstrip(".") for host in hosts),
             tuple(address for address in addresses if address is not None),
@@ -85,6 +85,7 @@ def address_of(host: str) -> IPv4Address | IPv6Address | None:
 
 
 def _pattern(name: str) -> str:
+    """Return a regex for a certificate's name. `*.example.com` matches `a.example.com`, but not `a.b.example.com`."""
     before, asterisk, after = name.partition("*")
     return f"{re.escape(before)}[^.]*{re.escape(after)}" if asterisk else re.escape(name)
 

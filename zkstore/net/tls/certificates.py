@@ -1,7 +1,7 @@
 """Builds TLS contexts from the server's key and trust stores, and reloads them when the files change.
 
 Error messages name the zoo.cfg setting, the file and the fix. If a file is replaced by an invalid one, new connections
-keep getting the last good certificate, and the error is logged. A sound revocation list applies even then.
+keep getting the last good certificate, and the error is logged. A valid revocation list applies even then.
 """
 
 from __future__ import annotations
@@ -406,7 +406,7 @@ def openssl_name(standard_name: str) -> str:
     For example, `TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` becomes `ECDHE-RSA-AES128-GCM-SHA256`.
     """
     exchange, _, cipher = standard_name.removeprefix("TLS_").removeprefix("SSL_").partition("_WITH_")
-    cipher = re.sub(r"^(AES|ARIA|CAMELLIA)_(128|256)", r"\1\2", cipher)
+    cipher = re.sub(r"^(AES|ARIA|CAMELLIA)_(128|256)", r"\1\2", cipher)  # AES_128 becomes AES128.
     cipher = (
         cipher.replace("_CBC", "").replace("CHACHA20_POLY1305_SHA256", "CHACHA20-POLY1305").replace("CCM_8", "CCM8")
     )

@@ -40,7 +40,7 @@ def first_expiry(chain: Iterable[Block], authorities: Iterable[Block]) -> Expiry
 def authority_expiries(authorities: Iterable[Block]) -> list[Expiry]:
     """Return when the last certificate of each authority expires."""
     expiries = sorted(Expiry(each.not_after_ms, each.name) for each in _summaries(authorities))
-    return list({each.subject: each for each in expiries}.values())
+    return list({each.subject: each for each in expiries}.values())  # A subject's later expiry replaces its earlier.
 
 
 def is_self_signed(certificate: Block) -> bool:

@@ -30,13 +30,15 @@ _JAVA_STORES: Final = (bytes.fromhex("feedfeed"), bytes.fromhex("cececece"))
 _CIPHER_WITHOUT_PARAMETERS: Final = bytes.fromhex("300c060a2b060104012a02110101")
 """The algorithm identifier, without parameters, that precedes a private key in a JKS store written by Java 25."""
 
+# The header of a DER sequence, such as 30 82 03 1f: the tag 0x30, and a length. That is either one byte, or 0x81 to
+# 0x84 followed by one to four bytes.
 _DER_HEAD: Final = re.compile(rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...|\x84....)", re.DOTALL)
-# The bytes after the outer DER header identify the format. For the last two, they follow a second, nested header.
-_PKCS12: Final = b"\x02\x01\x03"
-_PKCS7: Final = bytes.fromhex("06092a864886f70d010702")
-_KEY: Final = (b"\x02\x01\x00", b"\x02\x01\x01\x04")
-_CERTIFICATE: Final = (b"\xa0\x03\x02\x01", b"\x02")
-_ENCRYPTED_KEY: Final = b"\x06"
+# The bytes after the outer DER header identify the format. `_CERTIFICATE` and `_ENCRYPTED_KEY` follow a nested header.
+_PKCS12: Final = b"\x02\x01\x03"  # version 3
+_PKCS7: Final = bytes.fromhex("06092a864886f70d010702")  # the OID of signedData
+_KEY: Final = (b"\x02\x01\x00", b"\x02\x01\x01\x04")  # version 0, or an EC key's version 1 and its octet string
+_CERTIFICATE: Final = (b"\xa0\x03\x02\x01", b"\x02")  # the version field, or else the serial number
+_ENCRYPTED_KEY: Final = b"\x06"  # the tag of the encryption algorithm's OID
 _SHROUDED_KEY: Final = bytes.fromhex("060b2a864886f70d010c0a0102")
 """Precedes each private key in a PKCS12 store: pkcs8ShroudedKeyBag of RFC 7292."""
 
@@ -248,7 +250,10 @@ def _require_one_key(count: int, file: KeyFile) -> None:
 
 
 def _from_java(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
-    """Read a JKS or JCEKS store. Its certificates are not encrypted, so the password only verifies their integrity."""
+    """Read a JKS or JCEKS store. Its certificates are not encrypted, so the password only verifies their integrity.
+
+    With `trusts`, it is read as a trust store, which needs no private key.
+    """
     # Imported lazily, because few servers need it. The library is purejks, a fork of pyjks: pyjks has had no release
     # since 2020 and needs a compiler, and cryptography cannot read these stores. The functions called here do no I/O,
     # and execute nothing from the store.
@@ -312,6 +317,7 @@ def _block(label: str, der: bytes) -> Block:
 
 
 def _from_pkcs12(content: bytes, file: KeyFile, *, trusts: bool) -> list[Block]:
+    """Read a PKCS12 store. With `trusts`, return the certificates to trust; otherwise, a chain and its private key."""
     # Imported lazily, because few servers need it.
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12

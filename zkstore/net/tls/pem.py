@@ -13,8 +13,10 @@ from typing import Final, NamedTuple
 
 from zkstore.common import decoding, system
 
+# One PEM object. The groups are its label, such as `PRIVATE KEY`, and the text between its BEGIN and END lines.
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
-_ESCAPED_LINE_END: Final = re.compile(r"\\r\\n|\\n|\\r")
+_ESCAPED_LINE_END: Final = re.compile(r"\\r\\n|\\n|\\r")  # A literal backslash and letter, not a line end.
+# A header line of an encrypted key in OpenSSL's traditional format, such as `Proc-Type: 4,ENCRYPTED`.
 _HEADER: Final = re.compile(r"\s*((?:Proc-Type|DEK-Info):[^\r\n]*)")
 _COLUMNS: Final = 64
 

@@ -71,9 +71,10 @@ class Revocations:
         A verified chain ends at its first trusted authority, so it does not show a revocation further up.
         """
         trusted = self._parsed(block.der for block in authorities) if self.hash else []
+        # Each round also finds the authorities below those of the round before, until there are no more.
         while True:
-            sound = {each.subject for each in trusted if not self._is_revoked(each)}
-            revoked = {each.subject for each in trusted} - sound
+            unrevoked = {each.subject for each in trusted if not self._is_revoked(each)}
+            revoked = {each.subject for each in trusted} - unrevoked
             if revoked == self._revoked_issuers:
                 return
             self._revoked_issuers = revoked

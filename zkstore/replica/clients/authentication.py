@@ -29,7 +29,7 @@ from zkstore.replica.waiting import ConnectionState, FailedLogin
 FAILURE_DELAY_MS: Final = 100
 """How long the reply to a failed login is delayed. kazoo's `start` reports an immediate failure as a timeout."""
 
-_JAAS: Final = "(java.security.auth.login.config)"
+_JAAS: Final = "(java.security.auth.login.config)"  # The setting that messages about SASL point to.
 _BAD_TOKEN: Final = f"the ticket, the mechanism or the form of the response is not accepted {_JAAS}"
 _KNOWN_SCHEMES: Final = frozenset({"auth", "digest", "ensemble", "ip", "owner", "sasl", "super", "world", "x509"})
 BAD_CREDENTIAL: Final = "a bad credential, or a scheme that is off (authProvider)"
@@ -111,7 +111,7 @@ def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, 
         _fail_later(replica, connection, xid, error.code, b"", reason)
         return
     if packet.scheme == "digest":
-        replica.client_log.on_digest_login(connection, proved[-1])
+        replica.client_log.on_digest_login(connection, proved[-1])  # The super identity may precede the digest.
     connection.reply(xid, 0, 0, b"")
     # The events follow the reply, because some clients expect the reply as the very next frame.
     events.release_withheld(replica, connection)

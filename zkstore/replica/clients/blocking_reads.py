@@ -22,8 +22,8 @@ class BlockingRead:
 
     __slots__ = (
         "_began_ms",
+        "_queued_ms",
         "_start",
-        "_started_ms",
         "_work_before_ns",
         "body",
         "connection",
@@ -46,7 +46,7 @@ class BlockingRead:
         self.body = body
         self.identities: tuple[Identity, ...] = connection.identities
         self._start = start
-        self._started_ms = replica.now_ms
+        self._queued_ms = replica.now_ms
         self._began_ms = replica.now_ms
         self._work_before_ns = connection.stats.work_ns
 
@@ -68,9 +68,10 @@ class BlockingRead:
         self.connection.flow.has_long_read = False
         self.connection.deferred_bytes -= len(self.body)
 
+        # The time since the last charge is counted as this read's work only while the queue of jobs is being served.
         self.replica.turns.charge(self.connection if self.replica.turns.is_serving_queue else None)
         spent_ns = self.connection.stats.work_ns - self._work_before_ns
-        self.replica.load.on_long_read(self.connection, self._started_ms, self._began_ms, spent_ns)
+        self.replica.load.on_long_read(self.connection, self._queued_ms, self._began_ms, spent_ns)
 
     def reply(self, code: int, body: bytes) -> None:
         """Send the reply, which unblocks the connection. Do nothing if the connection has ended."""

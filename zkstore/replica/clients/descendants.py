@@ -44,14 +44,18 @@ def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> b
     tree = replica.tree
     may_read = reader_of(replica, connection.identities)
     if path == ROOT and _is_plainly_open(tree, may_read):
-        return pack_int32(len(tree.records) - 1)
+        return pack_int32(len(tree.records) - 1)  # Every znode but the root.
+    # Try a walk first. It may take one slice, or half as long as looking up every parent in the tree.
     visits = max(replica.settings.slices.items, len(tree.children) // _LOOKUPS_PER_VISIT // 2)
     found = _walk(tree, path, may_read, visits)
     return _SlicedCount(replica, connection, path, sets_watches=False) if found is None else pack_int32(found)
 
 
 def _is_plainly_open(tree: Tree, may_read: MayRead) -> bool:
-    """Return whether a quick look shows that the client may list every parent."""
+    """Return whether a quick look shows that the client may list every parent.
+
+    Only the znodes in `tree.special` can have an ACL other than the open one.
+    """
     if min(len(tree.special), len(tree.children)) > SLICE_ITEMS:
         return False
     return all(may_read(tree.special[parent].acl) for parent in common_paths(tree.special, tree.children))

@@ -31,7 +31,7 @@ def reject_if_forbidden(
         connection.reply(xid, 0, code, b"")
         if replica.audit is not None:
             refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, 0)
-            refused.failure = code, b""
+            refused.failure = code, b""  # The reply's error code and body.
             refused.request = body
             replica.audit([refused])
     return code != 0

@@ -52,7 +52,7 @@ def send_missed(
     if may_receive(replica, connection, acl):
         connection.send_event(event_frame(event_type, path, _NO_ZXID))
     else:
-        (kind,) = CONSUMED_WATCHES[event_type]
+        (kind,) = CONSUMED_WATCHES[event_type]  # A missed NodeDeleted, which has two kinds, is never withheld.
         withhold_one(connection, (kind, path), event_type, acl)
 
 

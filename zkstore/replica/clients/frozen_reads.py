@@ -30,7 +30,7 @@ The job may pause after any item. It always pauses after None.
 """
 
 _FRAME_BYTES: Final = 48  # Python's overhead for each postponed frame.
-_REMEMBERED_BYTES: Final = 300
+_REMEMBERED_BYTES: Final = 300  # The estimated memory of a `_FirstEvent`, without its path.
 
 
 class _FirstEvent(NamedTuple):
@@ -63,9 +63,9 @@ class PostponedEvents:
         self._replica = replica
         self._connection = connection
         self._may_watch = may_watch
-        self._pieces: list[bytes] = []
+        self._pieces: list[bytes] = []  # The postponed output. Each piece has the frames of one or more events.
         self._first: dict[tuple[WatchKind, bytes], _FirstEvent] = {}
-        self._due: dict[int, _FirstEvent] = {}
+        self._due: dict[int, _FirstEvent] = {}  # By number: the remembered events that have to be sent.
         self._counted_pieces = self._unsent_bytes = self.remembered_bytes = 0
 
     def __enter__(self) -> Self:
@@ -90,6 +90,7 @@ class PostponedEvents:
         event_type, path, watchers, crowds = event
         keys = [(kind, path) for kind in events.CONSUMED_WATCHES[event_type] if (kind, path) not in self._first]
         if keys and self._may_watch is not None and self._may_watch(path):
+            # A crowd is a large group of watchers of one path (`model.watches`).
             was_sent = any(self._connection in each for each in (watchers, *crowds))
             first = _FirstEvent(len(self._first), len(self._pieces), event_type, path, zxid, acl, was_sent)
             self._first |= dict.fromkeys(keys, first)

@@ -1,4 +1,7 @@
-"""The start of a client connection: the handshake, and the login that a server may require before any request."""
+"""The start of a client connection: the handshake, and the login that a server may require before any request.
+
+A request's frame has a 4-byte length, an xid of `connection.xid_bytes`, a 4-byte opcode, and then the body.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +24,7 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
 _TLS_HELLO: Final = 0x1603  # The first two bytes of a TLS handshake record.
+_PLAUSIBLE_FRAME_BYTES_MAX: Final = 1 << 28  # A greater length is taken for the first bytes of another protocol.
 
 
 @compiled
@@ -50,6 +54,7 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
     if len(data) < 4 + length:
         connection.inbox = data
         return
+    # ClickHouse may ask for Keeper's extensions, with flags that the frame's length does not include.
     options = keeper_handshake.options_of(data)
     stop = 4 + length + options.flag_bytes
     if len(data) < stop:
@@ -146,7 +151,7 @@ def frame_length_error(length: int, frame_bytes_max: int) -> str:
     """Return the error message for an invalid frame length."""
     if length >> 16 == _TLS_HELLO:
         return "the client speaks TLS, and this port does not (secureClientPort does)"
-    if length < 0 or length > 1 << 28:
+    if length < 0 or length > _PLAUSIBLE_FRAME_BYTES_MAX:
         return f"a frame of {length} bytes: this is not the ZooKeeper protocol"
     if length <= frame_bytes_max:
         return f"a frame of {length} bytes is too short for a request"

@@ -2,7 +2,9 @@
 
 Each reply shows the tree at one moment, as in Keeper. One of these requests replaces any number of the plain reads that
 ClickHouse would send to ZooKeeper, so it may be of any size. If a request may take long, its handler returns a
-`FrozenRead`, which `long_replies` runs.
+`FrozenRead`, which `long_replies` runs. That takes two passes for a long response: one measures it, and one sends it.
+
+The generators here yield the number of znodes that they have just examined, so that the job can pause.
 """
 
 from __future__ import annotations
@@ -57,6 +59,7 @@ _NO_DETAILS: Final = 2 * pack_int32(0)
 
 _PIECE_ITEMS: Final[i64] = 256
 _COPIED_BYTES: Final = 24  # up to three references for each child
+# Values for the `field` of `encode_fields`: which part of each record to encode.
 _STAT: Final[i64] = -1
 _DATA: Final[i64] = -2
 _PERSISTENT: Final = int(ListKind.PERSISTENT)
@@ -194,6 +197,7 @@ class _KeeperRead(FrozenRead):
         if listings.is_far_behind(parent):
             for _ in listings.prepare(parent, demand):
                 yield 0
+        # The cache shows the present tree, so it cannot serve a parent that has changed since the request.
         if parent in self.frozen.saved or listings.is_far_behind(parent):
             children = yield from self._children(parent)
             return _vector(children, name_at)
@@ -208,7 +212,7 @@ class _KeeperRead(FrozenRead):
         if 0 < len(self._paths) == request.znodes_max:
             # Keep a truncated list for the second pass. A deletion changes the order, and so which paths are left out.
             self._cut_subtrees[request] = self._paths
-            self._kept_bytes += _COPIED_BYTES * (len(self._paths) + 10)
+            self._kept_bytes += _COPIED_BYTES * (len(self._paths) + 10)  # The 10 is an allowance for the entry itself.
         return self._paths
 
     def _watch(self, kind: WatchKind, paths: list[bytes]) -> None:
@@ -282,6 +286,7 @@ class FrozenMultiRead(_KeeperRead):
 @compiled
 def may_read(replica: ReplicaState, identities: tuple[Identity, ...], record: bytes) -> bool:
     """Return whether the ACL in a record lets these identities read it."""
+    # A record that ends after its data and Stat has the open ACL.
     return image_end(record) == len(record) or replica.allows(acl_of(record), acls.READ, identities)
 
 

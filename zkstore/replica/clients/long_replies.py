@@ -1,7 +1,7 @@
 """Sends the reply to a `FrozenRead`: in slices, and with little memory whatever its length.
 
 A frame begins with its length. So a long response is encoded twice: first to measure it, and then as fast as the client
-reads it. While the client is behind, the job waits at the gate.
+reads it. While the client is behind, the job waits (`flow.gate`).
 
 The reply shows the tree at the time of the request. So later events are postponed until it is sent, and none can
 overtake the reply that tells the client of its watch.
@@ -42,7 +42,8 @@ class LongReply:
         self._xid = xid
         self._read = read
         self._fail = fail
-        # A read that seemed short when it was queued has later requests behind it, and cannot block them.
+        # A read that seemed short when it was queued may have later requests behind it. It cannot block them, so it
+        # has to run to its end without a pause.
         self._is_one_step = bool(connection.waiting)
         self._blocking: BlockingRead | None = None
         self._buffer = bytearray()
@@ -87,7 +88,7 @@ class LongReply:
             with read.frozen, read.events:
                 yield from self._measure()
                 read.events.end_watching()
-                if len(self._buffer) == self._size:
+                if len(self._buffer) == self._size:  # The response was short, so the first pass has kept all of it.
                     connection.reply(self._xid, read.zxid, 0, bytes(self._buffer))
                 else:
                     yield from self._stream()

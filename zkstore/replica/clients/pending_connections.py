@@ -6,7 +6,7 @@ up for a third of its session timeout. So a server that expects a new leader soo
 After one tick it gives up: there may be no quorum, and the client should try another server.
 
 Clients are also held while a server switches to another ensemble, because a session created before the switch would
-have to be established again.
+have to be established again. `replica.held_for_switch` has those clients, and is None unless a switch is under way.
 """
 
 from __future__ import annotations
@@ -49,6 +49,7 @@ def release_held(replica: ReplicaState) -> None:
 def connect(replica: ReplicaState, connection: ClientConnection, request: ConnectRequest) -> None:
     """Process a ConnectRequest now, or hold it until there is a leader."""
     left_ms = connection.left_ms
+    # A client that has closed its side of the socket (`on_eof`) gets only a new session, and only within one tick.
     if left_ms is not None and (request.session_id or replica.now_ms - left_ms >= replica.settings.tick_ms):
         connection.end(None)  # The client has given up, and its session may be in use elsewhere by now.
         return
@@ -67,7 +68,7 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
 
 
 def on_eof(replica: ReplicaState, connection: ClientConnection) -> None:
-    """Record that a client has closed its side while it is owed replies."""
+    """Record that a client has closed its side while it is owed replies. If it waits to resume a session, end it."""
     connection.left_ms = connection.left_ms or replica.now_ms
     if connection in replica.pending_connections and replica.pending_connections[connection].session_id:
         connection.end(None)
@@ -88,7 +89,7 @@ def release_overdue(replica: ReplicaState) -> None:
     """Stop holding clients once the deadline has passed: serve them under the old leader, or close them."""
     if replica.held_for_switch and replica.role.is_serving and not should_hold(replica):
         release_held(replica)
-        replica.held_for_switch = {}
+        replica.held_for_switch = {}  # `release_held` has set None, but the switch is still under way.
     if replica.pending_connections and not replica.role.is_serving and not should_hold(replica):
         for connection in list(replica.pending_connections):
             replica.role.open_session(connection, 0)  # An idle role closes the connection, and gives its reason.

@@ -111,6 +111,7 @@ def exists(replica: ReplicaState, connection: ClientConnection, body: Reader) ->
         reserve_watch(connection, path)
         replica.watches.watch_data(path, connection)
     if record is None:
+        # A client asks for the path `PROBE` to learn whether this server offers mirrors (`protocol.mirror`).
         return bytes(STAT_BYTES) if path == PROBE else None
     return stat_bytes_of(record)
 
@@ -148,7 +149,7 @@ def get_children2(replica: ReplicaState, connection: ClientConnection, body: Rea
 def listing(
     replica: ReplicaState, connection: ClientConnection, path: bytes, watch: bool, after_stat: tuple[bytes, ...] | None
 ) -> Response:
-    """Return the children's names, followed by the Stat and `after_stat` unless that is None.
+    """Return the children's names, the Stat, and the parts in `after_stat`. If that is None, return only the names.
 
     Many new names are first encoded in slices. The reply then shows the tree at the end of that job.
     """
@@ -310,6 +311,7 @@ def add_watch(replica: ReplicaState, connection: ClientConnection, body: Reader)
     if request.mode not in (AddWatchMode.PERSISTENT, AddWatchMode.PERSISTENT_RECURSIVE):
         raise MarshallingError(path)
     recursive = request.mode == AddWatchMode.PERSISTENT_RECURSIVE
+    # A persistent watch counts twice: a plain one is in two tables, a recursive one in a table and an index.
     size = RECURSIVE_WATCH_BYTES if recursive else 2 * WATCH_BYTES
     reserve_memory(connection, size + 2 * len(path), is_lasting=True)
     replica.watches.add_persistent(path, connection, recursive=recursive)
@@ -366,6 +368,7 @@ def readable_record(replica: ReplicaState, connection: ClientConnection, path: b
 
 @compiled
 def _may_read(replica: ReplicaState, connection: ClientConnection, path: bytes) -> bool:
+    # A znode that is not in `special` has the open ACL.
     return path not in replica.tree.special or replica.allows(replica.tree.acl(path), acls.READ, connection.identities)
 
 

@@ -154,6 +154,7 @@ def reply_to_write(
     first = connection.waiting.popleft()
     assert first is proposal, f"{connection!r} expected a reply to {first}, not to {proposal}"
     replica.window.free(connection, 1, proposal.work_ns)
+    # This is a moving average. Its old value decays here, and `commit` adds the events of this write.
     connection.flow.events_ns -= connection.flow.events_ns // costs.AVERAGED_WRITES
     latency_ms = replica.now_ms - proposal.started_ms
     connection.stats.note_reply(zxid, replica.now_ms, latency_ms)
@@ -175,7 +176,7 @@ def reply_to_sync(replica: ReplicaState, connection: ClientConnection, sync: Pen
     sync.is_complete = True
     first = connection.waiting.popleft()
     assert first is sync, f"{connection!r} expected a reply to {first}, not to {sync}"
-    if not sync.is_requested:
+    if not sync.is_requested:  # The server has queued it for a resumed session, so no reply is expected.
         serve_deferred(replica, connection)
         return
     connection.deferred_bytes -= len(sync.body)
@@ -202,10 +203,11 @@ def defer(replica: ReplicaState, connection: ClientConnection, xid: int, opcode:
     body = request.rest()
     size = costs.reply_bytes(replica, connection, opcode, body)
     cost_ns = costs.read_ns(replica, connection, opcode, body, size)
-    if 3 * cost_ns >= replica.turns.turn_ns:
+    if 3 * cost_ns >= replica.turns.turn_ns:  # A read counts as long if it takes a third of a turn.
         _defer_long_read(replica, connection, xid, opcode, Reader(body), cost_ns)
         return
-    cost_ns += size // 2  # The reply is also sent with the commit, outside the connection's turn.
+    # Add half a nanosecond a byte for sending the reply, which happens with the commit, outside the connection's turn.
+    cost_ns += size // 2
     size += len(body)
     connection.deferred_bytes += size
     connection.waiting.append(Deferred(xid, opcode, body, connection.identities, size, cost_ns))
@@ -229,6 +231,8 @@ def _defer_long_read(
 def _continue_in_slices(
     replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, request: Reader, job: SlicedRead
 ) -> None:
+    """Run a read's job, and then send its result. If later requests are queued already, run it all at once."""
+
     def serve(read: BlockingRead | None) -> Iterator[None]:
         try:
             while read is None or read.is_wanted:

@@ -5,6 +5,8 @@ There are two exceptions for ClickHouse, which loses its session with its connec
     a multiRead in Keeper's form    It stands for any number of plain reads, and reaches neither a peer nor the log.
                                     So it may be as long as `/keeper/max_request_size` says.
     any other request               If the client has read that size, the request is skipped, and gets BadArguments.
+
+A request's frame has a 4-byte length, an xid of `connection.xid_bytes`, a 4-byte opcode, and then the body.
 """
 
 from __future__ import annotations
@@ -63,10 +65,12 @@ def begin_long_request(replica: ReplicaState, connection: ClientConnection, head
         connection.long_request = replica.long_requests.begin(length, head)
         return
 
+    # This request needs no reservation in `long_requests`: it is skipped, or counts as the connection's memory.
     request = LongRequest(replica.long_requests, 0, length, head)
     if not is_refused and connection.try_reserve(length, is_lasting=False):
         request.unreserved_bytes = length
     else:
+        # Discard the request as it arrives. A short frame takes its place, whose pseudo-opcode selects the error reply.
         xid = head[4 : 4 + connection.xid_bytes]
         request.replace_by(jute.buffer(xid + pack_int32(TOO_LARGE if is_refused else NO_MEMORY)))
     if connection.state is not ConnectionState.ENDED:

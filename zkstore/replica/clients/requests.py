@@ -5,6 +5,8 @@ that write (`replies`). A write goes to the server's role as soon as it is read.
 a client that gets no ping replies assumes that the server is dead. It waits only for its lease (`replica.leases`).
 
 A request that `flow.admission` does not admit is kept at the gate, and `resume` executes it in its connection's turn.
+
+A request's frame has a 4-byte length, an xid of `connection.xid_bytes`, a 4-byte opcode, and then the body.
 """
 
 from __future__ import annotations
@@ -120,7 +122,8 @@ def _assemble(replica: ReplicaState, connection: ClientConnection, data: bytes) 
 @compiled
 def _touch(replica: ReplicaState, connection: ClientConnection, data: bytes) -> bool:
     """Renew the session of a client that has sent `data`, and return whether it is alive."""
-    low_byte_at = connection.xid_bytes + 7  # of the first opcode
+    # Logins do not renew a session. The last byte of the first opcode rules out most input without parsing it.
+    low_byte_at = connection.xid_bytes + 7
     if len(data) > low_byte_at and data[low_byte_at] in LOGINS and handshake.has_only_logins(connection, data):
         return replica.role.has_session(connection.session_id)
     if replica.now_ms > connection.lease_ms:
@@ -241,7 +244,7 @@ def _serve_request(
     replica.stats.note_request(opcode)
     connection.stats.received += 1
     connection.stats.last_opcode = opcode
-    if xid >= 0:
+    if xid >= 0:  # Negative xids are fixed values, such as that of pings.
         connection.stats.last_xid = xid
 
     start = body.offset

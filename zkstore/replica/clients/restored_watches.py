@@ -73,7 +73,8 @@ class _SlicedRestore(FrozenRead):
                 self._restore(empty._replace(**{field: paths[at : at + size]}))
                 if connection not in replica.connections:
                     return
-                if at + size <= len(paths):
+                was_full_slice = at + size <= len(paths)
+                if was_full_slice:
                     yield None
 
     def _restore(self, part: SetWatches2) -> None:
@@ -133,7 +134,7 @@ def sort_out(
 ) -> tuple[_Missed, list[bytes], list[bytes]]:
     """Return the missed events of the one-shot watches, and the data and child watches that have missed none.
 
-    `saved` has the records of the znodes that have changed since the request.
+    `saved` has the old records of the znodes that have changed since the request.
     """
     records = replica.tree.records
     seen_zxid = request.relative_zxid

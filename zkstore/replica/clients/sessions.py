@@ -56,6 +56,7 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
             " it must look for another server"
         )
         return
+    # During a rebalance, `sends_on` decides whether a client should go to another server.
     if replica.sends_on is not None and replica.sends_on(connection, request):
         connection.end("this server has its share of the clients (zkstore rebalance)")
         return
@@ -121,7 +122,9 @@ def admit(
     replica.by_session[session_id] = connection
     connection.session_id = session_id
     connection.timeout_ms = timeout_ms
-    if replica.now_ms > connection.lease_ms:  # The leader was late. The first ping would come too late for a renewal.
+    if replica.now_ms > connection.lease_ms:
+        # The leader has replied so late that the session's lease (`replica.leases`) has run out. Report the session as
+        # alive now, because the client's first ping could come too late.
         replica.keep_alive.tell_voters(session_id)
     replica.role.on_identified(connection)
     connection.state = _SERVING if is_authenticated(replica, connection) else ConnectionState.AUTHENTICATING

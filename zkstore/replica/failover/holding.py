@@ -13,7 +13,7 @@ from zkstore.replica.waiting import UNKNOWN_ZXID, ConnectionState, PendingSync
 
 
 class HoldingRole(IdleRole):
-    """The role of a server that has no leader, but keeps its connections. The gate lets only pings reach it."""
+    """The role of a server that has no leader, but keeps its connections. `flow.gate` lets only pings reach it."""
 
     def __init__(self, replica: ReplicaState, reason: str) -> None:
         super().__init__(reason)
@@ -24,7 +24,7 @@ class HoldingRole(IdleRole):
         return True
 
     def touch(self, session_id: int) -> bool:
-        """Mark the session as active for the next report."""
+        """Mark the session as active for this server's next report of live sessions."""
         self._replica.touched[session_id] = None
         return True
 
@@ -66,6 +66,7 @@ class Failover:
             return False  # A leader drops the requests of a session that it is expiring.
 
         first = connection.waiting[0] if connection.waiting else None
+        # A sync that the client has not requested was queued by the server when it resumed the session.
         is_resuming = isinstance(first, PendingSync) and not first.is_requested
         # No txn marks where a local session was resumed. So the txns of its previous connection could be mistaken for
         # the writes of this connection.
@@ -89,10 +90,14 @@ class Failover:
         replica = self._replica
         replica.syncs.waiting.clear()
         for connection in list(replica.by_session.values()):
+            # `resumed_zxid` is the txn that moves the session here, and becomes 0 when that txn is applied. If this
+            # server has passed that zxid without applying it, the txn is lost.
             if 0 < connection.resumed_zxid < max(replica.epoch_zxid, replica.tree.zxid):
                 connection.end("the leader was lost before it had moved the session here")
             elif connection.left_ms is not None:
-                connection.end(None)  # Its client may have seen elsewhere that its writes have not happened.
+                # The client has closed its side. It may have seen on another server that its writes have not happened,
+                # so they must not be proposed again.
+                connection.end(None)
             else:
                 replica.role.on_identified(connection)
         self.writes.propose_again()

@@ -57,6 +57,7 @@ class HeldWrites:
 
     def claim(self, txn: Txn, zxid: int, end: Callable[[ClientConnection, str], None]) -> Proposal | None:
         """Return the held write that has produced `txn`, which is applied next, or None if no held write has."""
+        # A special createSession txn marks that a large session begins to close (`leading.closing`).
         closing_id = closing_session_id(txn.timeout_ms, txn.password) if type(txn) is CreateSessionTxn else None
         connection, writes = self._by_session.get(closing_id or txn.session_id, (None, None))
         if connection is None or not writes or connection.state is ConnectionState.ENDED:
@@ -79,7 +80,7 @@ class HeldWrites:
         return write
 
     def _restore_result(self, connection: ClientConnection, write: Proposal, txn: Txn, zxid: int) -> bool:
-        """Work out the write's result, which the lost leader's claim would have carried.
+        """Work out the write's result, which the lost leader would have sent along with the txn.
 
         Return False if the result is not certain.
         """
@@ -89,6 +90,7 @@ class HeldWrites:
 
         code = txn.code if isinstance(txn, ErrorTxn) else None
         # A SessionMoved error may belong to a write that the session's previous server has forwarded late.
+        # Code 0 is a no-op, and `resumed_zxid` is set while the session's move to this connection is not applied.
         if connection.resumed_zxid or txn.cxid != connection.cxid_of(write.xid) or code in (0, SessionMovedError.code):
             return False
         if code is not None and write.opcode != Opcode.MULTI:

@@ -1,4 +1,7 @@
-"""Decides whether a request is executed now, or why it waits. Every request but an overtaking ping passes `admit`."""
+"""Decides whether a request is executed now, or why it waits. Every request but an overtaking ping passes `admit`.
+
+The package's docstring explains the gate, the write window, turns, and each reason for a `Hold`.
+"""
 
 from __future__ import annotations
 

@@ -45,8 +45,8 @@ _LOOK_UP_NS: Final[i64] = 150  # Looking at one ancestor, ephemeral, entry of an
 _WRITTEN_BYTE_NS: Final[i64] = 3  # This includes the disk's time, because later writes wait for that too.
 _COPIED_BYTES_PER_NS: Final[i64] = 4  # A setACL builds its znode's record anew.
 
-_OPERATION_HEAD_BYTES: Final = 9
-_SHALLOW_PATH_BYTES: Final[i64] = 128
+_OPERATION_HEAD_BYTES: Final = 9  # The header of a multi's operation: opcode, done flag and error code.
+_SHALLOW_PATH_BYTES: Final[i64] = 128  # A path up to this length has too few ancestors to add to the cost.
 _ACL_ENTRIES_MAX: Final[i64] = limits.ACL_ENTRIES_MAX
 
 _MULTI: Final = int(Opcode.MULTI)
@@ -59,7 +59,7 @@ _GET_EPHEMERALS: Final = int(Opcode.GET_EPHEMERALS)
 _REMOVE_RECURSIVE: Final = int(Opcode.REMOVE_RECURSIVE)
 _CHECKING_OWN_ACL: Final = opcodes_with(Trait.OWN_ACL)
 _WITH_ACL: Final = CREATES | {_SET_ACL}
-_WALKS: Final[frozenset[int]] = opcodes_with(Trait.WALK)
+_WALKS: Final[frozenset[int]] = opcodes_with(Trait.WALK)  # The requests that visit a whole subtree.
 _LISTINGS: Final[frozenset[int]] = LISTS - KEEPER_READS
 _KEEPER_LISTINGS: Final[frozenset[int]] = LISTS - _LISTINGS - _WALKS
 # Requests that consist of many parts, and their cost for each byte if the parts are short.
@@ -90,7 +90,8 @@ def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, b
 
     Neither a commit nor the leader can make a write wait, so the client's server has to foresee this work. It counts a
     znode's own watchers if they are many, and otherwise expects as many events as the client's last writes caused.
-    Crowds are left out. They mostly cost one send for each watcher and commit, so shorter commits would add work.
+    Watchers whose events `fan_out` batches are left out. They mostly cost one send for each watcher and commit, so
+    shorter commits would add work.
     """
     data = body.data
     end = body.end
@@ -166,6 +167,7 @@ def read_ns(replica: FlowHost, connection: ClientConnection, opcode: int, body: 
     path: bytes = body[at + 4 : at + 4 + _number_at(body, at, len(body))]
     if opcode == _GET_ACL:
         cost_ns += ITEM_NS * len(replica.tree.acl(path))
+    # The quotient estimates the number of operations, as if all were as long as the first.
     return cost_ns + _check_ns(replica, connection, path) * (len(body) // (at + 4 + len(path)))
 
 
@@ -231,6 +233,7 @@ def _listing_bytes(replica: FlowHost, path: bytes) -> i64:
     # The last child's name serves as the sample. Finding the first child can be slow, because the deleted children of a
     # queue leave gaps at the start of the dict.
     children = replica.tree.children.get(path)
+    # An encoded name lacks the parent's path and the slash, and has a 4-byte length: hence the 3.
     return len(children) * (len(next(reversed(children))) - len(path) + 3) if children else 0
 
 

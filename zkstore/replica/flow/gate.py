@@ -1,4 +1,7 @@
-"""The one place where a connection is held and released. The package's docstring has the reasons and the rules."""
+"""The one place where a connection is held, so that its requests wait, and where it is released again.
+
+The package's docstring has the reasons and the rules.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.waiting import ConnectionState, Hold
 
 _PIECE_BYTES: Final = 160  # Python's overhead for each `HeldRequests`.
-_BRIEF_MS: Final = 250  # Requests that move on sooner than this can just as well wait in the socket.
+_BRIEF_MS: Final = 250  # Until a connection has been held for this long, its further requests can wait in the socket.
 _PINGS_PER_TIMEOUT: Final = 8  # kazoo expects a ping's reply within less than a third of its timeout.
 
 # Enum members are slow to look up in Python 3.11.
@@ -181,6 +184,7 @@ class Gate:
         The network layer calls this for each connection in `ready`, after sending what the socket takes. It may leave
         out one that is not held and had little output.
         """
+        # The connection was held for its own replies, and that reason no longer applies.
         if connection.flow.hold in _OWN and self.own_reason(connection) is not connection.flow.hold:
             self.release(connection)
         if self._jobs and not connection.out:

@@ -71,6 +71,7 @@ class _Networks:
     """Finds the limits of an address with one look-up for each prefix length in use."""
 
     def __init__(self, buckets: Iterable[Bucket]) -> None:
+        # (IP version, netmask) -> network address -> limit
         self._by_length: dict[tuple[int, int], dict[int, Bucket]] = {}
         for bucket in buckets:
             if bucket.limit.target.kind is Kind.ADDRESS and (network := network_of(bucket.limit.target.text)):
@@ -120,7 +121,7 @@ class Limiter:
         self.on_delay: Callable[[], None] = lambda: None
         self._rated = self._refused = _Networks(())
         self._by_subtree: dict[bytes, Bucket] = {}  # Keys have no trailing slash, so the root is b"".
-        self._subtree_bytes_max: i64 = -1
+        self._subtree_bytes_max: i64 = -1  # The length of the longest key, or -1 if no subtree is limited.
         self._by_connection: dict[ClientConnection, tuple[tuple[Identity, ...], list[Bucket]]] = {}
         self._busy: dict[Bucket, None] = {}  # the buckets at which connections wait
         # The tokens that each delayed request still needs. It waits at the first bucket, and passes once none is left.
@@ -134,7 +135,7 @@ class Limiter:
         wanted = {(limit.action, limit.target): limit for limit in limits}
         self.buckets = {key: before.pop(limit) if limit in before else Bucket(limit) for key, limit in wanted.items()}
         for lifted in before.values():
-            lifted.free_ns = lifted.interval_ns = 0
+            lifted.free_ns = lifted.interval_ns = 0  # The next `release` then lets all its waiting connections pass.
         rates = [bucket for (action, _), bucket in self.buckets.items() if action is Action.LIMIT]
         refusals = [bucket for (action, _), bucket in self.buckets.items() if action is Action.REFUSE]
         self._rated = _Networks(rates)

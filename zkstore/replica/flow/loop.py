@@ -1,4 +1,6 @@
-"""The order of one turn. The client port, the simulator, the fuzzer and the tests all run this loop.
+"""The order of one turn, which is one pass of the server's loop over its clients (`turns`).
+
+The client port, the simulator, the fuzzer and the tests all run this loop.
 
 1. Process all new input, so that its writes share one group commit. Reads are replied to at once.
 2. Handle the reports of the disk and the peers, which commit earlier writes.
@@ -53,7 +55,7 @@ class TurnLoop:
 
     @compiled
     def finish(self, reports: Sequence[Callable[[], object]]) -> None:
-        """Take the steps that follow the input."""
+        """Take steps 2 to 4. Each of `reports` is a callback that handles news from the disk or the peers."""
         replica = self._replica
         # Read this before the reports. Queued work for which they make room can wait until new input has been read.
         is_busy = self._turns.is_busy

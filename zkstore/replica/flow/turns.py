@@ -8,7 +8,8 @@ One thread serves everybody, in turns. A turn has two parts:
                  one that would finish its next step first, if all ran at equal speed, goes first.
 
 Work is measured: the clock is read after each request and each slice, and the time is charged to its connection. A
-request that stays in flight counts in its turn as no less than its forecast, so that the window is shared fairly too.
+request that stays in flight counts in its turn as no less than its forecast, so that the room for writes in flight
+(`window`) is shared fairly too.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ SLICE_NS: Final[i64] = limits.SLICE_NS
 LIGHT_NS: Final[i64] = 50_000
 """The work that a connection may do in any turn without queuing. It is about that of a few system calls."""
 
-_DEBT_NS_MAX: Final[i64] = 10 * SLICE_NS
+_DEBT_NS_MAX: Final[i64] = 10 * SLICE_NS  # At most this much past work counts against an entry's place in the queue.
 
 
 class _Job:
@@ -191,7 +192,7 @@ class Turns:
     @compiled
     def _run(self, job: _Job) -> None:
         began_ns = self.work_ns
-        is_done = next(job.slices, True)
+        is_done = next(job.slices, True)  # A slice yields None, so only the end gives True.
         self.charge(job.owner)
         if not is_done:
             self._entering.append((self._queue, self.work_ns - began_ns, job))

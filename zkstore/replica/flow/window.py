@@ -25,12 +25,15 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.waiting import ConnectionState
 
-_BASE_MS_PER_WINDOW: Final[i64] = 16
+_BASE_MS_PER_WINDOW: Final[i64] = 16  # Each 16 ms of base latency add the usual limit on work once more.
+# The limit on work also aims at one usual limit for each 36 ms of actual latency, if that is more.
 # With a smaller value, the latency that a long window itself causes could keep that window long.
 _LATENCY_MS_PER_WINDOW: Final[i64] = 36
-_PIPELINED_MIN: Final[i64] = 64  # Fewer writes would waste a slow sync. Large ones are bounded by the whole window.
+# A connection's share is at least this many writes, because fewer would waste a slow sync. Large writes are still
+# bounded by the whole window.
+_PIPELINED_MIN: Final[i64] = 64
 _SHARED_COMMITS: Final[i64] = 100  # For so many commits after a light write, another one is expected.
-_GROWTH_MAX: Final[i64] = 20
+_GROWTH_MAX: Final[i64] = 20  # The limit on work grows to at most this multiple of the usual one.
 _ENDED: Final = ConnectionState.ENDED
 
 
@@ -90,7 +93,10 @@ class WriteWindow:
 
     @compiled
     def note_write(self, writer: ClientConnection | None) -> None:
-        """Note whose write is being committed. None stands for another server's client."""
+        """Note whose write is being committed. None stands for another server's client.
+
+        Such a client counts as light, and so does one with a single write in flight.
+        """
         if self.count > _PIPELINED_MIN and (writer is None or writer.flow.in_flight_count == 1):
             self._shared_commits = _SHARED_COMMITS
 

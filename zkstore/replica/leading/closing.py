@@ -76,15 +76,16 @@ class SessionCloser:
     )  # fmt: skip
 
     def __init__(self, replica: ReplicaState, queue: ProposalQueue, opening: set[int]) -> None:
-        """The tracker must already hold the tree's sessions."""
+        """The tracker must already hold the tree's sessions. `opening` has those whose creation is in flight."""
         self._replica = replica
         self._queue = queue
         self._opening = opening
+        # A batch is the heaviest close that may skip the queue. The other weights are fractions of it.
         self._batch_weight = most = replica.settings.closing_batch_paths
-        self._slice_weight = 1 + most // 8
+        self._slice_weight = 1 + most // 8  # What one slice of the job proposes.
         self._session_weight = 1 + most // 256  # A session itself costs about as much as four znodes.
         self._light_weight_max = most // 64  # Such a close costs no more than other requests, so it never waits.
-        self._room_weight_min = 1 + most // 2
+        self._room_weight_min = 1 + most // 2  # The limit on the weight in flight while commits are quick.
         self._in_flight: deque[tuple[int, int]] = deque()  # Each entry is (last zxid, weight).
         self._in_flight_weight = 0
         self._closings: OrderedDict[int, _Closing] = OrderedDict()
@@ -251,6 +252,10 @@ class SessionCloser:
 
     @compiled
     def _has_room(self) -> bool:
+        """Return whether the weight in flight is below its limit.
+
+        The limit rises by one batch for each turn's worth of work by which the write window has grown.
+        """
         self._drop_applied()
         window = self._replica.window
         growth_ns = window.work_ns_max - self._replica.settings.window_ns if window.size_bytes < window.bytes_max else 0

@@ -2,7 +2,7 @@
 
 For an ensemble, `Reconfiguration.change_version` lowers the format version once nothing prevents it, and keeps it there
 while the request exists. This module does the same for a standalone server, and writes the status into the request's
-znode.
+znode. That znode's path is `ORDER`, and its parent is `DOWNGRADE`.
 """
 
 from __future__ import annotations
@@ -53,6 +53,8 @@ class Downgrade:
         if not hindrances and self._reconfiguration.members is None:
             self._reconfiguration.downgrade_standalone()
         is_done = self._reconfiguration.pending is None and self._reconfiguration.version <= SUPPORTED_BY_0_1.most
+        # An empty tuple reports success, so it is written only once the version is lowered.
+        # `_written` keeps a write that is still in flight from being repeated.
         if (hindrances or is_done) and hindrances not in (order.hindrances, self._written):
             self._written = hindrances
             data = downgrade_request.encode(order._replace(hindrances=hindrances))

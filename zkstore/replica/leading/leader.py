@@ -9,6 +9,9 @@ The write path, with the caller of each step:
 
 There is only one write path. A standalone server is a leader whose quorum is itself, so a txn is committed once it is
 on the local disk. A failed request also becomes a proposal and takes a zxid, which keeps its reply in order.
+
+A learner is a follower or an observer, and a link is the connection to one. A ticket is a number that matches a reply
+to its request. A claim tells a learner which txn belongs to a write that it has forwarded.
 """
 
 from __future__ import annotations
@@ -307,6 +310,7 @@ class LeaderRole:
     def _revalidate(self, link: int, server_id: int, message: Revalidate) -> None:
         session_id = message.session_id
         is_overtaken = self.sessions.is_overtaken(session_id, message.password, server_id)
+        # The client may have gone on to another server, which must keep the session. Older learners lack this reply.
         if is_overtaken and self._ensemble.speaks(server_id, RELEASE_0_7):
             self._ensemble.relay(link, Revalidated(REVALIDATED, message.ticket, OVERTAKEN))
             return
@@ -320,6 +324,7 @@ class LeaderRole:
                 identities = tuple(Identity(*identity) for identity in message.identities)
                 self.queue.log_origin(session_id, identities, message.port)
                 zxid = self.sessions.mark_move(session_id)
+            # A learner before 0.6 does not know the field for the zxid of the move.
             is_understood = zxid and self._ensemble.speaks(server_id, RELEASE_0_6)
             self._ensemble.relay(
                 link, Revalidated(REVALIDATED, message.ticket, granted_ms, zxid if is_understood else None)

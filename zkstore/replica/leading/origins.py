@@ -49,7 +49,7 @@ class Origins:
         if self.logged.get(session_id) == origin:
             return
         if session_id not in self.logged and self._logged_before.get(session_id) == origin:
-            zxid = AS_BEFORE
+            zxid = AS_BEFORE  # This marks the record as a repeat of an origin that has not changed.
         self.logged[session_id] = origin
         self.notes[session_id, zxid] = OriginNote(zxid, session_id, origins.make(identities, port))
 

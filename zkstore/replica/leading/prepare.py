@@ -274,6 +274,7 @@ class TxnPreparer:
         """Return the txn kind and the next counter for a create that takes its parent's counter past 31 bits."""
         if created and not self._may_overflow():
             return CREATE, 0  # Wrap to 0 as release 0.1.0 does, because such servers may still have to read this.
+        # `created` is 2**31, which wraps to -2**31 like a Java int, or it has counted up from -1 to 0.
         return CREATE_OVERFLOWING, -created
 
     @compiled
@@ -546,7 +547,7 @@ class TxnPreparer:
         The reaper has judged the znode by the committed tree. An outstanding txn may give it a child or new data.
         """
         znode = self._outstanding.get(path)
-        if znode is None or znode.zxid or znode.num_children:
+        if znode is None or znode.zxid or znode.num_children:  # `zxid` is 0 unless an outstanding txn changes it.
             return None
         self._record_deletion_of(context.zxid, path)
         return DeleteTxn(DELETE, context.session_id, context.cxid, context.time_ms, path)
@@ -641,6 +642,7 @@ def _check_version(expected: i64, actual: i64, path: bytes) -> None:
 
 
 def _matches(expected: Stat, actual: Stat) -> bool:
+    """Return whether two Stats are equal, apart from the fields that are -1 in `expected`."""
     return all(wanted in (-1, found) for wanted, found in zip(expected, actual, strict=True))
 
 

@@ -46,7 +46,8 @@ class ProposalQueue:
         prepare: turns requests into txns.
         reconfiguration: builds the txns that change the membership.
         memory_limit: says whether the tree may grow.
-        claims: for each link, which txns of the last sealed segment belong to requests forwarded over it.
+        claims: for each link, which txns of the last sealed segment belong to requests forwarded over it. A link is the
+            connection to a follower or an observer, which numbers its requests with tickets.
         new_members: the membership that the last sealed segment introduces, if any.
         origins: the log's records of where clients write from.
     """
@@ -81,6 +82,7 @@ class ProposalQueue:
         self.new_members: Membership | None = None
         self.origins = Origins()
         self._sealed_zxid = self._base_zxid
+        # Epoch 0 is a standalone server's, which has no limit here.
         self._zxid_max = zxids.make(epoch, _COUNTER_MAX) if epoch else (1 << 63) - 1
         self.has_remote = False  # Whether a learner has ever forwarded a write.
 

@@ -22,7 +22,16 @@ class Reaper:
     `reap` proposes to delete one znode in a txn of its own, and returns whether it did. `start_job` runs the slices.
     """
 
-    __slots__ = ("_is_running", "_left", "_next_sweep_ms", "_paths", "_reap", "_replica", "_start_job", "_unswept")
+    __slots__ = (
+        "_deletions_left",
+        "_is_running",
+        "_next_sweep_ms",
+        "_paths",
+        "_reap",
+        "_replica",
+        "_start_job",
+        "_unswept",
+    )
 
     def __init__(
         self, replica: ReplicaState, reap: Callable[[bytes], bool], start_job: Callable[[Iterator[None]], None]
@@ -33,7 +42,7 @@ class Reaper:
         self._is_running = False
         self._paths: deque[bytes] = deque()
         self._unswept: list[dict[bytes, int]] = []  # The dicts of a large table are copied one at a time.
-        self._left = 0  # How many more deletions the current sweep may attempt.
+        self._deletions_left = 0  # How many more deletions the current sweep may attempt.
         self._next_sweep_ms = replica.now_ms + replica.settings.container_check_ms
 
     @property
@@ -49,7 +58,7 @@ class Reaper:
         if not (self._paths or self._unswept) and replica.now_ms >= self._next_sweep_ms:
             interval_ms = replica.settings.container_check_ms
             self._next_sweep_ms = replica.now_ms + interval_ms
-            self._left = max(1, replica.settings.container_reaps * interval_ms // _MINUTE_MS)
+            self._deletions_left = max(1, replica.settings.container_reaps * interval_ms // _MINUTE_MS)
             self._unswept = list(parts_of(replica.tree.reapable))
         while self._unswept and len(self._paths) < _CHECKS_PER_TICK:
             self._paths.extend(self._unswept.pop())
@@ -62,9 +71,9 @@ class Reaper:
         while count := min(left, len(self._paths), SLICE_ITEMS // 2):
             left -= count
             for path in [self._paths.popleft() for _ in range(count)]:
-                if self._left:
+                if self._deletions_left:
                     self._check(path)
-            if not self._left:
+            if not self._deletions_left:
                 self._paths.clear()
                 self._unswept.clear()
             yield
@@ -77,7 +86,7 @@ class Reaper:
             is_proposed = self._reap(path)
             if is_proposed and owner != CONTAINER_OWNER:
                 replica.stats.ttl_reaped += 1
-            self._left -= 1
+            self._deletions_left -= 1
 
 
 def _is_due(replica: ReplicaState, path: bytes, owner: int) -> bool:
@@ -85,7 +94,9 @@ def _is_due(replica: ReplicaState, path: bytes, owner: int) -> bool:
     stat = replica.tree.stat(path)
     age_ms = replica.time_ms - stat.mtime_ms
     if owner == CONTAINER_OWNER:
-        return stat.cversion > 0 or 0 < replica.settings.container_unused_ms < age_ms
+        has_had_children = stat.cversion > 0
+        # A container that has never had a child is deleted only if `container_unused_ms` is set.
+        return has_had_children or 0 < replica.settings.container_unused_ms < age_ms
     ttl_ms = ttl_ms_of(owner)
     assert ttl_ms is not None, f"{path!r} is neither a container nor a TTL znode"
     return age_ms > ttl_ms

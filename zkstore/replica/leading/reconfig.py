@@ -2,6 +2,10 @@
 
 Only one change is in flight at a time. Others are refused until quorums of both the old and the new members have
 committed it.
+
+A membership has two versions. `version` is ZooKeeper's config version: a zxid, or 0 until the membership is stored.
+`ensemble_version` is the version of the protocol and formats in use. An operator asks to lower it by creating the znode
+`downgrade_request.ORDER`.
 """
 
 from __future__ import annotations
@@ -106,6 +110,7 @@ class Reconfiguration:
         if self.members is None or self.members.version or self.pending is not None:
             return None
         version = zxids.make(zxids.epoch_of(zxid), 0)
+        # A tree in which a sequence counter has overflowed needs the format version that can store that.
         reached = max(self.members.ensemble_version, OVERFLOWING if self._replica.tree.overflowed else FIRST)
         return self._own_change(replace(self.members, version=version, ensemble_version=reached), time_ms)
 

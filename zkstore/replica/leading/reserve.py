@@ -53,7 +53,10 @@ class _Pool:
         self._drawn_bytes = 0
 
     def left_bytes(self, size: int, host: str) -> int:
-        """Return what is left for an address in a pool of `size` bytes. One address can draw three quarters."""
+        """Return what is left for an address in a pool of `size` bytes. One address can draw three quarters.
+
+        That is because an address's own bytes count a third more than they are.
+        """
         return size - self._drawn_bytes - self._by_host[host] // 3
 
     def draw(self, host: str, size: int) -> None:
@@ -98,13 +101,17 @@ class Reserve:
         return True
 
     def check_costs(self, requester: Requester, ops: Sequence[Op], acl_sizes: Sequence[int]) -> list[tuple[int, int]]:
-        """Return the costs of one write's operations, for `charge`. Raise SystemFailureError if they are too high."""
+        """Return the costs of one write's operations, for `charge`. Raise SystemFailureError if they are too high.
+
+        Each cost is the memory that the operation adds, and the length of the value that it writes.
+        """
         deletes = any(type(op.request) in (DeleteRequest, SubtreeRequest) for op in ops)
         claims = any(_creates_ephemeral(op.request) for op in ops)
         costs = []
         requests = []
         for (opcode, request), acl_size in zip(ops, acl_sizes, strict=True):
             is_there = opcode == Opcode.CREATE_IF_NOT_EXISTS and self._replica.outstanding.get(request.path or b"")
+            # A createIfNotExists of an existing znode adds nothing, unless this multi may delete the znode first.
             if opcode in CHECKS or (is_there and not deletes):
                 costs.append((0, 0))
             else:
@@ -189,4 +196,5 @@ def _creates_ephemeral(request: object) -> bool:
 
 
 def _host_of(requester: Requester) -> str:
+    """Return the client's IP address, which is its first identity."""
     return requester.identities[0].id if requester.identities else ""

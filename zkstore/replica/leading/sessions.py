@@ -7,6 +7,7 @@ moves are refused. They cannot take effect after the client's next read.
 Where connections outlive an election, the previous owner could bring such a write to the next leader. So a move is also
 marked by a no-op of the session, and each server that applies it closes the session's older connection.
 
+A Revalidate is a learner's request to resume a session. A Touch is its report of active sessions (`replica.leases`).
 A Revalidate can arrive after its client has given that server up and settled at another. With leases, a learner first
 announces the client in a Touch, and sends the Revalidate only if the client is still there when the reply comes. So the
 announcements arrive in the order of the client's attempts, and a move cancels the attempts announced before it.
@@ -277,6 +278,7 @@ class LeaderSessions:
         self.owners[session_id] = server_id
         if replica.allows_leases:
             servers = self._announced.get(session_id, ())
+            # Cancel the attempts that were announced before this server's, or all of them if it has announced none.
             self._announced[session_id] = servers[servers.index(server_id) :] if server_id in servers else (server_id,)
             replica.expiry.grant((session_id,), timeout_ms)
         return timeout_ms

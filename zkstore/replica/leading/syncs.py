@@ -1,4 +1,8 @@
-"""Makes syncs wait until the leader's proposals are applied, and a quorum has confirmed that it still leads."""
+"""Makes syncs wait until the leader's proposals are applied, and a quorum has confirmed that it still leads.
+
+Each leadership check has a rising number, its ticket. `confirm_leadership` returns 0 instead if no check is needed, as
+on a standalone server. The ticket in a learner's SyncRequest is that learner's own number, which the reply repeats.
+"""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ For example, a tick is 2 s, a session's timeout is 12 s, and server 1 leads serv
     0 s     All three hear of the client, which is connected to server 3. Their grants last until 13 s.
     4 s     The client pings, and then dies. The report misses the leader, but servers 2 and 3 grant until 17 s.
     13 s    The leader's grant ends, so it sends an ExpiryCheck. Both replies say that 4 s are left. The session lives.
-    17 s    The leader has kept asking. Server 2 now replies that its grant has ended, and the session expires.
+    17 s    The leader keeps asking. Just afterwards, server 2 replies that its grant has ended. The session expires.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class Expiry:
         self._unrecovered: list[int] | None = None  # The sessions still to ask about, or None before recovery begins.
         self._recover_at_ms = replica.now_ms + self.round_ms
         self._tickets = count(first_ticket(replica))
-        self._checks: dict[int, _Check] = {}
+        self._checks: dict[int, _Check] = {}  # By ticket, the number that a check's replies repeat.
         self._agreed_ms: dict[int, int] = {}  # A time at which a quorum had no grant left for the session.
 
     # --- grants -----------------------------------------------------------------------------------

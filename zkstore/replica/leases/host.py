@@ -33,7 +33,7 @@ class LeaseHost(Protocol):
     tree: Tree
 
     def running_ms(self) -> int:
-        """Return the time of the clock that stops in a pause."""
+        """Return the time of the clock that stops while this process is paused."""
 
     def close_all(self, connections: list[ClientConnection], reason: str) -> None:
         """End these connections."""
@@ -54,6 +54,7 @@ class Voters(Protocol):
 def first_ticket(replica: LeaseHost) -> int:
     """Return the first ticket for this process's messages, from the wall clock.
 
-    Tickets must not repeat after a restart. Otherwise a late reply to the previous process could confirm a new message.
+    A ticket is a message's serial number, which its reply repeats. Tickets must not be used again after a restart.
+    Otherwise a late reply to the previous process could confirm a new message.
     """
-    return max(0, replica.time_ms) << 12
+    return max(0, replica.time_ms) << 12  # This leaves 4,096 tickets for each millisecond that a process runs.

@@ -1,5 +1,7 @@
 """How a server keeps its clients' sessions alive: one interface, with leases and without.
 
+A lease is a time for which a quorum has agreed not to expire a session (see the package's docstring).
+
 `QuorumContact` chooses the implementation. All other code calls `ReplicaState.keep_alive`, whichever that is.
 """
 

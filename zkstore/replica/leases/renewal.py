@@ -22,6 +22,9 @@ Invariants:
 For example, the timeout is 12 s and the grace is 1 s. A report is sent at 0 s and confirmed, and then the server is cut
 off. It replies until 5 s, and closes the connection at 9 s. The grants last until 13 s. Even a client that misses the
 close gives up by then: 8 s after the last reply.
+
+A ticket is a message's serial number, which its reply repeats. Messages travel by gossip, directly between any two
+servers, or on links, which connect the leader with its learners.
 """
 
 from __future__ import annotations
@@ -43,7 +46,7 @@ from zkstore.replica.proposal import Proposal
 from zkstore.replica.waiting import NEVER_MS, ConnectionState, Hold
 
 _REPORTS_PER_TICK: Final = 8
-_TICKETS_MAX: Final = 64  # A reply to an earlier repeat is ignored.
+_TICKETS_MAX: Final = 64  # A report remembers this many of its earlier tickets, and ignores replies to older ones.
 _IN_FLIGHT_MAX: Final = 4  # Further sessions wait for the next report, so that an outage builds no backlog.
 
 
@@ -273,6 +276,7 @@ class Leases:
         # Newcomers need not wait for the next report, unless the leader is late: each report would add to its load.
         is_urgent = self._newcomers and len(self._confirmed) < _IN_FLIGHT_MAX
         is_due = is_urgent or (now_ms >= self._due_ms and (self._touched or self._newcomers))
+        # A distant quorum allows more reports in flight: as many more as fall due within one round trip.
         if is_due and len(self._reports) < _IN_FLIGHT_MAX + self.round_trip_ms // max(1, self._report_ms):
             self._report(voters)
         if self.expiry.overdue:

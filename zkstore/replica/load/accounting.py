@@ -2,6 +2,8 @@
 
 Each connection has exact counters. Every two seconds a job (`turns`) reads them, and closes the current period. A
 connection that ends is read at once. Paths are estimated from samples of the requests, the events and the watches.
+
+A `Usage` is a tuple of work in ms, requests, bytes, events and watch-seconds (`tables.COLUMNS`).
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ _SAMPLE_DISTANCE_NS_MAX: Final = 20_000_000
 _SAMPLE_DISTANCE_EVENTS_MAX: Final = 80_000
 _WATCH_SAMPLES: Final = 100
 _SHORT_WORK_NS_MAX: Final = 5_000_000  # A short connection with more work than this gets a row of its own.
-_LEADERS_OF_MINUTE: Final = 12
+_TOP_ROWS_OF_MINUTE: Final = 12  # The tables of a past minute keep this many rows for each column.
 _SLOWEST_OF_MINUTE: Final = 20
 _NS_PER_MS: Final = 1e6
 
@@ -101,6 +103,7 @@ class Namespaces:
             by_name, size = self.read_bytes, size + sent
         else:
             by_name, size = self.read_bytes, len(path) + (image_end(records[path]) if path in records else 0)
+        # `/app/jobs` gives `app`. Sampling has appended a `*` to the path of a sequential create.
         name = path.removesuffix(b"*")[1:].partition(b"/")[0].decode("utf-8", "replace")
         if name not in by_name and len(by_name) >= NAMESPACES_MAX:
             name = OTHERS
@@ -128,7 +131,7 @@ class Load:
         self.requests: Sampler = Sampler(_SAMPLE_DISTANCE_NS_MAX)
         self._events: Sampler = Sampler(_SAMPLE_DISTANCE_EVENTS_MAX)
         self._event_count: i64 = 0
-        self._watch_credit = 0
+        self._watch_credit = 0  # The watches that were passed since the last sampled one.
         self.slow: SlowLog = SlowLog()
         self.patterns = Patterns()
         self.namespaces = Namespaces()
@@ -159,6 +162,7 @@ class Load:
         parts = parts_of(opcode, body)
         client = Client.of(connection)
         count = sum([part.times for part in parts])
+        # One operation's share of the request, including its opcode and xid, and its share of the reply.
         part_bytes = round((4 + connection.xid_bytes + size) / count), round(sent / count)
         for part in self.requests.thin(parts, weight):
             share = weight * part.times / count
@@ -317,7 +321,7 @@ class Load:
         if not minutes or minutes[-1].period.time_ms != start_ms:
             if minutes:
                 for table in minutes[-1].period.tables:
-                    table.shrink(_LEADERS_OF_MINUTE)
+                    table.shrink(_TOP_ROWS_OF_MINUTE)
                     yield
             # The wall clock may have been set, in either direction.
             kept = [each for each in minutes if 0 < start_ms - each.period.time_ms <= MINUTES * MINUTE_MS]

@@ -17,7 +17,8 @@ _DEPTH_MAX: Final = 12
 _NAMES_MAX: Final = 4_096
 _ANY: Final = b"*"
 _CUT: Final = b"..."
-# An id must not touch other letters, so that names such as `cafe` and `node7` keep their letters.
+# An id, such as `fe80::1`, `0x1f`, `3fa9c2` or `x7k2p`, or else any run of digits. An id must not touch other letters,
+# so that names such as `cafe` and `node7` keep their letters.
 _ID: Final = re.compile(
     rb"(?<![a-z0-9])(?:"
     rb"(?=[-0-9a-f]{16})[0-9a-f]+(?:-[0-9a-f]+){2,}"  # a UUID
@@ -27,8 +28,10 @@ _ID: Final = re.compile(
     rb")(?![a-z0-9])|[0-9]+",
     re.IGNORECASE,
 )
+# Stars with only separators between them, such as the `*.*.*.*:*` that is left of `10.0.0.1:2181`.
 _ADJACENT: Final = re.compile(rb"\*(?:[-_.:]*\*)+")
 
+# A word of hex letters before a star, such as the `ab*` that is left of `ab1234`.
 _HEX_PREFIX: Final = re.compile(rb"(?<![a-z0-9])[a-f]+\*", re.IGNORECASE)
 
 _Names = dict[bytes, "_Names"]

@@ -21,9 +21,10 @@ from zkstore.replica.load.patterns import PATH_BYTES_MAX, shortened
 
 SAMPLES_PER_S: Final = 50
 
-_BURST_DIVISOR: Final = 16
+_BURST_DIVISOR: Final = 16  # In a burst, the mean distance between marks grows to 1/16 of the work so far.
 _PARTS_MAX: Final = 12  # Decoding all of a long multi would cost as much again as executing it.
 _NAMES: Final[dict[int, str]] = {
+    # GET_CHILDREN and GET_CHILDREN2 both become getChildren.
     **{each: each.name[0].lower() + each.name.title().replace("_", "")[1:].removesuffix("2") for each in Opcode},
     Opcode.NOTIFICATION: "event",
     HISTORY: "history",
@@ -52,6 +53,7 @@ class Sampler:
             self.due = begin + self._next_distance()
             if self.due > end:
                 return 0.0
+        # This is 1/p, where p = 1 - exp(-length / distance) is the chance that a mark falls on the item.
         weight = -1 / expm1((begin - end) / self._distance) if self._distance else 1.0
         self._items += weight
         self._length += weight * (end - begin)
@@ -117,6 +119,7 @@ def parts_of(opcode: int, body: Reader) -> list[Part]:
         except TruncatedRecordError:
             pass
     length = int.from_bytes(body.data[start : start + 4])
+    # Take one byte more than is kept, so that `shortened` marks a longer path as cut.
     path = body.data[start + 4 : min(body.end, start + 4 + min(length, PATH_BYTES_MAX + 1))]
     # Only a path starts with a slash. A login's first field is a number, and a SASL token must not be kept.
     return [Part(operation_name(opcode), shortened(path) if path[:1] == b"/" and opcode != Opcode.SASL else b"")]

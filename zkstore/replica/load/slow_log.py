@@ -113,7 +113,7 @@ class SlowLog:
 
     def on_blocked_by_disk(self, duration_ms: int) -> None:
         """Note that the server stood still because it synced a segment itself."""
-        self._ticked_ms += duration_ms
+        self._ticked_ms += duration_ms  # That time is the disk's, so the next tick must not see a stall.
 
     @compiled
     def on_progress(self, oldest_zxid: i64, now_ms: i64) -> None:
@@ -191,6 +191,7 @@ class SlowLog:
 
     def _divide(self, begin_ms: int, end_ms: int) -> tuple[int, int, int]:
         """Divide the wait for a commit among the turn, the disk and the quorum."""
+        # A stall that no tick has ended yet is not in `_stalls`.
         late_ms = max(0, end_ms - max(begin_ms, self._ticked_ms + _TICK_MS_MAX))
         turn_ms = _overlap_ms(self._stalls, begin_ms, end_ms) + late_ms
         disk_ms = min(_overlap_ms(self._disk_spans, begin_ms, end_ms), end_ms - begin_ms - turn_ms)
@@ -207,6 +208,7 @@ def describe(connection: ClientConnection, frame: bytes) -> tuple[Part, int]:
     """Return the operation, the first path and the size of the request at the start of `frame`, which may be cut."""
     opcode = connection.opcode_at(frame, 0)
     size = int.from_bytes(frame[:4])
+    # The body follows the frame's 4-byte length, the xid and the 4-byte opcode.
     first = parts_of(opcode, Reader(frame, 8 + connection.xid_bytes, min(len(frame), 4 + size)))[0]
     return Part(operation_name(opcode), first.path), size
 

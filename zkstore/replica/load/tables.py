@@ -1,7 +1,7 @@
 """The load of one period, in tables of bounded size.
 
-A full table keeps the rows that lead in any column. It merges the others into coarser rows, such as a session into its
-address, so no load is lost from the totals.
+A full table keeps the rows with the highest values in each column. It merges the others into coarser rows, such as a
+session into its address, so no load is lost from the totals.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ SHORT_SESSIONS: Final = 0
 OTHER_SESSIONS: Final = -1
 """The session id of the row that sums up the sessions for which the table has no room."""
 
-_LEADERS: Final = 24  # The rows that are kept for each column.
+_TOP_ROWS: Final = 24  # The rows that are kept for each column.
+_LOGINS_MAX: Final = 3  # A row names at most this many of a client's logins.
 _IDENTITY_CHARACTERS_MAX: Final = 100
 
 
@@ -64,9 +65,10 @@ OTHER_PATHS: Final = Target(b"", "")
 
 def identity_text(connection: ClientConnection) -> str:
     """Return the names under which a client has logged in, without its password's hash."""
-    if len(connection.identities) == 1:
+    if len(connection.identities) == 1:  # The first identity is the client's IP address, not a login.
         return ""
-    names = [identity_names.identity_text(each) for each in connection.identities[1:4]]
+    logins = connection.identities[1 : 1 + _LOGINS_MAX]
+    names = [identity_names.identity_text(each) for each in logins]
     return ", ".join(names)[:_IDENTITY_CHARACTERS_MAX]
 
 
@@ -88,7 +90,7 @@ class Table(Generic[K]):
         """Add to a row."""
         before = self.rows.get(key)
         self.rows[key] = usage if before is None else plus(before, usage)
-        if before is None and len(self.rows) > 2 * len(COLUMNS) * _LEADERS:
+        if before is None and len(self.rows) > 2 * len(COLUMNS) * _TOP_ROWS:
             self.shrink()
 
     def merge(self, other: Table[K]) -> None:
@@ -96,13 +98,13 @@ class Table(Generic[K]):
         for key, usage in other.rows.copy().items():
             self.add(key, usage)
 
-    def shrink(self, leaders: int = _LEADERS) -> None:
-        """Merge rows until no more are left than `leaders` for each column, and one for the rest."""
+    def shrink(self, top_rows: int = _TOP_ROWS) -> None:
+        """Merge rows until no more are left than `top_rows` for each column, and one for the rest."""
         for coarser in self._steps:
-            if len(self.rows) <= len(COLUMNS) * leaders:
+            if len(self.rows) <= len(COLUMNS) * top_rows:
                 return
             keys = list(self.rows)
-            kept = {at for column in zip(*self.rows.values(), strict=True) for at in _largest(column, leaders)}
+            kept = {at for column in zip(*self.rows.values(), strict=True) for at in _largest(column, top_rows)}
             rows: dict[K, Usage] = {}
             for at, usage in enumerate(self.rows.values()):
                 key = keys[at] if at in kept else coarser(keys[at])
