@@ -32,10 +32,12 @@ from zkstore.native import build, object_cache
 LMDB: Final = "lmdb>=3,<4"
 _CYTHON: Final = "Cython~=3.3.2"  # 3.3.0 writes invalid C, and a feature release may change what `translation` uses.
 _GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
+# An error of the compiler ("x.c:1:2: error: "), Python ("OSError: "), the linker ("ld: ") or Cython ("x.py:1:2: ").
 _ERROR_LINE: Final = r"\berror: |Error: |\bld: (?!warning)|^\S+\.(py|pyx|pxd):\d+:\d+: "
 _ERROR_CHARS_MAX: Final = 500
 _OUT_OF_RESOURCES: Final = r"No space left|quota exceeded|Killed|exit code -9|MemoryError|(out of|allocate) memory"
 _OPTIONAL_MODULES: Final = {"bz2": "libbz2-dev", "lzma": "liblzma-dev", "sqlite3": "libsqlite3-dev"}
+# The newest Python for which lmdb has a wheel.
 _NEWEST_WITH_WHEEL: Final = (3, 14)
 _SKIP: Final = "SKIP_LMDB_CHECK"
 _LMDB_ADVICE: Final = """\
@@ -59,6 +61,7 @@ def explain(error: BaseException) -> str | None:
 
     is_absent = isinstance(error, ImportError) and error.name == "lmdb"
     frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
+    # A module's top-level frame has `__name__` among its locals, so this finds an error during lmdb's import.
     if not is_absent and not any(frame.f_locals.get("__name__") == "lmdb" for frame in frames):
         return None
 
@@ -134,6 +137,7 @@ def _compiler() -> list[str]:
 
 
 def _missing(*programs: str) -> list[str]:
+    """Return those of `programs` that are not installed, followed by Python's headers if they are missing."""
     missing = [program for program in programs if shutil.which(program) is None]
     return missing if Path(sysconfig.get_path("include"), "Python.h").exists() else [*missing, "Python's headers"]
 

@@ -15,7 +15,7 @@ accept any size. The Go client's tests list 10,000 children with names of 2,000 
 """
 
 MULTI_READ_BYTES_MAX: Final = 256 << 20
-"""The largest multiRead in Keeper's form, unless `jute.maxbuffer` is higher: two million of ClickHouse's paths."""
+"""The largest multiRead in ClickHouse Keeper's form, unless `jute.maxbuffer` is higher: two million of its paths."""
 
 LONG_REPLY_BYTES_MAX: Final = (1 << 31) - 32
 """The largest response to one of Keeper's reads. With its header, it has the largest length that a frame can have."""
@@ -100,7 +100,10 @@ TLS costs more because of OpenSSL's buffers. The web UI runs a whole in-process 
 
 RESERVE_PARTS: Final = 32
 RESERVE_BYTES_MAX: Final = 32 << 20
-"""The share of the memory limit reserved for small writes to a full tree: thousands of locks and registrations."""
+"""A full tree keeps 1/`RESERVE_PARTS` of the memory limit for small writes, but at most `RESERVE_BYTES_MAX`.
+
+That is enough for thousands of locks and registrations.
+"""
 
 SMALL_VALUE_BYTES_MAX: Final = 64 << 10
 """In a full tree, a value up to this size may replace one that is at least as long."""
@@ -161,7 +164,7 @@ HISTORY_BYTES_MAX: Final = 1 << 30
 """The default disk budget for log and snapshots before the newest checkpoint. The last verified fallback is kept."""
 
 ORIGINS_REPEAT_BYTES: Final = HISTORY_BYTES_MAX >> 5
-"""Clients' origins are logged again after this much log, at about 60 bytes each."""
+"""Each session's origin (who its client is, for history) is logged again after this much log, in about 60 bytes."""
 
 TURN_NS: Final = 3_000_000
 """The work that a server does for heavy clients and jobs before it looks for input again."""
@@ -216,7 +219,7 @@ PEER_HOST_BYTES_MAX: Final = 255
 """The longest host name in a handshake frame: the maximum length of a DNS name."""
 
 EPOCH_STARTS_MAX: Final = 256
-"""How many epochs with txns a log's lineage reaches back. Each takes up to 25 bytes in a vote."""
+"""The most epochs in a lineage, which lists where a log's epochs begin. Each takes up to 25 bytes in a vote."""
 
 PEER_VOTE_BYTES_MAX: Final = 8 << 10
 """The largest election message: a vote with a full lineage."""

@@ -123,7 +123,7 @@ def _ensemble_conf(view: ServerView) -> str:
     values = {
         "initLimit": configured.settings.init_limit,
         "syncLimit": configured.settings.sync_limit,
-        "electionAlg": 3,
+        "electionAlg": 3,  # FastLeaderElection, the only algorithm that ZooKeeper still has.
         "electionPort": "|".join(str(address.election_port) for address in me.addresses),
         "quorumPort": "|".join(str(address.peer_port) for address in me.addresses),
         "peerType": 0 if me.is_voter else 1,

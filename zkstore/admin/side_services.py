@@ -22,7 +22,7 @@ from zkstore.server.view import ServerView
 if TYPE_CHECKING:
     from zkstore.server.audit.log import AuditLog
 
-logger = logging.getLogger("zkstore.admin.four_letter_words")  # Released configurations name it.
+logger = logging.getLogger("zkstore.admin.four_letter_words")  # Users' logging configurations rely on this name.
 
 _NOT_LISTED: Final = "no answer: that four-letter word is not in 4lw.commands.whitelist"
 
@@ -79,6 +79,7 @@ def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetter
 
     def handle(word: bytes, connection: ClientConnection, following: bytes) -> bytes | Iterator[bytes] | None:
         is_listed = "*" in config.four_letter_words or word.decode() in config.four_letter_words
+        # zkstore's own commands append `OPTIONAL` to a word that they can do without, so its refusal is not logged.
         if not is_listed and following != OPTIONAL.encode():
             view.member.replica.client_log.on_refused(connection, word.decode(), _NOT_LISTED)
         with guarded(word):

@@ -67,6 +67,7 @@ def write(config: Config, ports: Ports) -> None:
 def parse(text: str) -> ServerAddresses:
     """Parse the file's text, skipping malformed lines."""
     split_lines = (line.split() for line in text.splitlines())
+    # An address has the form "KIND HOST PORT".
     rows = [words for words in split_lines if len(words) == 3 and words[-1].isdecimal()]
     by_kind = {kind: (host, int(port)) for kind, host, port in rows}
     members = frozenset((host, int(port)) for kind, host, port in rows if kind == "member")

@@ -73,6 +73,7 @@ class ApacheService(Service):
     async def _run_peers(self, *, task_status: trio.TaskStatus[None]) -> None:
         """Communicate with the peers until cancelled, and switch to the new ones if a takeover happens."""
         takeover = self.takeover
+        # The successor is the zkstore ensemble that is to take over. It is None if no takeover lies ahead.
         successor = self._config.ensemble.successor if self._config.ensemble else None
         async with trio.open_nursery() as nursery:
             await nursery.start(self.peers.run)

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from zkstore.server.history.mirror_catch_up import MirrorCatchUp
     from zkstore.server.history.service import HistoryService
 
-logger = logging.getLogger("zkstore.server.service")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.service")  # Users' logging configurations rely on this name.
 
 # A thread that has finished a commit must not wait for the GIL for 5 ms, Python's default. That would severely limit
 # the write throughput.
@@ -120,7 +120,10 @@ def assemble(config: Config, auth: Authentication, store: Store, recovered: Reco
 
 
 def _attach_history(service: Service, config: Config, store: Store) -> None:
-    """Attach two readers of the log: for history requests, and for mirrors that resume. Each starts on first use."""
+    """Attach two readers of the log: for history requests, and for mirrors that resume. Each starts on first use.
+
+    A mirror is a client's live copy of a subtree. When it reconnects, it needs the changes that it has missed.
+    """
     replica = service.replica
     parts = replica, config, service.port.settle, service.checkpoints.await_log_for_reader, store.damage.suspect
 
@@ -158,11 +161,13 @@ def _tune_interpreter() -> None:
 def _log_extension() -> None:
     """Log the state of the C extension. pip hides the build's output, so users learn here if it is missing."""
     state, _, error = native.load()
+    # An extension that was never built is worth a warning only if a person reads stderr on a terminal.
     is_missed = state is native.ExtensionState.NOT_BUILT and system.can_have_extension() and os.isatty(2)
     faults = native.ExtensionState.BUILD_FAILED, native.ExtensionState.STALE, native.ExtensionState.BROKEN
     level = logging.WARNING if is_missed or state in faults else logging.INFO
     description = native.describe(state, error)
     logger.log(level, "the server runs %s", description)
+    # If the description tells the user to install zkstore again, add how.
     if native.AGAIN in description and system.can_have_extension():
         from zkstore.installation import rebuild_advice  # Imported lazily, to keep startup fast.
 

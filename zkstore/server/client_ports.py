@@ -72,6 +72,8 @@ def open_ports(config: Config) -> Ports:
 def with_committed_addresses(config: Config, started_with: ServerLine, agreed: ServerLine | None) -> Config:
     """Return `config` with the client addresses of the `agreed` line, where they differ from `started_with`.
 
+    Both are this server's own server.N line: as the ensemble has committed it, and as the settings had it at startup.
+
     A line without a client address changes nothing. A line with only a port keeps the configured interface.
     """
     if agreed is None:

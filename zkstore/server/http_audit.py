@@ -38,6 +38,7 @@ def _forwarded_for(request: Request) -> str | None:
 
     Anybody can send that header, so the address is only logged beside the socket's address, and never replaces it.
     """
+    # Each proxy appends an address to the list. An IPv6 zone ("%eth0") may be any text, so it is dropped.
     last = request.headers.get("x-forwarded-for", "").rpartition(",")[2]
     try:
         return str(ipaddress.ip_address(last.strip().partition("%")[0]))

@@ -173,6 +173,10 @@ class HttpRights:
         return self._settings.skip_acl or acls.allows(acl, permission, self.identities, self._settings.sasl_any_user)
 
     def _may_read_under(self, held: Collection[tuple[Acl, ...]]) -> bool:
+        """Return whether each of these ACLs lets the caller read.
+
+        The tree stops collecting them beyond `ACLS_HELD_MAX`, so a longer collection is incomplete, and proves nothing.
+        """
         if self.is_super or (self.may_use_znodes and self._settings.skip_acl):
             return True
         return self.may_use_znodes and len(held) <= ACLS_HELD_MAX and all(self._may(acls.READ, acl) for acl in held)

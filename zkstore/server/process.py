@@ -6,7 +6,8 @@ SIGQUIT           log the stack of each thread and continue, like a JVM (`kill -
 
 During recovery there is nothing to finish, so SIGTERM and SIGINT exit immediately.
 
-A server that gives up its data for another server's (see `consensus.fork_notices`) restarts within the same process.
+A server *gives way* if it gives up its data for another server's (see `consensus.fork_notices`). It then restarts
+within the same process.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ async def serve(
     """
     manager = ServiceManager(os.environ)
     hosts_file.load(config.data_dir)
-    terminals = [stream for stream in range(3) if os.isatty(stream)]
+    terminals = [stream for stream in range(3) if os.isatty(stream)]  # among stdin, stdout and stderr
 
     def has_terminal() -> bool:
         """Return whether the terminal is still open. If not, the server would hold its port and data unnoticed."""

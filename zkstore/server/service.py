@@ -140,7 +140,7 @@ class Service:
             last_crc=boot.last_crc(self._store, recovered),
             clock=system.quick_clock_ns,
             make_password=lambda: secrets.token_bytes(limits.PASSWORD_BYTES),
-            # Failpoints rely on replies being sent after the commit.
+            # Failpoints, at which tests inject faults, rely on replies being sent after the commit.
             send_early=None if failpoints.are_armed() else lambda: self.port.send_early(),
         )
 
@@ -317,6 +317,7 @@ class Service:
         self.port.tick()
 
     def _next_due_ms(self) -> int:
+        """Return when the parts outside the member next need a tick: now if one has work, or else for client limits."""
         has_work = self._stopping.is_set() or self._scrubber.is_wanted or self.view.warnings.backups.is_busy
         return self.replica.now_ms if has_work or not self.port.is_idle else self._limit_worker.enforcer.next_due_ms
 

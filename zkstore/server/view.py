@@ -241,7 +241,7 @@ class ServerView:
 
     def digests(self) -> Iterable[tuple[int, int]]:
         """Return recent (zxid, digest) pairs, oldest first. The current one is included, to compare idle servers."""
-        if self._replica.apply_hook is not None:
+        if self._replica.apply_hook is not None:  # Only an observer of Apache's servers has this hook.
             return list(self._replica.apply_hook.digests)
         tree = self._replica.tree
         kept = list(self._replica.digests)

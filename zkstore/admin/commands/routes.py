@@ -115,6 +115,7 @@ async def _health(view: ServerView, request: Request) -> Response:
         return command_response("health", {"is_recovering": True}, server_info.NOT_SERVING)
 
     rights = HttpRights(view, request)
+    # Any user of this machine may ask for the public part of the reports, without logging in.
     if PUBLIC in request.query and is_loopback(request.address) and not names_a_proxy(request.headers):
         found = health_reports.public(await health_reports.gather(view, rights))
         return command_response("health", {**judge_reports(found).fields(), "servers": found})

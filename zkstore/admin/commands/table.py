@@ -34,6 +34,7 @@ _NO_SESSION: Final = SessionStats(
     latency_avg_ms=0,
     latency_max_ms=0,
 )
+# The form of a Java long, such as -306.
 _LONG: Final = re.compile(r"[+-]?[0-9]{1,19}", re.ASCII)
 
 
@@ -41,7 +42,7 @@ class CommandCall(NamedTuple):
     """One call of a command: its query parameters, and a filter for the paths that the caller may see."""
 
     query: Mapping[str, str]
-    visible: PathFilter = lambda _: ()
+    visible: PathFilter = lambda _: ()  # By default, the caller sees no path.
 
 
 class AdminCommand(NamedTuple):
@@ -70,6 +71,7 @@ class AdminCommand(NamedTuple):
 def _configuration(view: ServerView, _: CommandCall) -> Fields:
     values = server_info.settings(view)
     del values["secureClientPort"]
+    # This turns clientPort into client_port.
     return {re.sub("([A-Z])", r"_\1", key).lower(): value for key, value in values.items()}
 
 
@@ -172,7 +174,9 @@ def _is_read_only(view: ServerView, _: CommandCall) -> Fields:
 
 def _last_snapshot(view: ServerView, _: CommandCall) -> Fields:
     last = view.last_snapshot()
-    return {"zxid": "f" * 16, "timestamp": -1} if last is None else {"zxid": f"{last.zxid:x}", "timestamp": last.time_s}
+    if last is None:
+        return {"zxid": "f" * 16, "timestamp": -1}  # Java prints the zxid -1 like this.
+    return {"zxid": f"{last.zxid:x}", "timestamp": last.time_s}
 
 
 def _monitor(view: ServerView, _: CommandCall) -> Fields:

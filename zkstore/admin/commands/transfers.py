@@ -230,6 +230,7 @@ def _remove(temp_path: Path) -> None:
 
 
 def _reason(error: Exception) -> str:
+    """Return why an export has failed. For a child process, that is the last line of its stderr."""
     if isinstance(error, subprocess.CalledProcessError):
         return str(error.stderr.decode("utf-8", "replace").strip().rpartition("\n")[2])
     return getattr(error, "strerror", None) or str(error)
@@ -338,7 +339,7 @@ class RestoreCommand:
             finally:
                 temp_path.unlink(missing_ok=True)
                 if is_unfinished:
-                    self._limit.reset()  # The caller must be able to finish at once.
+                    self._limit.reset()  # After a dry run or a partial restore, the caller need not wait.
 
             warnings = [*outcome.messages, *shown.ephemerals]
             for warning in warnings:

@@ -25,6 +25,7 @@ from zkstore.version import VERSION, ZOOKEEPER_VERSION
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
+# A counter's name in a sample ("x_total 7") or a header ("# TYPE x_total counter"). The groups leave out "_total".
 _TOTAL: Final = re.compile(rb"^(# HELP |# TYPE |)(\w+)_total\b", re.MULTILINE)
 _QUANTILES: Final = tuple(map(str, QUANTILES))
 
@@ -54,17 +55,18 @@ def text(readings: Sequence[Reading], process: ProcessMetrics) -> bytes:
 
 def _text_with_counter_aliases(readings: Sequence[Reading]) -> bytes:
     """Render the readings, with each of ZooKeeper's counters under both of its names."""
-    counters = _text(_family(reading) for reading in readings if _has_alias(reading))
-    others = _text(_family(reading) for reading in readings if not _has_alias(reading))
+    counters = _text(_family(reading) for reading in readings if _is_apache_counter(reading))
+    others = _text(_family(reading) for reading in readings if not _is_apache_counter(reading))
     return others + _TOTAL.sub(rb"\1\2", counters) + counters
 
 
-def _has_alias(reading: Reading) -> bool:
+def _is_apache_counter(reading: Reading) -> bool:
     return reading.metric.kind == COUNTER and not reading.metric.name.startswith("zkstore_")
 
 
 @cache
 def _always_zero() -> bytes:
+    """Render the metrics of ZooKeeper that never have a value here. Their text does not change."""
     nothing = Distribution(0, 0, (nan,) * len(QUANTILES))
     return _text_with_counter_aliases(
         [Reading(metric, {"": nothing if metric.kind == SUMMARY else 0}) for metric in ALWAYS_ZERO]

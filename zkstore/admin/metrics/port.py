@@ -54,13 +54,14 @@ async def opened(config: Config, names: Collection[str]) -> AsyncIterator[Callab
 
 def _configured_ports(config: Config) -> list[tuple[int, Encryption]]:
     plain, secure = config.metrics_port, config.metrics_secure_port
+    # If `metrics_enabled` is not set, naming a port switches the metrics on.
     if config.metrics_enabled is False or (config.metrics_enabled is None and plain is None and secure is None):
         return []
     if secure is None:
         return [(DEFAULT_METRICS_PORT if plain is None else plain, Encryption.NONE)]
     if plain is None:
         return [(secure, Encryption.TLS)]
-    if plain == secure != 0:
+    if plain == secure != 0:  # Two zeros ask for two free ports, not for a shared one.
         return [(secure, Encryption.EITHER)]
     return [(plain, Encryption.NONE), (secure, Encryption.TLS)]
 

@@ -12,6 +12,7 @@ from zkstore.net.listeners import ClientAuth
 from zkstore.net.local_sockets import is_loopback
 from zkstore.server.config.config import Config
 
+# Requiring these keeps nobody out: digest accepts any name and password, and every caller has an address.
 _SCHEMES_FOR_ANYBODY: Final = frozenset({"digest", "ip"})
 
 

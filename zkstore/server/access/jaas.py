@@ -19,7 +19,9 @@ from typing import Final, NamedTuple
 from zkstore.errors import ConfigError
 
 _FLAGS: Final = ("required", "requisite", "sufficient", "optional")
+# `// to the end of the line`, `/* a block */` or `# to the end of the line`
 _COMMENT: Final = r"//[^\r\n]*|/\*.*?\*/|\#[^\r\n]*"
+# Whitespace or a comment; punctuation; a string in double or single quotes; or a bare word, which a comment ends.
 _TOKEN: Final = re.compile(
     rf"""
     (?P<blank>   \s+ | {_COMMENT} )
@@ -31,10 +33,13 @@ _TOKEN: Final = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _LINE_END: Final = re.compile(r"\r\n|\n|\r")
+# A backslash with an octal number up to 377, as in \101, or with any other character, as in \t.
 _ESCAPE: Final = re.compile(r"\\([0-3][0-7]{0,2}|[4-7][0-7]?|.)", re.DOTALL)
 _ESCAPED: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
+# `Server {` at the start of a line. The name may be in quotes.
 _SECTION: Final = re.compile(r"""^\s*["']?[\w.$*-]+["']?\s*\{""", re.MULTILINE)
-_OUTSIDE: Final = re.compile(rf"""("(?:[^"\\\r\n]|\\[^\r\n])*")|{_COMMENT}""", re.DOTALL)
+# A string in quotes (group 1), or a comment. Strings are matched so that a // within one does not start a comment.
+_STRING_OR_COMMENT: Final = re.compile(rf"""("(?:[^"\\\r\n]|\\[^\r\n])*")|{_COMMENT}""", re.DOTALL)
 
 
 class Option(NamedTuple):
@@ -72,7 +77,7 @@ class Section(NamedTuple):
 
 
 class _Token(NamedTuple):
-    """A token. `mark` is one of `{};=`, or empty for a quoted or unquoted word."""
+    """A token. `mark` is one of `{};=`, `_END` after the last token, or empty for a quoted or unquoted word."""
 
     mark: str
     text: str
@@ -84,7 +89,8 @@ _END: Final = "end"
 
 def is_jaas(text: str) -> bool:
     """Return whether the text has the start of a section anywhere outside comments."""
-    return _SECTION.search(_OUTSIDE.sub(lambda match: match[1] or " ", text)) is not None
+    without_comments = _STRING_OR_COMMENT.sub(lambda match: match[1] or " ", text)
+    return _SECTION.search(without_comments) is not None
 
 
 def unescape(text: str) -> str:
@@ -143,6 +149,7 @@ class _Parser:
             if self._next.mark == "=":
                 self._take()
                 options.append(Option(token.text, self._value(token), token.line))
+            # Only two bare words are allowed, both before the options: the module's name, and then its flag.
             elif options or len(words) == 2 or (words and token.text.lower() not in _FLAGS):
                 raise self._error(
                     token,

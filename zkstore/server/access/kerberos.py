@@ -52,6 +52,7 @@ class KerberosLogIn:
         if not self._has_offered:
             self._has_offered = True
             return self._context.wrap(NO_SECURITY_LAYER)
+        # The client's last token begins with a byte that names the layer of its choice. No token may follow it.
         if self.user is not None or self._context.unwrap(token)[:1] != NO_SECURITY_LAYER[:1]:
             raise AuthFailedError
         self.user = self._name(self._context.initiator)
@@ -84,7 +85,7 @@ def log_in_factory(users: SaslUsers, config: Config) -> Callable[[], KerberosLog
 
 
 def _use_configuration(file: Path) -> None:
-    """Raises ConfigError for an unreadable file, which the library would treat as empty."""
+    """Use this krb5.conf. Raises ConfigError if it is unreadable, because the library would treat it as empty."""
     try:
         if not file.is_dir():
             file.read_bytes()

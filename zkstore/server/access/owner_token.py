@@ -74,7 +74,8 @@ def write_files(data_dir: Path, token: str, link: str) -> None:
 def read(path: Path, *, user: int | None = None) -> str:
     """Return the content of one of the files, or "" if `user` does not own it. Raises OSError.
 
-    Root sends the content to a process of `user`. That user must not be able to make root read another file by a link.
+    Without `user`, any owner is accepted. A command that runs as root sends the token to a server that runs as `user`.
+    So that user must not be able to make root read another file, by a symbolic or a hard link.
     """
     descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     try:

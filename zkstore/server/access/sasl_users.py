@@ -33,9 +33,13 @@ logger = logging.getLogger(__name__)
 _SETTING: Final = "java.security.auth.login.config"
 _USER: Final = "user_"
 _CLIENT_OPTIONS: Final = ("username", "password", "serviceName", "debug")
+# ${PASSWORD}
 _VARIABLE: Final = re.compile(r"\$\{[^{}]*\}")
+# A line that is blank, or begins with #, // or a semicolon.
 _COMMENT_LINE: Final = re.compile(r"\s*(?:\#|//|;|$)")
+# "secret" or 'secret', which a semicolon and a comment may follow. Group 2 is the text between the quotes.
 _QUOTED: Final = re.compile(r"""(["'])((?:\\.|(?!\1)[^\\])*)\1\s*;?\s*(?:(?:\#|//).*)?""")
+# Text with a backslash that escapes neither a quote nor another backslash, such as pass\word.
 _LONE_BACKSLASH: Final = re.compile(r"""(?:[^\\]|\\[\\"'])*\\(?![\\"'])""")
 _TYPOGRAPHIC: Final = tuple("“”„‘’‚«»")
 
@@ -215,7 +219,7 @@ def _password(value: str, here: str) -> tuple[str, bool]:
         if _LONE_BACKSLASH.match(match[2]):
             raise ConfigError(f"{here}: a lone backslash in quotes; write two for one, or leave the quotes out")
         return jaas.unescape(match[2]), True
-    if value[0] in value[1:]:
+    if value[0] in value[1:]:  # The opening quote occurs again.
         raise ConfigError(f'{here}: something follows the quotes; give one user a line, and \\" for a quote inside')
     logger.warning("%s: the quote that the password begins with is not closed, and counts as part of it", here)
     return value, False

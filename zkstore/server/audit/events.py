@@ -142,6 +142,7 @@ def _changes(proposal: Proposal, requester: ClientConnection) -> Iterator[AuditE
         if operation != "create":
             yield AuditEvent(operation, *who, paths)
             continue
+        # `types` is one iterator for all runs, so each run of creates continues where the previous one has stopped.
         for znode_type, pairs in groupby(zip(paths, types, strict=False), itemgetter(1)):
             yield AuditEvent(operation, *who, [path for path, _ in pairs], znode_type)
 
@@ -172,7 +173,7 @@ def _requested_path(request: bytes) -> bytes | None:
 
 
 def _requested_type(opcode: int, request: bytes) -> str | None:
-    """Return the znode type of a create request. Its flags are the last field, unless a TTL follows them."""
+    """Return the znode type of a create request. Its flags are the last 4 bytes, unless a TTL of 8 follows them."""
     end = len(request) - (8 if opcode == Opcode.CREATE_TTL else 0)
     return _TYPES.get(int.from_bytes(request[end - 4 : end], "big"))
 

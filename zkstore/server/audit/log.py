@@ -155,6 +155,7 @@ class AuditLog:
 
 
 def _log_lines(batch: list[str]) -> None:
+    """Write lines to the server's log, without their time, level and source, which that log adds itself."""
     for some in batches(batch, _LINES_AT_ONCE):
         logger.info(Lines(each.partition(": ")[2] for each in some))
 
@@ -167,14 +168,14 @@ class _RotatingFile(RotatingFileHandler):
             path, maxBytes=FILE_BYTES_MAX, backupCount=FILES_KEPT, encoding="utf-8", errors="replace", delay=True
         )
         self._has_failed = False
-        self._had_failed = False
+        self._previous_write_failed = False
 
     def _open(self):  # type: ignore[no-untyped-def]
         return open(self.baseFilename, self.mode, encoding=self.encoding, errors=self.errors, opener=owner_only_opener)
 
     def write(self, text: str) -> None:
         """Append `text`, which consists of whole lines."""
-        self._had_failed, self._has_failed = self._has_failed, False
+        self._previous_write_failed, self._has_failed = self._has_failed, False
         self.emit(logging.LogRecord(__name__, logging.INFO, "", 0, text, None, None))
 
     def flush(self) -> None:
@@ -192,7 +193,7 @@ class _RotatingFile(RotatingFileHandler):
     def handleError(self, _: logging.LogRecord) -> None:
         """Report a write error once per outage. Lines are lost until the disk accepts writes again."""
         self._has_failed = True
-        if not self._had_failed:
+        if not self._previous_write_failed:
             logger.error("%s cannot be written, and lines are lost: %s", self.baseFilename, sys.exc_info()[1])
 
 

@@ -2,7 +2,8 @@
 
 Only ZooKeeper's leader listens on its quorum port, and it admits any server that claims to be an observer. So this
 server dials all voters, and the one that responds is the leader. The member is then fed a finished election in which
-every voter names that leader. It joins and syncs as usual, through a `LeaderAdapter`.
+every voter names that leader. It joins and syncs as usual, through a `LeaderAdapter`. That *interpreter* translates
+between Apache's packets and zkstore's messages.
 
 The ensemble is not changed: this server has no vote, and is not in its configuration.
 """
@@ -67,8 +68,8 @@ _STABLE_LINK_S: Final = 1.0
 _SNAPSHOT_RETRY_S: Final = 60.0
 """The pause after an unusable snapshot. A leader that sends its whole tree on every attempt could do little else."""
 
-_NEVER_SETTLED: Final = 0
-"""No epoch is settled for a follower, because it receives proposals that may never be committed."""
+_NO_COMMITTED_EPOCH: Final = 0
+"""What a follower stores as its committed epoch: none, because it logs proposals that may never be committed."""
 
 _WRONG_ENSEMBLE_ADVICE: Final = (
     "This server's data comes from another ensemble, or that one has lost data. Nothing was changed here."
@@ -150,8 +151,8 @@ class ApachePeers:
         self._is_installing = False  # A snapshot has arrived, and is not installed yet.
         self._snapshot_failed = False  # The last snapshot could not be used.
         self._next_repair_s = 0.0
-        self._differs = False
-        self._compared_at_snapshot = -1
+        self._tree_differs = False
+        self._compared_at_snapshot = -1  # How many digests had been compared at the last repair; -1 before the first.
 
         self._was_too_slow = False
         self._lag = self._new_lag_meter()
@@ -235,6 +236,7 @@ class ApachePeers:
 
     def _is_taking_over(self, interpreter: LeaderAdapter) -> bool:
         """Return whether a takeover is under way, or its outcome is unknown. The link and the log must then stay."""
+        # A takeover sets `is_exact`, which gives each txn its own segment.
         return interpreter.is_exact or bool(self._keeps_zxid(interpreter.epoch))
 
     def _new_lag_meter(self) -> LagMeter:
@@ -347,7 +349,7 @@ class ApachePeers:
             self._is_sending = False
 
     def tick(self) -> None:
-        """Measure the lag, and hang up if it is too large."""
+        """Measure the lag by the time that the leader's reply to a probe takes, and hang up if it is too large."""
         interpreter = self._interpreter
         if interpreter is None:
             return
@@ -380,7 +382,7 @@ class ApachePeers:
         self._lag.on_data(len(data), replies=replies, is_serving=self._replica.role.is_serving)
         self._deliver()
 
-        if self._differs:
+        if self._tree_differs:
             self._repair()
         arriving, interpreter.arriving = interpreter.arriving, None
         if arriving is not None:
@@ -431,7 +433,7 @@ class ApachePeers:
     def _hang_up(self, effect: CloseLink) -> None:
         if effect.link == self._link:
             self._link = None
-            # The member hung up because its disk is full.
+            # A member whose disk is full no longer takes part. If a snapshot was being installed, it has failed.
             self._snapshot_failed = self._is_installing and not self._member.peer.state.takes_part
             self._end(effect.reason)
 
@@ -464,8 +466,8 @@ class ApachePeers:
             return
 
         self._digest_check.arrives(arriving.zxid, arriving.tree.wrapped_digest)
-        if self._differs:
-            self._differs = False
+        if self._tree_differs:
+            self._tree_differs = False
             await in_thread(self._log_differences, arrival)
             self._compared_at_snapshot = self._replica.stats.digests_compared
 
@@ -505,10 +507,10 @@ class ApachePeers:
             self._takeover.on_synced(self._leader, effect.epoch)
         self._is_installing = False
         self._was_too_slow = False
-        if not self._differs:  # A mismatch that was found during the sync still needs a snapshot.
+        if not self._tree_differs:  # A mismatch that was found during the sync still needs a snapshot.
             self._wants_snapshot = False
 
-        epoch = effect.epoch if self._takeover is None else _NEVER_SETTLED
+        epoch = effect.epoch if self._takeover is None else _NO_COMMITTED_EPOCH
         self._record(partial(self._store.log.set_committed_epoch, epoch))
         self.role_metrics.on_serving(self._replica.now_ms, leads=False, votes=self._takeover is not None)
         self.serving.set()
@@ -536,7 +538,7 @@ class ApachePeers:
         if self._replica.stats.digests_compared == self._compared_at_snapshot + 1:
             logger.error("the digest that the leader sends with txn %#x does not match the leader's own tree", zxid)
             return
-        self._differs = True
+        self._tree_differs = True
         logger.error("this server's tree differs from the leader's since txn %#x (%s)", zxid, _describe_paths(txn))
         self._repair()
 

@@ -120,9 +120,9 @@ def _redundant(line: ClientAddress | None, keys: tuple[str, str], given: Iterabl
 def _rewrite_config(text: str, lines_file: Path, gone: Collection[str], name: Path) -> str:
     """Return the zoo.cfg text with `lines_file` as its dynamicConfigFile, and without the settings in `gone`."""
     wanted = str(lines_file)
-    settled = [settings.BY_NAME[key] for key in gone]
+    gone_settings = [settings.BY_NAME[key] for key in gone]
     given = list(sources.from_properties(text, name))
-    is_gone = [MEMBER_KEY.fullmatch(one.key) is not None or settings.find(one.key) in settled for one in given]
+    is_gone = [MEMBER_KEY.fullmatch(one.key) is not None or settings.find(one.key) in gone_settings for one in given]
     if [one.value for one, goes in zip(given, is_gone, strict=True) if goes] == [wanted]:
         return text  # The only line to replace is a dynamicConfigFile that is already correct.
 

@@ -122,7 +122,7 @@ class EnsemblePeers:
         self._is_resigning = False
         self._attempts = PeerLog(logger)
         self._warn_at_ms: int | None = None
-        self._has_served = True
+        self._has_served = True  # False from the start of an election until this server serves again.
         self._last_failure = ""
         self._lost_roles: deque[tuple[int, str]] = deque(maxlen=_LOST_ROLES_MAX)
         log = machine.store.log
@@ -269,12 +269,14 @@ class EnsemblePeers:
     def _note_skipped_zxids(self) -> None:
         """After a restore, extend `given_up_zxids` to the start of the ensemble's first epoch.
 
-        That epoch is known only now, because the ensemble's leader chooses it.
+        That is the range of zxids that clients may have seen, but that the restored data lacks.
+        The first epoch is known only now, because the ensemble's leader chooses it.
         """
         replica = self._replica
         state = self._peer.state
         after_zxid, before_zxid = replica.settings.given_up_zxids
         epochs = [start.epoch for start in state.committed_starts if start.prev_zxid == after_zxid]
+        # `before_zxid` is 0 without a restore. If no epoch follows the restored data yet, the current one is the first.
         if before_zxid and (epochs or after_zxid in (state.logged_zxid, replica.tree.zxid)):
             first_zxid = zxids.make(min(epochs, default=state.epoch), 0)
             replica.settings = replace(replica.settings, given_up_zxids=(after_zxid, first_zxid))

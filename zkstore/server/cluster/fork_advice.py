@@ -1,5 +1,8 @@
 """Tells an operator about a fork: what has happened, which writes only one side has, and how to resolve it.
 
+Servers have *forked* if their histories have diverged. They find that out from each other's *lineage*, a summary of
+a log's epochs (`consensus.forks`). A `ForkedPeer` has the writes that only it (`theirs`) or this server (`ours`) holds.
+
 A *side* is a group of servers that have forked from this one in the same way. Both sides log a warning. A server
 advises `zkstore reset` only if no write can be lost by that: the server cannot serve, and a side with a leader has all
 of its writes. In any other case, the warning tells the operator how to compare the sides and choose one.
@@ -60,6 +63,7 @@ def diff_source(state: PeerState, config: Config, directory: DataDirectory) -> t
 
     source: tuple[str, ...] = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}",)
     if state.role == LOOKING or not port or host in WILDCARDS:
+        # The log's directory is listed only if it is a separate one.
         source = tuple(map(str, dict.fromkeys((directory.root, directory.log_root))))
 
     text = "".join(source)
@@ -126,6 +130,7 @@ def _sentences(
 
 def _diff(sources: dict[int, tuple[str, ...]]) -> Iterator[str]:
     """Yield the command that compares two servers' trees, given the `diff_source` of each."""
+    # A source with a log directory goes first. Otherwise the order is alphabetical, so both sides print one command.
     first, second = sorted(sources.values(), key=lambda source: (-len(source), source))
     # `zkstore diff` takes a log directory only for its first argument. The manual covers the other cases.
     if len(second) != 1 or first == second:

@@ -28,6 +28,7 @@ from zkstore.replica.state import ReplicaState
 from zkstore.server.config.ensemble_config import EnsembleConfig
 
 _NONCE_BYTES: Final = 16
+# The sender's id and the length of the rest; then the state (LOOKING), leader, zxid, election epoch, epoch and version.
 _VOTE: Final = struct.pack(">qiiqqqqi", 1 << 62, 40, 0, -1, 0, 0, 0, 1)
 """An empty vote from a server id that no voter has. ZooKeeper ignores the vote, and replies with its server lines."""
 
@@ -43,6 +44,7 @@ STANDALONE_ADVICE: Final = (
 _QUORUM_PORT: Final = "Name the quorum port, the first one in the server.N line (usually 2888)"
 
 _UNREACHABLE_ADVICE: Final = (
+    # This matches only if the last clause of the reason mentions DNS.
     ("DNS[^;]*$", "Check the spelling of the host and the name servers in /etc/resolv.conf, or give its IP address"),
     (
         "refused",
@@ -77,10 +79,14 @@ class LeaderSearch:
         self._replica = replica
         self._certificates = certificates
         self._warn = warn
+        # By address: when it may be probed again, and what `_identify` has last returned for it.
         self._findings: dict[str, tuple[float, tuple[str, str] | None]] = {}
 
     async def find(self, interpreted: Callable[[], LeaderAdapter], *, has_served: bool) -> ApacheLink | None:
-        """Return a link to the leader, or None. `has_served` means that this server was admitted before."""
+        """Return a link to the leader, or None. `has_served` means that this server was admitted before.
+
+        `interpreted` makes the adapter for a new connection.
+        """
         failures: list[Failure] = []
         for servers in (self._config.others, self._unconfigured_voters()):
             try:
@@ -123,6 +129,7 @@ class LeaderSearch:
             return finding
 
         login = QuorumAuth("", "", "").outgoing
+        # A SASL packet begins with a magic number of 8 bytes, and so does the reply to it.
         if self._config.login is None and (await _probe(dialler, login)).startswith(login[:8]):
             return (
                 "it wants a SASL login (quorum.auth.enableSasl)",
@@ -130,6 +137,7 @@ class LeaderSearch:
                 " ZooKeeper 3.9.6 accepts that only with zookeeper.fips-mode=false",
             )
 
+        # A TLS record begins with its type, here an alert (0x15) or a handshake (0x16), and the major version 3.
         if self._certificates is None and re.match(rb"[\x15\x16]\x03", await _probe(dialler, _tls_hello())):
             return (
                 "it speaks TLS",
@@ -199,6 +207,7 @@ def _client_port(response: bytes) -> tuple[str, str] | None:
 
 def _election_port(response: bytes) -> tuple[str, str] | None:
     """Return a description and advice if the response to `_VOTE` shows an election port."""
+    # This finds "zk1:2888" in "server.1=zk1:2888:3888:participant". Further addresses, after a "|", are skipped.
     voters = re.findall(rb"server\.\d+=([\w.:%\[\]-]+:\d+):\d+(?:\|\S+)?:participant", response)
     if not voters:
         return None

@@ -27,6 +27,7 @@ def tell_peer(peer: Peer, links: PeerLinks) -> None:
         admission.ensemble_id = state.ensemble_id
 
     possible = state.config.voters - links.missing - admission.foreign_ids.keys()
+    # `links.elders` are the reachable members that already belong to an ensemble.
     peer.set_peers(possible=possible, established=links.elders, heard=links.heard)
     peer.set_foreign_peers(links.foreign_ids.keys())
 
@@ -82,6 +83,7 @@ class PeerAddresses:
             return
         self._memberships = memberships
 
+        # Version 0 means that the membership comes from the settings, and has not been committed.
         if state.config.version and state.local_members is None:
             self._on_members(self._for_own_files(state.config))
         self._links.set_members(self._with_dialable_hosts(state.addresses))

@@ -138,6 +138,7 @@ class _Call(Call):
         return {**self._result(limit, replaced), "is_unchanged": False}
 
     def _outlasts(self, stored: ClientLimit, new: ClientLimit) -> bool:
+        """Return whether the stored limit would still be in force when the new one ends."""
         return new.duration_s is not None and not stored.has_expired(self._replica.time_ms + 1000 * new.duration_s)
 
     def _result(self, limit: ClientLimit, replaced: list[ClientLimit]) -> Fields:
@@ -154,6 +155,7 @@ class _Call(Call):
 
     def _is_unmatched(self, target: Target) -> bool:
         """Return whether the target is an identity or an address that no client of this server has."""
+        # A preauthenticated connection is one that the server's own HTTP port has opened.
         clients = [each for each in self._replica.by_session.values() if not each.is_preauthenticated]
         if target.kind is Kind.IDENTITY:
             identities = {identity for client in clients for identity in client.identities}

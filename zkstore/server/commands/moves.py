@@ -1,7 +1,7 @@
 """The HTTP commands behind `zkstore lead` and `zkstore rebalance`.
 
 Any member accepts these commands. It checks the caller's rights, audits the call, and passes an order on to the
-server that has to act.
+server that has to act. A result has `trouble` if that server cannot answer or serve, and `refusal` if it declines.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from zkstore.server.reports import ensemble_reports
 from zkstore.server.reports.ensemble_reports import Reporter
 from zkstore.server.view import ServerView
 
-logger = logging.getLogger("zkstore.server.moves")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.moves")  # Users' logging configurations rely on this name.
 
 _ELECTION_S: Final = 6.0
 _POLL_S: Final = 0.005

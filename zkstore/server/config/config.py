@@ -246,12 +246,14 @@ class Config(CoreSettings):
 
         The OS only reports that a port is in use, which would send the operator looking for another process.
         """
-        has_metrics = self.metrics_enabled and self.metrics_port is None and self.metrics_secure_port is None
+        uses_default_metrics_port = (
+            self.metrics_enabled and self.metrics_port is None and self.metrics_secure_port is None
+        )
         ports = {
             "clientPort": self.client_port,
             "secureClientPort": self.secure_client_port,
             "admin.serverPort": self.admin_port if self.admin_enabled else None,
-            "metricsProvider.httpPort": DEFAULT_METRICS_PORT if has_metrics else self.metrics_port,
+            "metricsProvider.httpPort": DEFAULT_METRICS_PORT if uses_default_metrics_port else self.metrics_port,
             "metricsProvider.httpsPort": self.metrics_secure_port,
         }
         return next((key for key, other in ports.items() if key != own and other == port), "")

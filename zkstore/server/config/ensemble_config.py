@@ -156,7 +156,7 @@ def _secret(settings: EnsembleSettings) -> EnsembleSecret | None:
 
 def _login(settings: EnsembleSettings) -> tuple[str, str] | None:
     user, password = settings.observe_user, settings.observe_password
-    if (user is None) is not (password is None):
+    if (user is None) is not (password is None):  # Only one of the two is set.
         raise ConfigError("zkstore.observeUser and zkstore.observePassword belong together; give both or none")
     return None if user is None else (user, str(password))
 

@@ -268,8 +268,11 @@ _NEVER_AS_FILE: Final = (Kind.OLD_PORT, Kind.ANY_SETTING, Kind.CONFIG_FILE, Kind
 _BETWEEN_SERVERS: Final = r"[,\s]+|;(?!\d+(?:[;,\s]|$))"
 """Matches a separator between servers, but not the semicolon before a client port."""
 
+# The key of an item that has its own number, such as "server.2=".
 _NUMBERED: Final = r"(?:server|group|weight)\.(\d+)="
+# A comment, which is a whole line or follows whitespace.
 _COMMENT: Final = r"(?m)^\s*#.*$|\s#.*$"
+# Names such as ZOO_SERVICE_HOST, ZOO_SERVICE_PORT_CLIENT, ZOO_PORT_2181_TCP_ADDR and ZOO_ENV_LANG.
 _SERVICE_LINK: Final = (
     r"(?s).+_SERVICE_HOST|.+_SERVICE_PORT(?:_.+)?|.+_PORT_\d+_(?:TCP|UDP|SCTP)(?:_(?:PROTO|PORT(?:_START|_END)?|ADDR))?"
     r"|.+_ENV_.+"
@@ -303,7 +306,7 @@ def resolve(environ: Mapping[str, str]) -> dict[str, str]:
 
 def _is_service_link(name: str, value: str) -> bool:
     """Whether Kubernetes or Docker set this for a service, like ZKSTORE_CLIENT_PORT=tcp://10.96.0.12:2181."""
-    if name.endswith("_NAME"):
+    if name.endswith("_NAME"):  # Docker's --link sets ZOO_NAME=/container/alias.
         return re.fullmatch(r"/[^/]+/[^/]+", value) is not None
     return bool(re.fullmatch(_SERVICE_LINK, name) or re.match(r"(?i)(?:tcp|udp|sctp)://", value))
 
@@ -381,6 +384,7 @@ def _numbered_items(row: Variable, value: str) -> Iterator[RawSetting]:
 
 def _is_on(switch: str, environ: Mapping[str, str]) -> bool:
     value = (_unquoted(environ.get(switch, "")) or _ROWS[switch].default).lower()
+    # An unclear value must not turn a protection off silently. A comment may follow a "no".
     if switch in PROTECTING_SWITCHES and value not in _YES and _unquoted(value.partition("#")[0]) not in _NO:
         raise ConfigError(f"{switch}={environ[switch]}: give yes or no")
     return value in _YES
@@ -398,6 +402,7 @@ def _unquoted(text: str) -> str:
 
 def _users(row: Variable, environ: Mapping[str, str]) -> Iterator[RawSetting]:
     [partner] = names(Kind.PASSWORDS)
+    # Remove a pair of quotes around a whole list.
     lists = (re.sub(r"""(?s)^(["'])(.*)\1$""", r"\2", environ.get(name, "")) for name in (row.name, partner))
     users, passwords = (re.split(r"[;,\s]+", text) for text in lists)
     if len(users) != len(passwords):
@@ -411,12 +416,14 @@ def _servers(text: str, environ: Mapping[str, str]) -> Iterator[RawSetting]:
     if not text and _unquoted(environ.get("ZOO_STANDALONE_ENABLED", "")).lower() == "false":
         text = "server.1=localhost:2888:3888;2181"  # the official image's default
     if "=" in text:
+        # Whatever stands between two server.N items becomes a space.
         yield from _items("ZOO_SERVERS", re.sub(rf"[\s,;]+(?={_NUMBERED})", " ", text))
         return
 
     client_port = _unquoted(environ.get("ZOO_PORT_NUMBER", "")) or DEFAULT_CLIENT_PORT
     items = [item for item in re.split(_BETWEEN_SERVERS, text) if item]
     for count, item in enumerate(items, 1):
+        # Bitnami's form is HOST:PORT:PORT[::ID]. Without an id, the position counts.
         address, _, number = item.partition("::")
         if address.count(":") < 2 or not (number or str(count)).isdecimal():
             raise ConfigError(
@@ -452,6 +459,7 @@ def unknown_variable_warnings(environ: Mapping[str, str]) -> list[str]:
             continue
         if name.startswith(ZOO) and not name.startswith("ZOO_CFG_") and name.removesuffix(_FILE) not in _ROWS:
             # If a misspelt list of servers were ignored, each member would run standalone.
+            # The pattern finds an address such as zk1:2888:3888.
             if re.search(r"[^\s:]:\d+:\d+", value):
                 raise ConfigError(f"{name}={value}: no variable has this name; did you mean ZOO_SERVERS?")
             warnings.append(f"{name}: unknown variable, ignored{_hint(ZOO, name, value)}")

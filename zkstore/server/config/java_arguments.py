@@ -1,4 +1,7 @@
-"""Finds the `-D` options in the value of a variable, and in the argument files that it names."""
+"""Finds the `-D` options in the value of a variable, and in the argument files that it names.
+
+A value may come from a shell script. The character `UNKNOWN` then marks each part that only a shell could compute.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +17,7 @@ from zkstore.server.config.script_words import UNKNOWN
 from zkstore.server.config.sources import RawSetting
 from zkstore.server.config.value_cleanup import split_words
 
+# `@FILE` or `-XX:VMOptionsFile=FILE`. To Java, `@@` is an escaped @, and names no file.
 _FILE_ARGUMENT: Final = r"(?:@(?!@)|-XX:VMOptionsFile=)(.+)"
 
 
@@ -47,6 +51,7 @@ def _options_in_file(file: str, named_at: Place, open_files: tuple[str, ...]) ->
     if file in open_files:  # The files name each other.
         return
     content = read_file(Path(file), str(named_at))
+    # A file may be missing only if its name is fully known, and the line that names it runs under a condition.
     if content is None and (named_at.is_sure or UNKNOWN in file):
         raise ConfigError(
             f"{named_at}: there is no file {file.replace(UNKNOWN, '')}, which may hold options that protect the"

@@ -17,13 +17,15 @@ from zkstore.server.config.value_parsers import log_level
 ROOT_LOGGER: Final = "zookeeper.root.logger"
 """ZooKeeper's scripts set this option from ZOO_LOG4J_PROP, and log4j.properties refers to it."""
 
+# <root level="INFO">. The group is the level.
 _XML_ROOT: Final = r"""<root\b[^>]*?\slevel\s*=\s*["']([^"']*)"""
+# <property name="a" value="b"/>, or the same with <variable>. The groups are the name and the value.
 _XML_VALUE: Final = r"""<(?:property|variable)\b[^>]*?\sname\s*=\s*["']([^"']*)["'][^>]*?\svalue\s*=\s*["']([^"']*)"""
 
 
 def read_level(directory: Path | None, options: Mapping[str, str]) -> list[RawSetting]:
     """Return the log level from a logging configuration in `directory` or else from `options`, if either has one."""
-    for row in reversed(VARIABLES):
+    for row in reversed(VARIABLES):  # A later row wins, so logback.xml is tried before log4j.properties.
         if directory is None or row.kind not in (Kind.LOGBACK, Kind.LOG4J):
             continue
         path = directory / row.name

@@ -1,6 +1,10 @@
 """Reads settings from the JVM's `-D` options, in variables and in the shell scripts that set them.
 
 `image_variables.VARIABLES` lists the variables and files. Options for the JVM itself, like `-Xmx1g`, are ignored.
+
+A *protection* is a setting that decides who has access (see `protections`). Scripts are read as *passages* of text,
+and never run (see `scripts`). A value is *sure* if it holds whatever a script's conditions turn out to be. `UNKNOWN`
+and `COMPUTED` mark the parts of a value that only a shell could work out.
 """
 
 from __future__ import annotations
@@ -83,6 +87,7 @@ def _choose_options(
     options = [*of_environ, *_assigned_options(scripts, variables, of_environ)]
     at_end = _final_options(scripts.values, variables)
     sure_at_end = _final_options(scripts.sure_values, variables)
+    # All values that Java might get, depending on the scripts' conditions.
     rivals = [*options, *sure_at_end.values(), *_chosen_by_conditions(scripts)]
 
     unapplied = list(java_protections.missed(scripts.passages, options, variables))
@@ -127,6 +132,7 @@ def _assigned_options(scripts: Scripts, variables: Sequence[str], of_environ: Se
         elif each.variable in variables:
             place = each.place._replace(is_sure=each.place.is_sure and each.value == each.sure_value)
             for option in options_in(each.value, place):
+                # Skip an option that the line only inherits, as in JVMFLAGS="$JVMFLAGS ...".
                 if (option.key, option.value) not in seen or f"{option.key}={option.value}" in each.text:
                     seen.add((option.key, option.value))
                     yield option

@@ -2,6 +2,7 @@
 
 A protection is a setting that decides who has access (see `protections`). zkstore never runs a script, so it cannot
 always tell which options a script sets. It therefore also searches the scripts' text for the names of protections.
+A *passage* is a piece of that text. In a value, `UNKNOWN` marks a part that only a shell could compute.
 """
 
 from __future__ import annotations
@@ -29,8 +30,12 @@ _TLS_LIMITS: Final = {
 
 _TLS_SECURITY_PROPERTIES: Final = ("jdk.tls.disabledAlgorithms", "jdk.certpath.disabledAlgorithms", "ocsp.enable")
 _JAVA_PREFIXES: Final = ("java.", "com.sun.", "jdk.")
+# CLIENT_JVMFLAGS, ZK_CLI_OPTS and the like.
 _CLIENT_VARIABLE: Final = r"\w*CLI(ENT)?_\w*(FLAGS|OPTS)"
+# A line of comment, or a written \n or \t, whose letter would otherwise join the next name.
 _COMMENT_OR_ESCAPE: Final = r"(?m)^[ \t]*#.*|\\[nt]"
+# A word that may name an option: "-Dzookeeper.skipACL=yes", also with a typographic dash, or a bare "skipACL" that is
+# not part of a path or a variable. The group `value` is only the "=", and matches only if a value follows it.
 _NAME: Final = r"(?:(?P<flag>[-–—]D)|(?<![\w./$-]))(?P<key>\w(?:[\w.]|-(?!D))*)(?P<value>=(?=[\w*/$]))?"
 
 
@@ -70,6 +75,7 @@ def missed(passages: Sequence[Passage], options: Sequence[Option], variables: Co
     for passage in passages:
         if passage.variable in for_clients:
             continue
+        # NAME=(...) or NAME+=(...), which may have comments between its items.
         is_array = re.match(r"\w+\+?=\(", passage.text) is not None
         text = without_comments(passage.text) if is_array else passage.text
         for found in re.finditer(_NAME, re.sub(_COMMENT_OR_ESCAPE, " ", text)):
@@ -87,8 +93,9 @@ def _client_variables(passages: Sequence[Passage], server_variables: Collection[
     for_server = set(server_variables)
     for each in reversed(passages):
         if each.variable:
-            users = for_clients if each.variable in for_clients - for_server else for_server
-            users.update(re.findall(r"\$\{?(\w+)", each.text))
+            # The variables that this assignment reads, as $NAME or ${NAME}, serve the same side as its target.
+            side = for_clients if each.variable in for_clients - for_server else for_server
+            side.update(re.findall(r"\$\{?(\w+)", each.text))
     return for_clients - for_server
 
 
@@ -133,6 +140,7 @@ def of_java_itself(options: Iterable[Option]) -> Iterator[Unapplied]:
             message = f"{label}: it limits only Java's TLS; set {own} in zoo.cfg"
             yield Unapplied(settings.BY_NAME[own].field, message, needs_tls=True)
         elif option.key == _SECURITY_FILE:
+            # Java also accepts "==FILE", which replaces its own security properties instead of adding to them.
             path = Path(option.value.removeprefix("=").removeprefix("file:"))
             for key, value, line in properties.parse(read_file(path, label) or "", str(path)):
                 is_for_tls = key in _TLS_SECURITY_PROPERTIES and value not in ("", "false")

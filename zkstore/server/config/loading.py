@@ -38,7 +38,8 @@ def load(
     """Return the configuration and the warnings about it.
 
     Without `config_path` no file is read, except `$ZOO_CONF_DIR/zoo.cfg` if it exists. `flags` are keyed by
-    field name.
+    field name. `is_survivor` tells whether a single server.N line means the last member of an ensemble, instead of a
+    standalone server.
 
     Raises:
         ConfigError: a file cannot be read, a value is invalid, or a setting asks for security or replication that

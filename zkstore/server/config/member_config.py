@@ -29,6 +29,8 @@ def with_ensemble(
     """Return `config` with its `ensemble` filled in. Raises ConfigError."""
     membership, server_id, where, _, followed = place
     ensemble = ensemble_config.build(membership, server_id, settings)
+    # `followed` are the Apache voters that this server follows until a takeover. If there are any, the server.N lines
+    # describe the zkstore ensemble that will take over. It is checked first, and wrapped by `_following` at the end.
     if followed:
         ensemble = replace(ensemble, is_apaches=False)
     if settings.ensemble_proof and not ensemble.authenticates_peers:
@@ -47,6 +49,7 @@ def with_ensemble(
     if not ensemble.is_apaches:
         warnings.extend(f"{where}: {text}" for text in ensemble_config.membership_warnings(membership, server_id))
         hosts = {config.client_host, config.secure_client_host}
+        # Equal port numbers collide only if clients and servers are served on the same interface.
         if hosts & {*WILDCARDS, *(address.host for address in ensemble.me.addresses)}:
             warnings.extend(
                 f"{where}: server.{server_id} uses port {port} both for other servers and for clients; give one"

@@ -22,6 +22,7 @@ QUORUM_PORT: Final = 2888
 ELECTION_PORT: Final = 3888
 _CLIENTS_PORT: Final = 2181
 _PORT_MAX: Final = 65535
+# zk1, zk1:2888 or [::1]:2888
 _QUORUM_ADDRESS: Final = r"(?P<host>\[[0-9a-fA-F:.%\w]+\]|[^:/|\s\[\]]+)(?::(?P<port>[0-9]{1,5}))?"
 
 _IDS: Final = range(100, 255)

@@ -34,7 +34,10 @@ class SettingsSource(NamedTuple):
 
 
 class GatheredSettings(NamedTuple):
-    """All sources by ascending rank, the configuration file that was read, and what the user must be told."""
+    """All sources by ascending rank, the configuration file that was read, and what the user must be told.
+
+    `unapplied` lists the protections (settings that decide who has access) that are written down but not in effect.
+    """
 
     sources: list[SettingsSource]
     path: Path | None
@@ -77,6 +80,7 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
     notes += [given.note for source in ranked for given in source.given if given.note]
 
     # A protection that was left out does no harm if another source sets the same field.
+    # The first source holds Java's own options and the defaults, so it does not count.
     above_java = [given for source in ranked[1:] for given in source.given]
     disabled = [_disabled(given, path) for given in all_zoo if given not in zoo and image_variables.is_demand(given)]
     unapplied = protections.not_overridden(java.unapplied, above_java)
@@ -116,6 +120,7 @@ def use_image_data_dir(gathered: GatheredSettings, default: Path) -> list[str]:
     """
     given = [each for source in gathered.sources for each in source.given]
     is_named = any(settings.find(each.key) is settings.BY_NAME["data_dir"] for each in given)
+    # Every data directory of zkstore has a file named "format".
     if is_named or gathered.path or misspelling_of("dataDir", given) or (default / "format").exists():
         return []
 

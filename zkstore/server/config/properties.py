@@ -17,7 +17,9 @@ from zkstore.server.config.value_cleanup import split_words
 # Whitespace in this syntax. A vertical tab or a no-break space is an ordinary character.
 _BLANKS: Final = " \t\f"
 
+# "key=value", "key: value" or "key value". The key ends at the first =, : or blank that is not escaped.
 _KEY_AND_VALUE: Final = r"(?s)((?:\\.|[^\\=: \t\f])*)[ \t\f]*[=:]?[ \t\f]*(.*)"
+# A backslash with a Unicode escape (\u00e9), with any one character (\t), or at the very end.
 _ESCAPE: Final = r"(?s)\\(u[0-9a-fA-F]{4}|.|$)"
 _ESCAPED: Final = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
@@ -104,9 +106,9 @@ def _character(match: re.Match[str]) -> str:
     escaped = match[1]
     if escaped == "u":
         raise ValueError("\\u must be followed by four hexadecimal digits; for a backslash write two")
-    if len(escaped) == 5:
+    if len(escaped) == len("uXXXX"):
         number = int(escaped[1:], 16)
-        if 0xD800 <= number <= 0xDFFF:
+        if 0xD800 <= number <= 0xDFFF:  # a UTF-16 surrogate
             raise ValueError(f"\\{escaped} is half a character; write the character itself")
         return chr(number)
     return _ESCAPED.get(escaped, escaped)

@@ -52,10 +52,12 @@ _STRICTEST: Final[dict[str, object]] = {
 """The protections that are switches, each with its most restrictive value."""
 
 _GRANTS: Final = r".*super_|sasl_any_user|sasl_passwords|four_letter_words|kerberos_(rules|no_|realm)|admin_names"
-"""Matches the fields that give somebody more rights."""
+"""Matches the start of the fields that give somebody more rights, such as `super_digest` and `kerberos_no_host`."""
 
 _OTHERS: Final = r"auth_providers|kerberos_file|digest_algorithm|ensemble_names|admin_host|metrics_(host|ca_)"
+"""Matches the remaining protections, beyond those of `settings.is_security_setting`."""
 _CHECKS: Final = ("skip_acl", "tls_client_auth", "quorum_tls_checks_names", "quorum_tls_checks_callers")
+"""The switches for checks that a server makes by default."""
 
 
 class Unapplied(NamedTuple):
@@ -120,6 +122,7 @@ def require_exact_names(lines: Sequence[RawSetting], below: Sequence[RawSetting]
     last = {field: given for given in lines if (field := field_of(given)) in _STRICTEST}
     for field, given in last.items():
         key = settings.BY_NAME[field].key
+        # A label ends with the name as it was written, as in "zoo.cfg:3: skipacl", whereas `key` may be corrected.
         exact = [each for each in lines if each.label.endswith((f": {key}", f": {field}"))]
         if is_strictest(given) or any(each.value == given.value for each in exact):
             continue

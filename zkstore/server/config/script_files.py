@@ -1,4 +1,7 @@
-"""Finds and reads the files that may hold Java options. An unreadable file is an error, unlike a missing one."""
+"""Finds and reads the files that may hold Java options. An unreadable file is an error, unlike a missing one.
+
+Shell scripts name these files. In a name, `UNKNOWN` and `COMPUTED` mark the parts that only a shell could work out.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +18,12 @@ from zkstore.errors import ConfigError
 from zkstore.server.config import sources
 from zkstore.server.config.script_words import COMPUTED, UNKNOWN, WORD, expand
 
+# What makes a shell read a file: a program such as `cat `, a single `<`, or the command `. ` after a quote or a "(".
 _READER: Final = r"\b(?:cat|e?grep|sed|awk|cut|head|tail|paste|sort|xargs|sh|bash|source) |(?<!<)<(?!<)|[\"'(]\. "
+# The words after a `_READER`, such as "-v x FILE" in `grep -v x FILE`, or those of a script's call, `$(opts.sh a)`.
+# A lookahead captures them, so that another reader among them is found too.
 _ARGUMENTS: Final = rf"(?:{_READER}|\$\((?=\S+\.sh\b))(?=((?: *{WORD})+))"
+# The FILE in Java's `@FILE` or `-XX:VMOptionsFile=FILE`.
 _ARGUMENT_FILE: Final = r"""(?:[\s"'=(]@|VMOptionsFile=)"?([^\s"')]+)"""
 
 
@@ -51,6 +58,7 @@ def read_file(path: Path, named_at: str = "") -> str | None:
 
 def without_comments(text: str) -> str:
     """Remove the comments that stand outside quotes."""
+    # A quoted string is replaced by itself, and a comment by nothing.
     return re.sub(r"""("[^"]*"|'[^']*')|(?<!\S)#.*""", r"\1", text)
 
 
@@ -58,8 +66,9 @@ def input_files(command: str, variables: Mapping[str, str], directory: Path) -> 
     """Yield the files from which a command may get options, as in `$(cat FILE)`, `< FILE` and `@FILE`."""
     if re.match(r"(export )?CLIENT_JVMFLAGS\+?=", command):
         return
-    command = re.sub(r"`([^`]*)`", r"$(\1)", command)
+    command = re.sub(r"`([^`]*)`", r"$(\1)", command)  # Backticks mean the same as $(...).
     words = re.findall(_ARGUMENT_FILE, command)
+    # Look for readers only where the script takes in what they read: with $(...), < or eval.
     if re.search(r"\$\(|<|^eval ", command):
         words += re.findall(WORD, " ".join(re.findall(_ARGUMENTS, command)))
 
@@ -77,6 +86,7 @@ def locate(name: str, directory: Path) -> list[Path]:
         name = name.partition("/")[2]
         starts = [directory, directory.parent, directory.parent / "bin"]
 
+    # Make a glob: with an unknown $NAME, conf/$NAME.env becomes conf/*.env.
     pattern = re.sub(rf"{re.escape(COMPUTED)}|{UNKNOWN}\$?\w*", "*", name)
     found: list[Path] = []
     for word in [pattern, *pattern.split()]:  # The variable of a `for` loop holds several names.

@@ -10,14 +10,21 @@ UNKNOWN: Final = "\0"
 """Stands before each part of a value that could not be expanded."""
 
 COMPUTED: Final = f"{UNKNOWN}$(...)"
+"""Replaces an expression whose result only a shell could compute."""
 
+# Balanced parentheses, such as (a (b) c). `re` has no recursion, so the pattern is nested in itself.
 _PARENTHESES: Final = r"\((?:[^()]|" * 4 + r"\([^()]*\)" + r")*\)" * 4  # Up to five levels.
+# $(command), <(command), `command` or ${variable}. The last may have one more pair of braces inside.
 _EXPRESSION: Final = rf"[$<]{_PARENTHESES}|`[^`]*`|\$\{{(?:[^{{}}]|\{{[^{{}}]*\}})*\}}"
 _QUOTED: Final = rf"""'[^']*'|"(?:{_EXPRESSION}|\\[\s\S]|(?!{_EXPRESSION})[^"\\])*\""""
 """Matches a quoted string. Its alternatives must not overlap, or an unclosed quote would take exponential time."""
+# One word of a command, such as A="b c"$(d e), the array A=(b c), or 2>&1.
 WORD: Final = rf"(?:{_EXPRESSION}|={_PARENTHESES}|{_QUOTED}|\\.|>&|[^\s;&|()])+"
+# From <<EOF, <<-EOF or <<'EOF' to the line that has only EOF.
 _HERE_DOCUMENT: Final = r"""<<-? *['"\\]?(?P<end>\w++).*?\n\t*(?P=end)(?=\n)"""
+# A comment, a line continuation, a word, or a separator of commands. The () of a function counts as a separator.
 _TOKEN: Final = rf"(?s)#[^\n]*|\\\n|(?P<word>{_HERE_DOCUMENT}|{WORD})|(?P<separator>(?:&&|\|\||\(\))\s*|[\n;&|()])"
+# $NAME, ${NAME}, ${NAME:-default}, ${NAME:=default} or ${NAME:?message}. The colons are optional.
 _REFERENCE: Final = r"(?s)\$\{?(?P<name>[A-Za-z_]\w*)(?::?[-=](?P<default>.*)\}|:?\?.*|\}?)"
 _BLOCK_ENDS: Final = {"if": "fi", "case": "esac", "for": "done", "while": "done", "until": "done", "{": "}", "(": ")"}
 _KEYWORDS: Final = ("if", "then", "elif", "else", "while", "until", "do", "!", "{", "builtin", "command")
@@ -80,7 +87,7 @@ def expand(word: str, variables: Mapping[str, str], *, is_quoted: bool = False) 
     def replacement(found: re.Match[str]) -> str:
         part = found[0]
         if part.startswith("\\"):
-            return part[1].strip("\n")
+            return part[1].strip("\n")  # The escaped character, or nothing for a line continuation.
         if part.startswith("'"):
             return part[1:-1]
         if part.startswith('"'):
@@ -93,5 +100,7 @@ def expand(word: str, variables: Mapping[str, str], *, is_quoted: bool = False) 
             return expand(reference["default"], variables)
         return f"{UNKNOWN}${reference['name']}" if value is None else value
 
+    # Within double quotes, a backslash escapes only a few characters. Outside them, it escapes any, and a word may have
+    # quoted strings or be an array. Expressions and plain variables ($NAME, $@, $*) are replaced in both places.
     quoting = r'\\[$`"\\\n]' if is_quoted else rf"\\.|{_QUOTED}|^{_PARENTHESES}"
     return re.sub(rf"(?s){quoting}|{_EXPRESSION}|\$(?:\w+|[@*])", replacement, word)

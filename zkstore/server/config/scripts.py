@@ -5,7 +5,8 @@ they read, is kept so that `java_protections` can search it. The server refuses 
 located.
 
 Two flags recur. A file `is_taken` if its assignments are evaluated; otherwise it is only searched. A line `is_sure` if
-it runs whatever the script's conditions turn out to be.
+it runs whatever the script's conditions turn out to be. In a value, `UNKNOWN` marks a part that could not be expanded,
+and `COMPUTED` replaces a part that only a shell could work out.
 """
 
 from __future__ import annotations
@@ -19,10 +20,14 @@ from zkstore.errors import ConfigError
 from zkstore.server.config.script_files import Place, input_files, locate, read_file
 from zkstore.server.config.script_words import COMPUTED, UNKNOWN, commands, expand
 
+# NAME=word or NAME+=word. A quote may come first, as in `export "NAME=word"`.
 _ASSIGNMENT: Final = r"""(?s)(?P<quote>["']?)(?P<name>\w+)(?P<append>\+?)=(?P<word>.*)"""
 _DECLARES: Final = ("export", "declare", "typeset", "readonly", ":")
+# An `echo` that writes to neither a file nor a pipe. It may have >&2.
 _MESSAGE: Final = r"echo (?:[^>|]|>&)*"
+# A test such as `[ -f FILE ]`. In this pattern and the next, `_is_written` replaces FILE.
 _FILE_TEST: Final = r" -[efrsx] FILE"
+# `[ -f FILE ] && . FILE` or `if [ -f FILE ]; then source FILE`
 _SOURCE_IF_PRESENT: Final = r"(?m)^(if )?(\[\[?|test) -[efrs] FILE[ \]]*(&&|[;\s]+then)\s+(\.|source) FILE"
 _SYSTEM_SCRIPT: Final = r"/etc/(profile.*|.*bashrc)|.*/(init-functions.*|init\.d/functions|\.bashrc|\.(bash_)?profile)"
 """Matches the operating system's own scripts. They source files by computed names, which do not concern ZooKeeper."""
@@ -81,8 +86,9 @@ class Scripts:
 
             match command.words:
                 case ["return", *_] if not command.is_in_function:
-                    is_sure = False
+                    is_sure = False  # The rest of the file may not run.
                 case ["." | "\\." | "source", word, *_] if not word.startswith("<("):
+                    # If the only condition is that the file exists, then a file that exists is certainly read.
                     if command.conditions == 1 and _is_written(_SOURCE_IF_PRESENT, word, text):
                         place = place._replace(is_sure=is_sure)
                     self._source(word, place, is_optional=_is_written(_FILE_TEST, word, text), is_taken=is_taken)
@@ -102,6 +108,7 @@ class Scripts:
         name = assignment["name"]
         word = assignment["quote"] + assignment["word"]
         if assignment["append"]:
+            # NAME+=word means NAME=${NAME:-}word. An addition to an array is not evaluated.
             word = COMPUTED if word.startswith("(") else f"${{{name}:-}}{word}"
         value = expand(word, self.values)
         sure_value = expand(word, self.sure_values)
@@ -150,7 +157,9 @@ class Scripts:
         is_optional = is_optional or name.endswith("/zkEnv.sh")  # ZooKeeper's own script holds no protection.
         is_located = not name or name.startswith(("/", "~"))
         is_unset = name.startswith(UNKNOWN) and COMPUTED not in name
-        if name == COMPUTED or not (is_located or is_optional or (is_unset and not place.is_sure)):
+        # A line that names the file by an unset variable is tolerated if it runs only under a condition.
+        may_be_missing = is_located or is_optional or (is_unset and not place.is_sure)
+        if name == COMPUTED or not may_be_missing:
             raise ConfigError(
                 f"{place}: zkstore runs no script, so it cannot tell which file {shown} is, and whether that protects"
                 " the server; write its full path there instead"
@@ -175,4 +184,5 @@ def _as_assignments(words: list[str]) -> list[str]:
         case _ if "read" in words:
             return [f"{word}={COMPUTED}" if word.isidentifier() else word for word in words]
         case _:
-            return [re.sub(r'^(?="?\$\{(\w+):?=)', r"\1=", word) for word in words]  # ${NAME:=default}
+            # ${NAME:=default} becomes NAME=${NAME:=default}.
+            return [re.sub(r'^(?="?\$\{(\w+):?=)', r"\1=", word) for word in words]

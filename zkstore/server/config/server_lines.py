@@ -29,9 +29,12 @@ from zkstore.server.config.precedence import SettingsSource
 from zkstore.server.config.sources import RawSetting
 from zkstore.server.config.validation import parse_values
 
+# Misspelt keys, such as "server.one" and "group_1".
 _NUMBERLESS_KEY: Final = r"(server|group|weight)\..*"
 _DOTLESS_KEY: Final = r"(?i)(group|weight)[ _-]?([0-9]+)"
+# The whole value of a server line, such as "zk1:2888:3888;2181".
 _SERVER: Final = r"[^\s:]+:[0-9]+:[0-9]+(?:[:;|].*)?"
+# One "zk1:2888:3888" in a value that may list several.
 _SERVERS: Final = r"[^\s:,;|]+:[0-9]+:[0-9]+"
 _EVERYWHERE: Final = (ip_address("0.0.0.0"), ip_address("::"))
 _CLIENT_KEYS: Final = (("clientPortAddress", "clientPort"), ("secureClientPortAddress", "secureClientPort"))
@@ -301,7 +304,7 @@ def _take_id_as_images_do(
         return
     if find_server_id(file.parent, None, "") != values["my_id"]:
         warnings.append(f"{given.label}={given.value}: {file} overrides it with another number")
-    del winners["my_id"], values["my_id"]
+    del winners["my_id"], values["my_id"]  # The file alone gives the id.
 
 
 def _member_lines(ranked: Sequence[SettingsSource], warnings: list[str]) -> tuple[MemberLines | None, int]:

@@ -20,6 +20,7 @@ ENSEMBLE_FIELDS: Final = frozenset(setting.field for setting in _ENSEMBLE_SETTIN
 
 BY_NAME: Final = {name: setting for setting in SETTINGS for name in (setting.field, setting.key)}
 
+# The settings that may be given several times, with a suffix after a dot.
 _SEVERAL: Final = {setting.key: setting for setting in SETTINGS if setting.several}
 
 
@@ -29,6 +30,7 @@ def find(key: str) -> Setting | None:
     return BY_NAME.get(key) or (_SEVERAL.get(stem) if dot else None)
 
 
+# Matches the start of a field's name, so "sasl_" covers `sasl_users_file`, `sasl_section` and so on.
 _SECURITY_FIELDS: Final = (
     "(quorum_)?tls_|quorum_tls|port_unification|(secure_)?client_host|secure_client_port|ensemble_secret|sasl_"
     "|require_sasl|enforce_auth|admin_force_https|admin_needs_client_auth|admin_znodes_need_login|close_root|inherit_acl"

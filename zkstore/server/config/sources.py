@@ -36,16 +36,19 @@ PREFIX: Final = "ZKSTORE_"
 MEMBER_KEY: Final = re.compile(r"(server|group|weight)\.[0-9]+")
 """Matches the keys of membership lines; see `server_lines`."""
 
+# An unescaped backslash before a character of a name, as in C:\data. A Unicode escape does not count.
 _LONE_BACKSLASH: Final = r"(?<!\\)(?:\\\\)*\\(?!u[0-9a-fA-F]{4})[A-Za-z0-9_.]"
 
 _FILE_BYTES_MAX: Final = 4 << 20
 _NUMBER_BITS_MAX: Final = 256  # Python refuses to convert huge integers to text.
+# A line that begins with a TOML key of a hundred dots or more: a.b.c and so on.
 _DEEP_KEY: Final = re.compile(r"(?:[^.=#,]*+\.){100}")
 _KINDS: Final = "give a string, a number, true or false, or a list of strings"
 _HEADINGS: Final = ("zkstore", "zookeeper", "server", "settings")
 """Names of TOML tables under which users may put all their settings."""
 
 _SHELL_WORDS: Final = ("export", "set", "declare")
+# The "key=value" after one of `_SHELL_WORDS`.
 _ASSIGNMENT: Final = r"(?s)([\w.-]+)\s*=\s*(.*)"
 
 _NOT_SETTINGS: Final = (
@@ -235,7 +238,7 @@ def _hint(complaint: str, lines: list[str]) -> str:
     line = lines[int(place[1]) - 1] if place else ""
     if line.startswith("```"):
         return "; this line seems to be copied from a web page, so remove it"
-    if re.search(r"[^\S \t]", line):
+    if re.search(r"[^\S \t]", line):  # whitespace other than a space or a tab
         return "; this line has an unusual space character, perhaps from a web page; retype it"
     return "; in TOML, text needs quotes and numbers have none" if "Invalid value" in complaint else ""
 
@@ -251,7 +254,7 @@ def _line_of(key: str, lines: list[str]) -> str:
 
 def _flatten(table: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     """Yield dotted keys with their values. TOML parses `autopurge.snapRetainCount = 3` as a nested table."""
-    rest = list(table.items())[::-1]
+    rest = list(table.items())[::-1]  # A stack, reversed so that `pop` keeps the file's order.
     while rest:
         key, value = rest.pop()
         if isinstance(value, dict):

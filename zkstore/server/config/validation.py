@@ -22,7 +22,9 @@ from zkstore.settings.plain import EMPTY, UNSET, Adjusted
 logger = logging.getLogger(__name__)
 
 _SIMILARITY_MIN: Final = 0.75
+# Finds these words anywhere in a name, as in "enableTLS". The "auth" of "author" does not count.
 _ABOUT_PROTECTION: Final = "(?i)tls|ssl|sasl|auth(?!or)"
+# The families of keys that include passwords, such as ssl.* and DigestAuthenticationProvider.*.
 _NEAR_SECRETS: Final = r"ssl\.|.*AuthenticationProvider\."
 _ON: Final = ("true", "yes", "on", "1", "need", "required", "enabled")
 _NO: Final = (*OFF, "off", "0", "f", "n")
@@ -148,7 +150,7 @@ def _suggest(given: RawSetting) -> _Suggestion:
     import difflib
 
     key = given.key.lower()
-    if given.label == f"{sources.PREFIX}{given.key.upper()}":
+    if given.label == f"{sources.PREFIX}{given.key.upper()}":  # It is a ZKSTORE_* variable.
         fields = {setting.field: setting for setting in settings.SETTINGS}
         close = difflib.get_close_matches(key, fields, n=1, cutoff=_SIMILARITY_MIN)
         return _Suggestion(f"{sources.PREFIX}{close[0].upper()}", fields[close[0]]) if close else _Suggestion()

@@ -11,8 +11,10 @@ from typing import Final, NamedTuple
 QUOTES: Final = {'"': '"', "'": "'", "“": "”", "„": "“", "‘": "’", "`": "`"}
 """Maps opening quotes, including typographic ones, to their closing quotes."""
 
+# Everything from a # that is at the start or follows whitespace.
 _COMMENT: Final = r"(?s)(?:^|\s)#.*"
 _COMMENT_NOTE: Final = "what follows # is taken for a comment; give it a line of its own"
+# Unicode's whitespace, and invisible characters such as the byte order mark.
 _BLANKS: Final = " \t\n\v\f\r\x1c\x1d\x1e\x1f\x85\xa0\u1680\u2028\u2029\u202f\u205f\u2060\u3000\ufeff" + "".join(
     map(chr, range(0x2000, 0x2010))
 )
@@ -22,7 +24,9 @@ _ZERO_WIDTH: Final = "[\u00ad\u200b\u200e\u200f\u202a-\u202e\u2060\u2066-\u2069\
 A path with one of them would name a different directory that looks the same.
 """
 
+# A string in double or single quotes.
 _PAIRED: Final = r""""[^"]*"|'[^']*'"""
+# One word, such as a="b c" or a=b, c. Whitespace after a comma ends it only if an -option or another key= follows.
 _WORD: Final = rf"""(?:[^\s"']|{_PAIRED}|["']|(?<=,)\s+(?!-|[\w.]+\s*=))+"""
 
 

@@ -51,17 +51,24 @@ _PROVIDERS_WITHOUT_PORT: Final = ("DefaultMetricsProvider", "NullMetricsProvider
 _SECRET_LENGTH_MIN: Final = 16
 
 _PLACEHOLDER: Final = (
+    # ${X}, $(X), $X, {{x}}, %X%, @x@ and <x>
     r"\$\{[^}]*\}?|\$\([^)]*\)?|\$[A-Za-z_]\w*|\{\{.*?\}\}|%[A-Za-z_]\w*%|@[A-Za-z_][\w.]*@|<[^<>/]+>"
+    # %(x)s, {x}, %{x}, #{x}, [[x]], [%x%], __X__, and a systemd specifier such as %h as a whole part of a path
     r"|%\(\w+\)s|[%#]?\{[\w. -]+\}|\[\[.*?\]\]|\[%.*?%\]|__[A-Z][A-Z0-9_]*__|(?<![^/])%[A-Za-z](?![^/])"
 )
+# The start of a Windows path: a drive such as C:, or a backslash before any slash.
 _DRIVE: Final = r"[A-Za-z]:|[^/]*\\"
+# The start of a URL, such as file:/ or s3:/.
 _URL: Final = r"[A-Za-z][A-Za-z0-9+.-]+:/"
+# Whitespace, and then the start of a comment in one of the common syntaxes.
 _COMMENT: Final = r"\s(?:#|//|;|/\*|<!--)"
 _NULL_WORDS: Final = r"(?i)null|nil|none|undefined"
 """Matches what templates and scripts write for a missing value."""
 
+# A list such as "/a,/b" or "/a:/b", or a glob.
 _SEVERAL_PATHS: Final = r"[,;:|]\s*[/~]|[*?]"
 _BRACKETS: Final = r"\[.*\]|\(.*\)"
+# Another setting on the same line, as in "/data clientPort=2181". The group is its key.
 _SECOND_SETTING: Final = r"[\s,;]([A-Za-z][\w.]*)\s*="
 
 
@@ -162,6 +169,7 @@ def host(text: str) -> str:
     bare = text[1:-1] if text.startswith("[") and text.endswith("]") else text
     if variable := find_placeholder(text):
         raise ValueError(f"a host name or an address as it is; {variable} is not replaced here")
+    # A single colon means host:port, because an IPv6 address has at least two.
     if not bare or re.search(r"[\s\[\]/,;*]", bare) or bare.count(":") == 1:
         raise ValueError("a host name or an address, such as 127.0.0.1, or 0.0.0.0 for all interfaces")
     return bare
@@ -282,6 +290,7 @@ def url_path(text: str) -> str:
 def host_names(text: str) -> frozenset[str]:
     """Parse host names into lower case. A name may be given as a URL, as copied from a browser."""
     found = [
+        # The group is "*" or the name, such as zk.example.org in https://zk.example.org:8443/.
         re.fullmatch(r"(?:https?://)?(\*|[\w-]+(?:\.[\w-]+)*)\.?(?::\d+)?/?", word, re.ASCII)
         for word in text.lower().replace(",", " ").split()
     ]

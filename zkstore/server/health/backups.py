@@ -47,7 +47,7 @@ class BackupTracker:
         self._data_dir = config().data_dir
         self._file_ms = backup_markers.read_last_backup(self._data_dir)
         self._attempt_ms = 0
-        self._retry_ms = 0
+        self._retry_ms = 0  # The pause before the next write to the znode; 0 until one has been tried.
         self._sync_wanted = Alarm()
         self._is_syncing = False
 
@@ -100,6 +100,8 @@ class BackupTracker:
         while True:
             await self._sync_wanted.sleep_until(math.inf)
             self._is_syncing = True
+            # A random ticket names this sync. The file shows it first alone, and then with the zxid, so that a command
+            # can tell a sync that began after its request from an earlier one.
             ticket = secrets.token_hex(8)
             await self._write_synced(SyncMarker(ticket))
             if await self._sync():
@@ -130,6 +132,7 @@ class BackupTracker:
         return done.is_set()
 
     def _has_news(self) -> bool:
+        """Return whether this server knows of a newer backup than the znode shows, and may write that znode."""
         ensemble = self._config().ensemble
         # An observer changes nothing in Apache's ensemble.
         return ensemble is not None and not ensemble.is_apaches and self._own_ms() > self._shared_ms()

@@ -29,6 +29,7 @@ LATE_MS: Final = 2_000
 """A server that keeps a txn waiting for this long is reported as faulty. The ensemble itself waits for syncLimit."""
 
 PROBE_S_MAX: Final = LATE_MS / 1000 + 0.3
+"""The longest wait for the txn of a `PROBE`: a little longer than it takes for a server to count as late."""
 
 EXPOSED_ZNODES: Final = (
     "lets strangers on other machines read and write znodes as far as ACLs allow, whatever guards the client port."
@@ -98,7 +99,8 @@ class Facts(NamedTuple):
         members_crc: the checksum of the committed members. Releases before 0.9.0 do not state it.
         omitted_ids: the members that an operator has removed from its server.N lines.
         heard_ids: the voters among `omitted_ids` that still call or answer it, even if they are refused.
-        is_enrolled, waits_to_join: see `consensus.enrolment`.
+        is_enrolled: it may vote. A server that began without data may not at first; see `consensus.enrolment`.
+        waits_to_join: it is empty, and waits for an existing ensemble instead of beginning a new one.
         sync_ms: syncLimit.
         disk_wait_ms: how long its disk has stored nothing.
         lag_ms: how long it has been far behind its leader.
@@ -190,8 +192,10 @@ class Facts(NamedTuple):
     def public(self) -> Facts:
         """Return what anybody may know: nothing that can name a host, a file or a certificate."""
         return self._replace(
+            # Show which servers differ in the most divided rule, but not that rule's name.
             access_differences={"": max(self.access_differences.values(), key=len)} if self.access_differences else {},
             disk_error="see its log" if self.disk_error else "",
+            # A /0 network means all clients, so it names no host.
             refused_addresses=[each for each in self.refused_addresses if each.endswith("/0")],
             why_no_leader="",
             forks=(),

@@ -2,6 +2,8 @@
 
 `zkstore status` and the web UI pass the facts of all members. `/readyz` and the metrics pass only their own server's,
 because they must not wait for another server. A leader's facts include the progress of each learner.
+
+`facts.Facts` explains each fact. A server that `is_old` runs a release that reports only its mode.
 """
 
 from __future__ import annotations
@@ -117,6 +119,7 @@ class Health(NamedTuple):
         return False
 
     def _spare(self, ids: Set[int]) -> int:
+        """Return how many of these servers may fail before they are no quorum, or -1 if they are none already."""
         return min((voting.failures_tolerated(ids) for voting in self.votings), default=-1)
 
     def _are_linked(self, one: int, other: int) -> bool:
@@ -274,6 +277,7 @@ class _Judge:
         if not failures:
             return self._by_leader(server_id)
 
+        # If several servers give a reason, show the most detailed one.
         why = max(failures.values(), key=len)
         follows = self._learners is not None and self._by_leader(server_id) is None
         if (follows or server_id == self._leader_id) and self._best.server_id not in failures:
@@ -406,12 +410,13 @@ class _Judge:
             cause = "writes that grow the tree are refused: a voter is at its memory limit; the leader's log names it"
             yield Fault(None, FaultKind.MEMORY, cause, _MORE_MEMORY)
         for target in self._best.refused_addresses:
-            if target.endswith("/0"):
+            if target.endswith("/0"):  # 0.0.0.0/0 or ::/0
                 cure = f"Run `zkstore lift {target} --only refuse` on a server's machine"
                 yield Fault(None, FaultKind.CONNECTIONS, f"an operator has refused all clients ({target})", cure)
 
         # If several servers have compared a rule, keep the comparison that covers the most members.
         differences = (each for facts in self._facts.values() for each in facts.access_differences.items())
+        # They are sorted by that count, and `dict` keeps the last one of each rule.
         fullest = dict(sorted(differences, key=lambda each: sum(map(len, each[1]))))
         for name, groups in fullest.items():
             what = AccessRule[name].value if name in AccessRule.__members__ else "whom they admit"

@@ -64,7 +64,7 @@ class LargeZnodes:
 
     def scan(self) -> Iterator[None]:
         """Walk the whole tree once, and yield after each slice. The tree may change, or be replaced, meanwhile."""
-        self._values.add(ROOT)
+        self._values.add(ROOT)  # The walk visits only children, so the root is always a candidate.
         parents = [ROOT]
         visited = 0
         while parents:
@@ -103,5 +103,6 @@ class LargeZnodes:
         """
         tree = self._tree()
         lengths = map(len, map(tree.records.get, paths, repeat(b"")))
+        # Keep the paths whose record has at least `_bytes_min` bytes. A record is the value with its Stat and ACL.
         self._values.update(compress(paths, map(self._bytes_min.__le__, lengths)))
         return list(filter(tree.children.__contains__, paths))

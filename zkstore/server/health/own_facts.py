@@ -79,6 +79,7 @@ class OwnFacts:
             exposes_znodes=self.exposes_znodes,
             watch_refusal=_watch_refusal(replica.memory, replica.now_ms),
             refusal=self.refusal() or "",
+            # A refusal of all clients (a /0 network) goes first, so that it is not cut off.
             refused_addresses=sorted(refused, key=lambda text: not text.endswith("/0"))[:_REFUSED_MAX],
             expired=self._warnings.expired(),
         )
@@ -117,6 +118,7 @@ class OwnFacts:
         if configs[-1].has_same_members(configs[0]):  # Only the ensemble's version may be changing.
             del configs[1:]
 
+        # An ability says which versions and features a server supports, such as keeping clients through an election.
         abilities = {**state.abilities, facts.server_id: state.settings.ability}
         unable = {key for key, each in abilities.items() if key in state.config.by_id and not each.keeps_connections}
         older = {key for key in unable if abilities[key].versions.most < RELEASE_0_6}

@@ -1,4 +1,7 @@
-"""Decides whether servers may be stopped: only if the others are known to go on writing. This is pure."""
+"""Decides whether servers may be stopped: only if the others are known to go on writing. This is pure.
+
+A member is *sound* if it is known to lead or to follow the leader, and to store txns in time (`judgement.Health`).
+"""
 
 from __future__ import annotations
 
@@ -34,6 +37,7 @@ def ok_to_stop(health: Health, ids: Set[int]) -> Verdict:
         return Verdict(is_ok=False, reason=f"no server can connect to {servers_text(expired)} again: {why}")
     if not health.would_write(sound):
         return Verdict(is_ok=False, reason=_why_no_writes(health, others, health.leader_id))
+    # A fault without a server id concerns the whole ensemble.
     if any(each.kind is FaultKind.MEMORY and each.server_id in (None, *sound) for each in health.faults):
         return Verdict(is_ok=False, reason="the others would keep a quorum, but refuse writes at their memory limit")
     return Verdict(is_ok=True, reason=f"{servers_text(sound)} would go on writing")

@@ -210,10 +210,11 @@ class Warnings:
 def _subject(warning: HealthWarning) -> str:
     """Return the part of a warning that stays the same while its figures change, so that it is logged only once."""
     if warning.kind is WarningKind.FORK:  # The number of writes keeps growing on a side that serves.
+        # Drop counts such as "1,200 writes".
         return re.sub(r"[\d,]+ (write|txn)s?", "", warning.message)
     if warning.kind is WarningKind.DISK:
         return warning.message.partition(":")[0]
-    if warning.path or warning.znodes:
+    if warning.path or warning.znodes:  # The warning that only counts znodes has the subject "".
         return shorten(warning.path or "")
     return warning.message
 

@@ -1,4 +1,8 @@
-"""Reads the changes that mirrors have missed from the log, one piece at a time, in a worker thread."""
+"""Reads the changes that mirrors have missed from the log, one piece at a time, in a worker thread.
+
+A *mirror* is a client's live copy of a subtree, and its *feed* is the server's stream of changes to it. A mirror that
+resumes after a lost connection has a *gap*: the range of zxids that it has missed.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,10 @@ logger = logging.getLogger(__name__)
 _CLOSE_WHEN_IDLE_S: Final = 30.0
 _LOG_INTERVAL_MS: Final = 1000
 _AFTER_REFUSAL_S: Final = 0.01
-"""The pause after a rejected resume. It makes guessing a mirror's resume ticket take over a year on average."""
+"""The pause after a rejected resume. With it, guessing a resume ticket takes over a year on average.
+
+A client shows that ticket to prove that it had reached the start of the gap; see `protocol.mirror`.
+"""
 
 
 class MirrorCatchUp:

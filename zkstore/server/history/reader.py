@@ -26,6 +26,8 @@ from zkstore.protocol.segment import Segment
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import HistoryRead
 
+# What msgpack adds to a byte string, at most.
+_PREFIX_BYTES: Final = 5
 REPLY_BYTES: Final = 512 << 10
 
 
@@ -136,6 +138,7 @@ class HistoryReader:
         facts = self._store.source_up_to(query.end_zxid).info
         return {
             "end_zxid": query.end_zxid,
+            # `reach` lists the zxid ranges in which the tree can be read. Only the newest range is reported.
             "first_zxid": facts.reach[-1].first_zxid if facts.reach else query.end_zxid,
             "log_zxid": facts.start.zxid,
             "first_time_ms": facts.first_time_ms,
@@ -154,6 +157,7 @@ class HistoryReader:
         return self._image(query, self._view(query))
 
     def _image(self, query: HistoryQuery, view: FullTree) -> bytes:
+        """Return the requested znode's image: its data and Stat, without the ACL that follows them in a record."""
         path = query.request.path or ROOT
         then = query.access.visible_record(path, view.zxid, view.get(path), self._live_record(path))
         return then[: records_.image_end(then)]
@@ -173,10 +177,11 @@ class HistoryReader:
             if size > size_max:
                 return image, names, True
             names.append(name)
-            size += len(name) + 5
+            size += len(name) + _PREFIX_BYTES
         return image, names, False
 
     def _slice(self, query: HistoryQuery) -> dict[str, Any]:
+        """Return the next znodes for a copy of the whole tree. The first slice also has the sessions and checksums."""
         view = self._view(query)
         access = query.access
         if not self._copy_check.may_copy_all(access, view, query.end_zxid):
@@ -192,13 +197,14 @@ class HistoryReader:
             if not access.may_copy(view.zxid, record, self._live_record(path)):
                 raise errors.NoAuthError(ROOT)  # The ACL was tightened after the check above.
             rows.append((path, record))
-            size += len(path) + len(record) + 10
+            size += len(path) + len(record) + 2 * _PREFIX_BYTES
         self._store.check_intact(view)
 
         found: dict[str, Any] = {"zxid": view.zxid, "rows": rows, "is_last": is_last}
         if query.request.after is None:
             sessions = view.sessions
             known = _sessions_for(access, sessions, self._tree().sessions)
+            # The digest is a sum over znodes and sessions. Take the sessions out, since the caller may not see all.
             digest = view.digest - sum(session_digest(number, each) for number, each in sessions.items())
             found |= {"digest": digest & DIGEST_MASK, "crc": self._store.crc_at(view), "sessions": known}
         return found

@@ -101,6 +101,7 @@ class HistoryService:
         """Serve requests until cancelled."""
         idle_s = math.inf  # No file is open yet.
         while True:
+            # If this wait times out, there is no request, and the round only closes the idle files.
             with trio.move_on_after(idle_s) as waiting:
                 lookup, end_zxid = await self._receiver.receive()
 

@@ -39,7 +39,7 @@ from zkstore.storage.store import Store
 if TYPE_CHECKING:
     from zkstore.server.config.ensemble_config import EnsembleConfig
 
-logger = logging.getLogger("zkstore.server.member.boot")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.member.boot")  # Users' logging configurations rely on this name.
 
 _HISTORY_DISK_DIVISOR: Final = 8
 """History gets 1/8 of a small disk. The log's file can grow to three times that, and snapshots need space too."""
@@ -58,6 +58,7 @@ def make_member(config: Config, store: Store, recovered: Recovered, replica: Rep
     """Create the member that `config` describes from the store's state. Raises StorageError and InvariantError."""
     ensemble = config.ensemble
     if ensemble is None:
+        # Restored data skips some epochs, so that no zxid is used twice.
         skipped_epoch = restored_epochs.skip_alone(store.log)
         replica.settings = replace(replica.settings, given_up_zxids=store.log.discarded_zxids)
         return startup.standalone_member(store, replica, skipped_epoch)
@@ -86,7 +87,8 @@ def _configured(config: Config, ensemble: EnsembleConfig, store: Store) -> start
             takes_lineages=not ensemble.is_apaches,
             keeps_connections=ensemble.settings.keep_connections and not ensemble.is_apaches,
         ),
-        runs_ahead_of_disk=not ensemble.is_apaches,  # Under an Apache leader, `disk.DeferredSegments` does that.
+        # Apply committed txns without waiting for a slow disk. Apache's observer has `disk.DeferredSegments` for that.
+        runs_ahead_of_disk=not ensemble.is_apaches,
     )
     to_skip = partial(restored_epochs.to_skip, store.log)
     return startup.Configured(settings, ensemble.membership, ensemble.is_apaches, to_skip)
@@ -273,7 +275,7 @@ def _await_decision(
 
 
 def listening_voters(ensemble: EnsembleConfig) -> set[int] | None:
-    """Return the other voters whose peer ports accept connections."""
+    """Return the other voters whose peer ports accept connections, or None if they are Apache's."""
     if ensemble.is_apaches:
         return None  # An Apache ensemble does not depend on this server, and only its leader listens.
     return {member.server_id for member in ensemble.others if member.is_voter and any(map(_is_open, member.addresses))}

@@ -16,6 +16,8 @@ For example, /a and /b have changed when a capture begins at zxid 100. The first
 shows exactly zxid 100. A restart replays txn 101 from the log, and the next checkpoint writes /b again.
 
 A checkpoint also repairs the large files that are known to be damaged; see `storage.damage`.
+
+Copies are throttled, unless the event `machine.urgency` is set. At its deadline, `until_s`, the work is abandoned.
 """
 
 from __future__ import annotations
@@ -40,10 +42,10 @@ from zkstore.storage import retention
 from zkstore.storage.damage import CHECKPOINT, LOG, Place, Step
 from zkstore.storage.tree_image import TreeCounts
 
-logger = logging.getLogger("zkstore.server.member.checkpoints")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.member.checkpoints")  # Users' logging configurations rely on this name.
 
 CHECK_SHARE: Final = 0.02
-"""The share of one core for a scrub. The checks of new snapshots get as much again."""
+"""The share of one core for a scrub, which reads all files to find damage. New snapshots' checks get as much again."""
 
 _CHEAP_CHECK_S: Final = 0.05  # This much CPU time does not put the next snapshot off.
 _ATTEMPTS: Final = 4  # The checkpoint, a snapshot and the log may each turn out to be damaged.
@@ -58,7 +60,8 @@ Under full load one loop iteration handles thousands of txns. A checkpoint that 
 work to the next one, or to recovery.
 """
 _ZNODES_PER_TXN: Final = 2  # A create or a delete changes the znode and its parent.
-_ZNODES_PER_INTERVAL: Final = 200_000  # A start loads this many in about the time that it replays the default interval.
+# An interval is `snapCount` txns. A start loads this many znodes in about the time that it replays a default interval.
+_ZNODES_PER_INTERVAL: Final = 200_000
 _INTERVALS_MAX: Final = 3
 _LOG_GROWTH_BYTES: Final = 8 << 20  # The least log growth that triggers a checkpoint by size alone.
 _MANY_ZNODES: Final = 10_000  # A checkpoint of this many znodes allocates a few megabytes.
@@ -72,7 +75,7 @@ _FAILURES: Final = {
     Step.REBUILD_LOG: "could not repair the log yet",
     Step.PURGE: "could not purge history",
 }
-_PASSING_ERRORS: Final = (DamageError, DiskFullError, GivenUpError, MissingFileError)
+_RECOVERABLE_ERRORS: Final = (DamageError, DiskFullError, GivenUpError, MissingFileError)
 _LOG_POLL_S: Final = 0.005
 _LOG_TIMEOUT_S: Final = 10.0
 _READER_TIMEOUT_S: Final = 30.0
@@ -281,7 +284,7 @@ class Checkpoints:
                 await self._put_all_znodes()
             else:
                 await self._in_thread(self._store.snapshot_installed_tree)
-        except _PASSING_ERRORS as error:
+        except _RECOVERABLE_ERRORS as error:
             self._on_failure(_NONE_WRITTEN, error)
             return False
         if self._is_paused:  # Paused while the thread was running.
@@ -329,7 +332,7 @@ class Checkpoints:
             await self._put_slices(capture)
             await self._await_log(capture.zxid)
             await self._in_thread(self._store.finish_checkpoint, capture.zxid, capture.digest, capture.sessions, counts)
-        except _PASSING_ERRORS as error:
+        except _RECOVERABLE_ERRORS as error:
             self._on_failure(_NONE_WRITTEN, error)
             for paths in batches(capture.paths, _SLICE_MAX):  # Like `abandon_capture`, but in slices.
                 self._tree.mark_dirty(paths)
@@ -355,6 +358,7 @@ class Checkpoints:
             if is_limited:  # Without a limit there is only one batch, which keeps its records until the end.
                 capture.release(znodes)
                 size = sum([len(path) + len(record or b"") for path, record in znodes])
+                # Take as many znodes as fit into `_SLICE_BYTES` at the last slice's average size, and at least one.
                 slice_size = min(slice_size, 1 + _SLICE_BYTES * len(znodes) // (1 + size))
             zxid = self._tree.zxid
             dirty_count = self._tree.dirty_count
@@ -437,8 +441,9 @@ class Checkpoints:
         for step in steps:
             try:
                 await self._run_step(step)
-            except _PASSING_ERRORS as error:
+            except _RECOVERABLE_ERRORS as error:
                 self._on_failure(_FAILURES[step], error)
+                # If a snapshot did not fit on the disk, go on, because the purge frees space.
                 if not (step is Step.TAKE_SNAPSHOT and isinstance(error, DiskFullError)):
                     return
 
@@ -454,6 +459,7 @@ class Checkpoints:
                 # If the snapshot could not wait for its share of the CPU, only the copy is checked, at half the cost.
                 checks_source = began_s >= self._rest_until_s
                 used_s = await self._in_thread(self._machine.take_snapshot, checks_source)
+                # Put the next snapshot off until this one's CPU time is only `CHECK_SHARE` of the time since.
                 self._rest_until_s = began_s + (used_s - _CHEAP_CHECK_S) / CHECK_SHARE
                 self._log_bytes_at_snapshot = self._log_bytes_at_checkpoint
                 took_ms = (self._machine.loop_time_s() - began_s) * 1000

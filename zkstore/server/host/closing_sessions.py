@@ -1,5 +1,8 @@
 """Delays a clean stop until the sessions that have begun to close are gone (`replica.leading.closing`).
 
+A session with many ephemerals closes in several txns. Meanwhile, an extra entry in the session table, its *tombstone*,
+marks it as closing.
+
 A release before 0.4.0 knows no tombstones. On data with one, it would resume a session that has lost some ephemerals.
 """
 
@@ -13,7 +16,7 @@ from zkstore.model.sessions import tombstones_in
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.replica import Replica
 
-logger = logging.getLogger("zkstore.server.member.closing_sessions")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.member.closing_sessions")  # Users' logging configurations rely on this name.
 
 _POLL_S: Final = 0.02
 _IDLE_POLLS_MAX: Final = 250  # Counting seconds instead would mistake one long step of this server for a standstill.
@@ -34,6 +37,7 @@ async def finish_closing_sessions(
         dispatch(closer.begin_shutdown)
 
     def count_left() -> int:
+        """Return how many of these sessions, tombstones and their ephemerals still exist."""
         tree = replica.tree
         return sum(1 + len(tree.ephemerals.get(each, ())) for each in session_ids if each in tree.sessions)
 

@@ -1,6 +1,6 @@
 """The crash dump that a server saves before it stops on a broken invariant.
 
-    broken-2026-11-24T20-45-12.345-I15/   in the data directory
+    broken-2026-11-24T20-45-12.345-I15/   in the data directory; I15 is the invariant's name
         data.mdb     the in-memory tree. `zkstore inspect` reads it, and `zkstore diff` compares it with the data
                      directory or with another server
         facts.json   the logged error, the member's state and, for an unexpected exception, the traceback
@@ -31,14 +31,14 @@ from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark
 from zkstore.version import VERSION
 
-logger = logging.getLogger("zkstore.server.crash_dump")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.crash_dump")  # Users' logging configurations rely on this name.
 
 BUG_EXCEPTIONS: Final = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
 """The exceptions that indicate a bug in zkstore if nothing catches them."""
 
 _E = TypeVar("_E", bound=Exception)
 
-_PROGRAM: Final = "this program"
+_PROGRAM: Final = "this program"  # It stands for an invariant's name, as in "this program is broken at zxid ...".
 _KEPT_MAX: Final = 3
 _BATCH_ZNODES: Final = 10_000
 
@@ -48,6 +48,7 @@ def as_invariant_errors(bugs: BaseExceptionGroup[Exception], zxid: int) -> Excep
     errors = []
     for bug in _leaves(bugs):
         place = traceback.extract_tb(bug.__traceback__)[-1]
+        # One line, without a dangling colon if the exception has no message.
         what = " ".join(f"{type(bug).__name__}: {bug}".split()).removesuffix(":")
         error = InvariantError(_PROGRAM, zxid, f"{what} ({Path(place.filename).name}, line {place.lineno})")
         error.__cause__ = bug

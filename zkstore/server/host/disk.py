@@ -44,7 +44,7 @@ from zkstore.native import compiled, use_compiled
 from zkstore.server.host.disk_tasks import Task, TaskReport, Writer
 from zkstore.server.host.interfaces import Machine
 
-logger = logging.getLogger("zkstore.server.member.disk")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.member.disk")  # Users' logging configurations rely on this name.
 
 _DEFERRED_BYTES_MAX: Final = 16 << 20
 _GATHER_S: Final = 0.005
@@ -58,7 +58,7 @@ _FAST_MS: Final = 1.0
 _WEIGHT: Final = 0.1  # The weight of the newest commit in the moving average.
 _SPIKE_MS: Final = 4.0  # The most that one commit counts for. Even a fast disk has occasional spikes.
 _STANDSTILL_MS: Final = 20.0  # After a single commit this slow, the loop stops waiting.
-_ON_TRIAL_MS: Final = 0.8  # The initial average of a trial. One commit of 3 ms ends the trial.
+_ON_TRIAL_MS: Final = 0.8  # The initial average of a trial (see `SyncLatency`). One commit of 3 ms ends the trial.
 _COMMITS_UNTIL_TRIAL: Final = 50
 # While the event loop runs beside the thread, a commit's duration includes waiting for the GIL, which a long request
 # holds for milliseconds. So a commit that is slower than this does not count towards a trial, nor does it prevent one.

@@ -26,7 +26,7 @@ from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.tree_image import ImageMark
 
-logger = logging.getLogger("zkstore.server.member.disk_tasks")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.member.disk_tasks")  # Users' logging configurations rely on this name.
 
 
 class Probe(NamedTuple):
@@ -149,7 +149,7 @@ class Writer:
             case effects.Adopt():
                 failpoints.hit("discovery.adopt.before")
                 log.set_epochs(Epochs(max(task.epoch, log.epochs.accepted), task.epoch), enrols=task.enrols)
-                if task.settles:
+                if task.settles:  # This server decides alone, so every txn of the epoch is committed.
                     log.set_committed_epoch(task.epoch)
                 failpoints.hit("discovery.adopt.after")
             case effects.SetEnsembleId():
@@ -196,6 +196,7 @@ class Writer:
             self._pending_version = None
         except StorageError:
             known = self._store.version_state
+            # An overflowed sequence counter is also data that an older release cannot read.
             if wanted.version > known.version or wanted.overflowed_zxid > known.overflowed_zxid:
                 raise
 
@@ -225,7 +226,7 @@ class Writer:
             self._store.set_version(max(members.ensemble_version, self._store.version_state.version))
 
         with self._machine.tree_lock:
-            if not task.continues:
+            if not task.continues:  # Nothing proves that the snapshot continues this server's history.
                 self._keep_old_data(task.zxid)
             self._incoming = None
             failpoints.hit("incoming.before_install")

@@ -21,7 +21,7 @@ from zkstore.server.host.interfaces import Links, Machine
 from zkstore.server.host.role_metrics import RoleMetrics
 from zkstore.server.host.snapshot_sender import SnapshotSender
 
-logger = logging.getLogger("zkstore.server.cluster.ensemble_peers")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.cluster.ensemble_peers")  # Users' logging configurations rely on this name.
 
 _RESIGN_S_MAX: Final = 2.0
 _RESIGN_POLL_S: Final = 0.005
@@ -69,6 +69,7 @@ class EnsembleHost:
         self.backlog_bytes_max = 2 * member.peer.state.settings.window_bytes
         self._leader_link = 0
         self._is_paused: bool = False
+        # The checksum of the configured lines, while they still apply. `local_members` becomes None when that ends.
         self._lines_crc = None if member.peer.state.local_members is None else lines.members_crc
         self._stored_starts = machine.store.log.epoch_starts
         member.were_old = machine.store.log.old_servers
@@ -143,6 +144,7 @@ class EnsembleHost:
             failpoints.hit("write.proposed")
             self.role_metrics.proposed(len(newest.segment.data))
 
+        # A paused link resumes only at half of the limit, so that it does not flap.
         bytes_max = self.backlog_bytes_max // 2 if self._is_paused else self.backlog_bytes_max
         should_pause: bool = self._peer.state.backlog_bytes > bytes_max
         if should_pause != self._is_paused:

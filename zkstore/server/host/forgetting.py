@@ -1,5 +1,7 @@
 """Executes `forget` requests (`model.forget_requests`) in the background, as soon as they appear in the tree.
 
+Such a request is a znode. It tells every server to erase a path's old versions from its history.
+
 The work runs in a thread, and never at the same time as a checkpoint. The log records the last finished request. So a
 server that stopped halfway repeats the work, and a server that was down does it when it comes back.
 """
@@ -28,7 +30,7 @@ from zkstore.storage.store import Store
 if TYPE_CHECKING:
     from zkstore.storage.forgetting import ForgetResult
 
-logger = logging.getLogger("zkstore.server.history.forgetting")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.history.forgetting")  # Users' logging configurations rely on this name.
 
 _POLL_INTERVAL_S: Final = 0.25
 _RETRY_S: Final = 5.0
@@ -55,7 +57,7 @@ class ForgetWorker:
         self._checkpoints = checkpoints
         self._is_standalone = is_standalone
         self._last = store.log.last_forget_request
-        self._report_s = 0.0
+        self._next_report_s = 0.0
 
     async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Poll for requests until cancelled."""
@@ -91,7 +93,7 @@ class ForgetWorker:
         last = LastForgetRequest(request.zxid, request.name, forget_requests.encode_report(report))
         await trio.to_thread.run_sync(self._store.log.set_last_forget_request, last)
         self._last = last
-        self._report_s = 0.0
+        self._next_report_s = 0.0
         for invalidate in self.readers:
             invalidate()
 
@@ -125,8 +127,9 @@ class ForgetWorker:
         now_s = trio.current_time()
         path = forget_requests.path_of(self._last.name)
         report = join(path, b"%d" % self._replica.settings.server_id)
-        if not self._last.name or path not in records or report in records or now_s < self._report_s:
+        lacks_report = bool(self._last.name) and path in records and report not in records
+        if not lacks_report or now_s < self._next_report_s:
             return
-        self._report_s = now_s + _RETRY_S
+        self._next_report_s = now_s + _RETRY_S
         request = CreateRequest(report, self._last.report, SUPER_ACL, CreateMode.PERSISTENT)
         server_writes.write(self._replica, Opcode.CREATE, request.encode())

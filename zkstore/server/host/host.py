@@ -56,9 +56,10 @@ from zkstore.server.host.disk_tasks import Metadata, Probe, Task, TaskReport
 from zkstore.server.host.interfaces import Machine
 from zkstore.server.runtime import memory
 
-logger = logging.getLogger("zkstore.server.member.host")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.member.host")  # Users' logging configurations rely on this name.
 
-# Check memory after txns of 1/16 of the headroom. A small znode takes ten times its txn's size.
+# The memory is checked whenever new txns add up to 1/16 of what is left for the tree. That is soon enough, although a
+# small znode takes ten times the size of its txn.
 _HEADROOM_DIVISOR: Final = 16
 _UNCHECKED_BYTES_MIN: Final = 128 << 10
 _TREE_BYTES_MIN: Final = 1 << 20
@@ -208,7 +209,10 @@ class Host:
             self._marker.close()
 
     def tick(self, tick_clients: Callable[[], None]) -> None:
-        """Run all timers, and propose what they ask for. The member's clocks are already up to date."""
+        """Run all timers, and propose what they ask for. The member's clocks are already up to date.
+
+        After a disk failure, a `Probe` is due now and then: a write without effect, which tests the disk.
+        """
         self._member.tick()
         self._peers.tick()
         self._store.needed_zxid = self._member.peer.state.needed_zxid  # A purge should keep what learners still need.

@@ -16,7 +16,7 @@ _SLEEP_MS_MIN: Final = 5  # Waking up costs more than a request does.
 
 
 class LimitWorker:
-    """Releases the connections that a rate limit has delayed, each when its token is due.
+    """Releases the connections that a rate limit has delayed, each when the limit allows its next request.
 
     `dispatch` runs an event of the replica, and then wakes the client port if the port has work.
     """

@@ -5,7 +5,8 @@
     its own line               it finds the others, and stays their member            it forces an ensemble of one
     one line, at a new address the start is refused                                   it forces an ensemble of one
 
-Peers refuse a fork anyway (see `consensus.forks`). But clients that know this machine's address would write to it.
+A *fork* is a history that diverges from the ensemble's. Peers refuse it anyway (see `consensus.forks`). The start is
+refused too, because clients that know this machine's address would write to the fork.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from zkstore.server.runtime import hosts_file, network_interfaces
 from zkstore.storage import directory
 from zkstore.storage.log import Log
 
-logger = logging.getLogger("zkstore.server.member.lone_start")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.member.lone_start")  # Users' logging configurations rely on this name.
 
 _TIMEOUT_S: Final = 1.0
 
@@ -56,6 +57,7 @@ def check(config: Config, log: Log, tree: Tree) -> None:
     members = None
     with suppress(ConfigError):  # An observed Apache ensemble may have lines that zkstore cannot parse.
         members = members_in(tree)
+    # These are the first and the last row of the table above: no server.N line, or one at a new address.
     if members and is_of_member(log) and (ensemble is None or local_config.is_moving(ensemble.membership, members)):
         _refuse_if_running(config, members, log.ensemble_id)
     if ensemble is None:
@@ -90,6 +92,7 @@ def _is_here(member: ServerLine) -> bool:
 
 
 def _runs(member: ServerLine, ensemble_id: bytes) -> bool:
+    """Return whether this member seems to run. An open port that names no ensemble gets the benefit of the doubt."""
     return any(_ensemble_at(address) in (ensemble_id, b"") for address in member.addresses)
 
 

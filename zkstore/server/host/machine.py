@@ -70,7 +70,10 @@ class RealMachine:
         return MarkerWriter(self.data_dir / backup_markers.COMMITTED, write, pauses_max=10)
 
     def take_snapshot(self, checks_source: bool) -> float:
-        """Take a snapshot, and return the CPU time of this thread, most of which goes into the checks."""
+        """Take a snapshot, and return the CPU time of this thread, most of which goes into the checks.
+
+        The copy is checked for damage. With `checks_source`, the checkpoint that it is made from is checked too.
+        """
         began_s = time.thread_time()
         self.store.snapshots.checks_source = checks_source
         self.store.take_snapshot()
@@ -125,6 +128,7 @@ class WriterThread:
                 if has_reports:
                     # One call notifies the loop and waits. It must not block while there is work or the thread is to
                     # end, because the wake-up for that may already have been consumed.
+                    # A timeout of -1 waits for ever.
                     may_sleep = not (disk.has_work() or self._is_closing.is_set())
                     wake_and_wait(self._has_reports.sink, self._has_tasks.descriptor, -1 if may_sleep else 0)
             elif not self._is_closing.is_set():

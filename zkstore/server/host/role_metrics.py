@@ -30,7 +30,7 @@ class RoleMetrics:
         self.proposal_bytes = (-1, -1, -1)
         self._looking_since_ms: int | None = now_ms
         self._leading_since_ms: int | None = None
-        self.looking_count = 1
+        self.looking_count = 1  # A server begins by looking for a leader.
         self.snapshots_sent = 0
 
     def on_looking(self, now_ms: int) -> None:
@@ -54,6 +54,7 @@ class RoleMetrics:
     def proposed(self, size: int) -> None:
         """Record a proposed segment of `size` bytes."""
         _, least, most = self.proposal_bytes
+        # The fields are (last, min, max). Before the first proposal, the minimum is -1, which must not be kept.
         self.proposal_bytes = size, size if least < 0 else min(least, size), max(most, size)
 
     def snapshot_sent(self) -> None:

@@ -3,6 +3,8 @@
 The slow read takes no lock. It only asks `Checkpoints` to put off its routine work on that file. If the file changes
 anyway, it may look damaged. So a file that fails is read a second time, quickly and under the lock. Only damage that
 this second read finds is reported.
+
+A `Place` is one of the files that a scrub checks, such as the log, the checkpoint or a snapshot.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from zkstore.storage.durable_files import replace_file
 from zkstore.storage.paced_io import Pacer, Urgency
 from zkstore.storage.store import Store
 
-logger = logging.getLogger("zkstore.server.member.scrubber")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.member.scrubber")  # Users' logging configurations rely on this name.
 
 _PROGRESS_NAME: Final = "last-scrub"
 _POLL_INTERVAL_S: Final = 0.25
@@ -69,7 +71,7 @@ class Scrubber:
             try:
                 await trio.sleep_forever()
             finally:  # The thread must have ended before the store is closed.
-                self._stopping.until_s = -math.inf
+                self._stopping.until_s = -math.inf  # A deadline in the past makes the slow read give up.
                 self._stopping.set()
 
     @property
@@ -144,6 +146,7 @@ class Scrubber:
         finally:
             self._checkpoints.scrubbed = None
         used_s = await trio.to_thread.run_sync(self._check_under_lock, place)
+        # That read ran at full speed. Put the next scrub off until its CPU time is only `share` of the time since.
         self._rest_until_s = max(self._rest_until_s, trio.current_time()) + used_s / share
 
     def _check_under_lock(self, place: Place) -> float:

@@ -20,7 +20,7 @@ from zkstore.protocol.messages import (
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.interfaces import Links, Machine, OutgoingTree, Row
 
-logger = logging.getLogger("zkstore.server.cluster.ensemble_peers")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.cluster.ensemble_peers")  # Users' logging configurations rely on this name.
 
 _BATCH_BYTES: Final = 1 << 17  # small enough to encode in under a millisecond, so the event loop is not held up
 _ROW_BYTES: Final = 16  # overhead per row, so that tiny rows do not make a huge batch
@@ -42,10 +42,13 @@ class SnapshotSender:
     ) -> tuple[int, int] | None:
         """Send a snapshot at the link's pace. Return its zxid and CRC, or None if the link broke.
 
-        For the arguments, see `SendSnapshot`. Raises StorageError if there is no intact snapshot; the link stays open
-        then.
+        The snapshot must not be older than `after_zxid`. It is not older than `recent_zxid` either, if a new one can be
+        made. `with_size` means that the learner understands a size in the header.
+
+        Raises StorageError if there is no intact snapshot; the link stays open then.
         """
         try:
+            # If a routine snapshot was skipped to spare the disk, a snapshot from before that counts as too old.
             outgoing = await self._open(max(after_zxid, recent_zxid, self._checkpoints.skipped_zxid))
         except DamageError as damage:
             logger.error("%s. Taking a new snapshot for a learner", damage)

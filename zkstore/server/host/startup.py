@@ -26,7 +26,12 @@ if TYPE_CHECKING:
 
 
 class Configured(NamedTuple):
-    """What a member is started with: its settings and its server lines. For `epoch_to_skip`, see `restored_epochs`."""
+    """What a member is started with: its settings and its server lines.
+
+    Attributes:
+        is_apaches: the other servers are Apache ZooKeeper's.
+        epoch_to_skip: returns the last epoch that freshly restored data must skip, or 0; see `storage.restored_epochs`.
+    """
 
     settings: PeerSettings
     lines: Membership
@@ -150,7 +155,11 @@ def record_version(store: HostStore, member: Member, *, is_ending: bool = False)
 
 
 def _wanted_members(settings: PeerSettings, lines: Membership, tree: Tree, log: HostLog) -> Membership | None:
-    """Return the members in the server lines, or None if those lines are outdated. See `consensus.local_config`."""
+    """Return the members in the server lines, or None if those lines are outdated. See `consensus.local_config`.
+
+    Once the lines match the committed members, the log keeps their checksum as `overridden_members_crc`. From then on,
+    the committed members take precedence over the same lines.
+    """
     configured = lines
     members_crc = lines.members_crc
     committed = members_in(tree) if log.ensemble_id else None
@@ -167,6 +176,7 @@ def _wanted_members(settings: PeerSettings, lines: Membership, tree: Tree, log: 
 
 def has_run_alone(log: HostLog | StoredLog) -> bool:
     """Return whether the log's newest epoch is that of a standalone server, or of an observer of Apache's servers."""
+    # Only such a server records that every txn of its epoch is committed.
     return log.epochs.current > 0 and log.committed_epoch == log.epochs.current
 
 

@@ -1,4 +1,8 @@
-"""Merges the servers' load reports (`load_report`) into one for the ensemble, for `zkstore top` and the web UI."""
+"""Merges the servers' load reports (`load_report`) into one for the ensemble, for `zkstore top` and the web UI.
+
+A report has `trouble` instead of figures if its server did not answer. A path's `pattern` stands for all paths that
+differ from it only in ids. The client of the kind "others" sums up the sessions that have no row of their own.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ _OF_SERVER: Final = ("server_id", "mode", "duration_ms", "shows_paths", "slow_ms
 
 
 def merged(reports: Mapping[str, Row], minute_ms: int | None) -> Row:
-    """Merge the servers' reports, which are keyed by their names."""
+    """Merge the servers' reports, keyed by their names. `minute_ms` is their minute, or None for the last seconds."""
     answered = {name: report for name, report in reports.items() if "trouble" not in report}
 
     def rows(field: str) -> list[Row]:

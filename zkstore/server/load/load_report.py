@@ -3,6 +3,9 @@
 A path pattern stands for many znodes, some of them long deleted, so no single ACL can decide who may see it. Instead, a
 caller sees paths only if it may read every znode that this server has held since it started. The same rule applies
 separately to /zookeeper, so that the servers' own protected znodes do not hide all other paths.
+
+Clients are counted exactly, and paths by sampling (`replica.load`). A period's `senders` are the samples: which client
+has sent which operation to which path.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ Fields = dict[str, Any]
 
 REPORT: Final = "load"
 
+# Two made-up session ids mark rows of sums: of short-lived connections, and of sessions without a row of their own.
 _KINDS: Final = {SHORT_SESSIONS: "short", OTHER_SESSIONS: "others"}
 _DOMINANT_SHARE: Final = 0.8  # A znode with this share of its pattern's load is named instead of the pattern.
 _TIME_DIGITS_MAX: Final = 18
@@ -74,6 +78,7 @@ class _Report:
         self._recent = load.recent
         self._minutes = load.minutes
         self._latest_slow = list(load.slow.latest)
+        # This brings an older pattern up to date: siblings that have become too many since are merged into one pattern.
         self._refold = load.patterns.refold
         self._shows_paths = rights.could_read_every_znode
         self._shows_reserved = rights.could_read_reserved_znodes

@@ -160,9 +160,11 @@ def quotas_in_use(tree: Tree) -> dict[str, QuotaStats]:
     """Return limits and usage by top-level znode, summed over all quotas at and below it."""
     by_name: dict[str, QuotaStats] = {}
     for path in islice(tree.quotas, _QUOTAS_MAX):
+        # /app/jobs counts towards "app".
         name = path[1:].partition(b"/")[0].decode("utf-8", "replace")
         limit = quotas.limits(tree, path)
         used = quotas.usage(tree, path) or quotas.Quota()
+        # A hard limit is shown if one is set, and otherwise the soft limit.
         stats = QuotaStats(
             znodes=used.znodes,
             znodes_max=limit.znodes if limit.znodes_hard < 0 else limit.znodes_hard,

@@ -17,6 +17,7 @@ from zkstore.version import ZOOKEEPER_VERSION
 
 _ALL: Final = tuple(metric for section in SECTIONS.values() for metric in section)
 _CHANGING: Final = tuple(metric for metric in (*_ALL, *SETTINGS) if not metric.is_always_zero)
+# A metric's `place` is its fixed position at the start of mntr, counted from 1. Most metrics have none.
 _PLACED: Final = sorted((metric for metric in (*_ALL, *MNTR_LINES) if metric.place), key=lambda metric: metric.place)
 
 ALWAYS_ZERO: Final = tuple(metric for metric in _ALL if metric.is_always_zero)
@@ -59,7 +60,7 @@ def for_mntr(view: ServerView) -> dict[str, str | int | float]:
         if mode == "observer":
             stats["observer_master_id"] = server.ensemble.leader_id
 
-    for name, number in _placed_lines(server, 1):
+    for name, number in _placed_lines(server, first_place=1):
         stats.setdefault(name, number)
     for metric, values in measured(server, (metric for metric in _ALL if not metric.names_znodes)):
         for name, number in _lines(metric, values, server.now_ms):

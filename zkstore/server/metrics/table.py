@@ -1,7 +1,11 @@
 """The table of all server metrics: name, type, help text, and the function that reads the value.
 
 `/metrics`, mntr, the `monitor` command, the web UI and the manual all read this table. To add a metric, add a row to a
-section; it needs no `place`. Names, types and labels are ZooKeeper's, except in the section of zkstore's own metrics.
+section; it needs no `place`, which is a fixed position in mntr. Names, types and labels are ZooKeeper's, except in the
+section of zkstore's own metrics.
+
+A function returns None if its metric does not apply now. So `server.led and ...` gives a value only on an ensemble's
+leader, because `led` is None elsewhere.
 """
 
 from __future__ import annotations
@@ -127,6 +131,7 @@ def _empty_for_each_learner(server: Scrape) -> Mapping[str, Value]:
 
 
 def _learned(server: Scrape) -> Value:
+    """Return how many txns this server has received from leaders: all that it has logged, without its own proposals."""
     return server.requests.logged - server.requests.proposals
 
 
@@ -173,6 +178,7 @@ def _connections_used(server: Scrape) -> Value:
 
 
 def _can_go_back(server: Scrape) -> Value:
+    """Return 1 if release 0.1.0 could read the data: it knows the version, and no sequence counter has overflowed."""
     return int(server.member.members.ensemble_version <= SUPPORTED_BY_0_1.most and not server.tree.overflowed)
 
 
@@ -508,6 +514,7 @@ _ENSEMBLE: Final = (
     Metric("learner_commit_received_count", COUNTER, "same as learner_proposal_received_count", _learned),
     Metric("revalidate_count", COUNTER, "sessions that this leader has validated when clients reconnected to learners",
            lambda server: server.requests.sessions_revalidated),
+    # A crash dump is named after its invariant. I15 says that trees at the same zxid have the same checksum.
     Metric("digest_mismatches_count", COUNTER,
            "times that this server's tree differed from the leader's; the server then stops, but an observer of "
            "Apache's servers fetches the tree again",

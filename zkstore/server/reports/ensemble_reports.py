@@ -103,7 +103,7 @@ async def answer(view: ServerView, body: bytes) -> bytes:
 
         raise QueryError(NO_HTTP)
     report = await view.reporters[name](view, rights_of(view, address.id, logged_in), parameters)
-    return await report_thread.run(lambda: zlib.compress(json.dumps(report).encode(), 1))
+    return await report_thread.run(lambda: zlib.compress(json.dumps(report).encode(), level=1))
 
 
 def rights_of(view: ServerView, address: str, logged_in: Sequence[Identity]) -> HttpRights:

@@ -24,7 +24,10 @@ from zkstore.version import ZOOKEEPER_VERSION
 
 _FIGURES: Final = "figures"
 _RULES: Final = "rules"
-"""Requests the fingerprints of the access rules. A server before 0.7.0 would pass them on, so it must not get them."""
+"""Requests the fingerprints of the access rules.
+
+They are sent only on request, because a server before 0.7.0 would pass them on to its caller.
+"""
 _DIGESTS_MAX: Final = 32
 _POLL_S: Final = 0.05
 
@@ -32,7 +35,10 @@ _POLL_S: Final = 0.05
 async def gather(
     view: ServerView, rights: HttpRights, *, with_figures: bool = False, probes: bool = False
 ) -> list[Fields]:
-    """Return each member's report. `is_own` marks this server's report. For `probes`, see `facts.PROBE`."""
+    """Return each member's report. `is_own` marks this server's report.
+
+    With `probes`, the leader first proposes an empty txn, because an idle ensemble would not notice a disk that hangs.
+    """
     state = view.member.peer.state
     late = await _probe(view, rights, state.leader_id) if probes and state.leader_id is not None else set()
     parameters = {_RULES: "", _FIGURES: ""} if with_figures else {_RULES: ""}
@@ -119,6 +125,7 @@ async def _probe(view: ServerView, rights: HttpRights, leader_id: int) -> set[in
             if before_zxid is None:
                 before_zxid = max(zxids.values())
             late -= {server_id for server_id, zxid in zxids.items() if zxid > before_zxid}
+            # Stop once every voter that is in sync has stored a new txn.
             if late.isdisjoint(zxids.keys() & view.member.members.voters):
                 break
             await trio.sleep(_POLL_S)
@@ -128,6 +135,7 @@ async def _probe(view: ServerView, rights: HttpRights, leader_id: int) -> set[in
 async def _ask_old_server(view: ServerView, rights: HttpRights, entry: Fields) -> None:
     """Fill in the entry of a member whose release has no health report. From 0.4.0 on, its load report has its mode."""
     server_id = entry["server_id"]
+    # Ask for a minute in 1970, which has no clients and paths to list.
     load = await ensemble_reports.ask(view, server_id, load_report.REPORT, rights, {"minute": "0"})
     mode = load.get("mode", "").replace("not serving", "looking")
     del entry["trouble"]

@@ -1,7 +1,7 @@
-"""Answers `facts.WORD` at the client port, for `zkstore status` where it has no HTTP port to ask.
+"""Answers the four-letter word `hlth` at the client port, for `zkstore status` where it has no HTTP port to ask.
 
 Like `srvr`, it needs no entry in the whitelist, and tells anybody the servers' states. Hosts, files and figures are
-only for the owner, or for everybody if the whitelist has all words.
+only for the owner, who sends the token from the data directory, or for everybody if the whitelist has all words.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from zkstore.replica.waiting import ConnectionState
 from zkstore.server.health.facts import PROBE, REPORT, WORD
 from zkstore.server.view import ServerView
 
-logger = logging.getLogger("zkstore.server.health_word")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.health_word")  # Users' logging configurations rely on this name.
 
 _LINE_BYTES_MAX: Final = 256
 _PAUSE_S: Final = 0.05
@@ -28,6 +28,8 @@ _WAITING_MAX: Final = 256
 
 
 class _Question(NamedTuple):
+    """Whether the caller is the server's owner, and whether the leader should first test the disks by an empty txn."""
+
     is_owners: bool
     probes: bool
 

@@ -50,7 +50,8 @@ def connections_bound() -> int:
     """Return how many client connections still leave enough descriptors for everything else."""
     limit = _limit()
     http = _http_bounds(limit)
-    return max(limit - _RESERVED - http.admin_connections - http.metrics_connections - 2 * http.sessions, limit // 2)
+    for_http = http.admin_connections + http.metrics_connections + 2 * http.sessions
+    return max(limit - _RESERVED - for_http, limit // 2)  # Even under a tiny limit, clients get half of it.
 
 
 def _http_bounds(limit: int) -> HttpBounds:

@@ -66,7 +66,7 @@ def _write(path: Path, answers: Mapping[str, Sequence[str]]) -> None:
 def _source_for(ip: str) -> str:
     """Return the address from which this machine would reach `ip`, or "". This sends no packet."""
     try:
-        family, where = socket_address(ip, 1)
+        family, where = socket_address(ip, 1)  # Any port will do: connecting a UDP socket only picks the route.
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.connect(where)
             return str(probe.getsockname()[0])

@@ -76,6 +76,7 @@ class _PinnedLoader(SourceFileLoader):
         with suppress(OSError):
             self._files[cache] = _read(cache)
 
+        # The source is needed only if the bytecode is missing or stale. Its header has the low 32 bits of the time.
         current = _PYC_HEADER.pack(MAGIC_NUMBER, int(self._stats["mtime"]) & 0xFFFFFFFF, self._stats["size"])
         if not self._files.get(cache, b"").startswith(current):
             self._files[path] = _read(path)

@@ -24,6 +24,7 @@ _STANDARD_FIELDS: Final = frozenset(logging.makeLogRecord({}).__dict__) | {"mess
 
 _COLOURS: Final = {"DEBUG": "\033[2m", "WARNING": "\033[33m", "ERROR": "\033[31m", "CRITICAL": "\033[1;31m"}
 _PLAIN: Final = "\033[0m"
+# The priorities of syslog.
 _INFO: Final = 6
 _PRIORITIES: Final = {"DEBUG": 7, "INFO": _INFO, "WARNING": 4, "ERROR": 3, "CRITICAL": 2}
 
@@ -78,7 +79,7 @@ class TerminalFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Return one line, followed by the traceback if there is an exception."""
-        time = datetime.fromtimestamp(record.created).strftime("%H:%M:%S.%f")[:-3]
+        time = datetime.fromtimestamp(record.created).strftime("%H:%M:%S.%f")[:-3]  # in milliseconds
         level = f"{record.levelname:<7}"
         colour = _COLOURS.get(record.levelname) if self._with_colour else None
         if colour is not None:
@@ -107,6 +108,7 @@ class JsonFormatter(logging.Formatter):
         after = _extra(record)
         if record.exc_info:
             after["exception"] = self.formatException(record.exc_info)
+        # An extra field replaces a standard field of the same name, so that no key appears twice.
         before |= {name: after.pop(name) for name in before if name in after}
 
         # Encode the fields around the message only once, because a record may have many messages.

@@ -30,6 +30,7 @@ from zkstore.replica import connection_memory
 from zkstore.replica.settings import MemoryLimits
 
 _PROCESS: Final = OWN_PROCESS
+# Lines of /proc/PID/status, such as "RssAnon:   1234 kB".
 _RSS_FIELDS: Final = re.compile(r"Rss(?:Anon|Shmem):\s+(\d+) kB$", re.MULTILINE)
 _CGROUP_V2_FILES: Final[tuple[str, ...]] = ("memory.max", "memory.high")
 """Above memory.max the kernel kills processes. Above memory.high it throttles them until they free memory, which an
@@ -38,9 +39,11 @@ in-memory tree cannot do.
 _CGROUP_V1_FILES: Final[tuple[str, ...]] = ("memory.limit_in_bytes",)
 _STAT_FILE: Final = "memory.stat"
 """In cgroup v1, this file also has the limit of ancestor groups that a container cannot see."""
+# A bare number, as in memory.max, or the line "hierarchical_memory_limit 1234" of memory.stat.
 _LIMIT: Final = re.compile(r"^(?:hierarchical_memory_limit )?(\d+)$", re.MULTILINE)
 _KERNEL_FILE_BYTES_MAX: Final = 1 << 16
 _UNLIMITED_BYTES: Final = 1 << 60
+# The lines of memory.stat that count as used: "anon 1234" in cgroup v2, or "total_rss 1234" in v1.
 _CHARGED: Final = re.compile(r"^(?:anon|shmem|sock) (\d+)$", re.MULTILINE)
 _CHARGED_V1: Final = re.compile(r"^total_(?:rss|shmem) (\d+)$", re.MULTILINE)
 _SHARE_OF_CGROUP: Final = 0.9
@@ -51,6 +54,7 @@ _COPIES: Final = 6
 """A write in flight has this many copies in memory: request, txn, segment, log rows, log pages and record."""
 _WORK_BYTES: Final = 24 << 20
 """Reserved for a checkpoint's smallest batch, its lists of changed paths, and a snapshot's buffers."""
+# A part is 1/`_IN_FLIGHT_DIVISOR` of the limit.
 _WORK_PARTS_MAX: Final = 8
 _SLACK_PARTS: Final = 2
 _GUARD_DIVISOR: Final = 11  # Work that can be aborted leaves 1/11 of the limit to work that cannot.
@@ -67,6 +71,7 @@ _EAGER_MALLOC_OPTIONS: Final = (
     (-4, 30_000),  # M_MMAP_MAX: the most such mappings; Linux allows a process 65,530 in total
 )
 _CHILD_BYTES_MIN: Final = 16 << 20
+# The child's program: it offers itself to the OOM killer, takes its memory limit from its first argument, and runs.
 _CHILD: Final = f"""
 import contextlib, resource, runpy, sys
 with contextlib.suppress(OSError), open("{OWN_PROCESS}/oom_score_adj", "w") as file:
@@ -126,7 +131,7 @@ class MemoryBudget:
     """Divides the memory between the tree and the work that cannot be rejected."""
 
     def __init__(self) -> None:
-        self._weight_max = 0
+        self._tree_bytes_max = 0
         self._is_tight = False
 
     def compute(self, tree: Tree, used_bytes: int, limit_bytes: int, system_bytes: int) -> Allowance:
@@ -148,9 +153,9 @@ class MemoryBudget:
         credit_max = slack + work // 2  # A checkpoint's lists use that memory, too.
         # Python keeps the memory of small deleted znodes for reuse, so the kernel still counts it as used. New znodes
         # of another size cannot reuse it, so only a little is credited.
-        weight = estimate_bytes(tree.data_bytes, len(tree.records))
-        self._weight_max = max(self._weight_max, weight)
-        headroom = threshold - used_bytes + min(self._weight_max - weight, credit_max)
+        tree_bytes = estimate_bytes(tree.data_bytes, len(tree.records))
+        self._tree_bytes_max = max(self._tree_bytes_max, tree_bytes)
+        headroom = threshold - used_bytes + min(self._tree_bytes_max - tree_bytes, credit_max)
 
         # Hysteresis keeps the result from flapping.
         headroom_min = min(part // 2, _WORK_BYTES) if self._is_tight else 0
@@ -175,6 +180,7 @@ def growth_bytes(tree: Tree) -> int:
     Python rebuilds a full dict with three slots per entry, while the old table still exists. If one parent has most of
     the znodes, its table of children is resized right afterwards. A large table grows in small steps.
     """
+    # The shift rounds the number of slots up to a power of two.
     rebuilt = _SLOT_BYTES << (3 * min(len(tree.records), limits.DICT_PATHS_MAX)).bit_length()
     return rebuilt + max(0, rebuilt - sys.getsizeof(tree.records))
 
@@ -272,7 +278,7 @@ def current_limit() -> MemoryLimit:
     total = own = min([machine, *_settings])
     if cgroup_limit:
         growth = min(growth, cgroup_limit)
-        total = min(total, int(cgroup_limit / _SHARE_OF_CGROUP))
+        total = min(total, int(cgroup_limit / _SHARE_OF_CGROUP))  # `cgroup_limit` is only that share of the real one.
         own = min([total, *left_by_others_bytes()])
     return MemoryLimit(total, own, growth, is_unset=total == machine)
 
@@ -332,7 +338,7 @@ def resident_bytes() -> int:
         own = _RSS_FIELDS.findall(_read(f"{_PROCESS}/status"))
         if own:
             return sum(map(int, own)) * 1024
-        # This includes mapped files, so it overestimates.
+        # The second field is the number of resident pages. It includes mapped files, so it overestimates.
         return int((_PROCESS / "statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:
         return peak_resident_bytes()
@@ -366,6 +372,7 @@ def _limit(file: Path) -> int:
 def _limit_files(process: Path) -> tuple[Path, ...]:
     """Return the cgroup files that may limit a process's memory, starting with its own group's."""
     try:
+        # A group is "ID:CONTROLLERS:PATH". A mount is "ID PARENT DEVICE ROOT PLACE ... - TYPE SOURCE OPTIONS".
         groups = [line.split(":", 2) for line in _lines(process / "cgroup")]
         mounts = [line.partition(" - ") for line in _lines(process / "mountinfo")]
     except OSError:

@@ -45,7 +45,7 @@ class BackgroundStream(io.TextIOBase):
         self._progress = threading.Condition()  # Its lock is reentrant, as signal handlers write too.
         self._queued_bytes = 0
         self._lost_lines = 0
-        self._patience_s = 1.0
+        self._wait_budget_s = 1.0
         self._waited_at_s = time.monotonic()
         threading.Thread(target=self._run, name="output", daemon=True).start()
 
@@ -82,10 +82,10 @@ class BackgroundStream(io.TextIOBase):
     def _wait_briefly(self) -> None:
         """Wait for the thread, within a budget that refills slowly. So a slow reader cannot slow down the server."""
         now_s = time.monotonic()
-        self._patience_s = min(1.0, self._patience_s + (now_s - self._waited_at_s) * _WAITING_SHARE)
+        self._wait_budget_s = min(1.0, self._wait_budget_s + (now_s - self._waited_at_s) * _WAITING_SHARE)
         self._waited_at_s = now_s
-        self.drain(min(_WRITE_WAIT_S, max(0.0, self._patience_s)))
-        self._patience_s -= time.monotonic() - now_s
+        self.drain(min(_WRITE_WAIT_S, max(0.0, self._wait_budget_s)))
+        self._wait_budget_s -= time.monotonic() - now_s
 
     def _run(self) -> None:
         while True:
@@ -131,5 +131,5 @@ def drain() -> None:
     """Give the last lines a short time to get out, before the process exits."""
     deadline_s = time.monotonic() + _EXIT_WAIT_S
     for stream in (sys.stdout, sys.stderr):
-        if hasattr(stream, "drain"):  # Its class may stem from an earlier import of zkstore.
+        if hasattr(stream, "drain"):  # `isinstance` would miss a class from an earlier import of zkstore.
             stream.drain(max(0.0, deadline_s - time.monotonic()))

@@ -19,6 +19,7 @@ _LIMITER: Final = trio.lowlevel.RunVar[trio.CapacityLimiter]("report thread")
 
 async def run(work: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
     """Call `work` in a thread, after all earlier calls have ended. It must not wait for the disk or the network."""
+    # The first call in a run of trio creates the limiter, and later calls share it.
     limiter = _LIMITER.get(trio.CapacityLimiter(1))
     _LIMITER.set(limiter)
     return await trio.to_thread.run_sync(work, *arguments, limiter=limiter)

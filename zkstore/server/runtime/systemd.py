@@ -75,7 +75,7 @@ class ServiceManager:
     def close(self) -> None:
         """Stop the thread. Queued messages are still sent, unless the manager does not read them."""
         if self._thread is not None:
-            self._messages.put(())
+            self._messages.put(())  # An empty message ends the thread.
             self._thread.join(_CLOSE_TIMEOUT_S)
 
     def _enqueue(self, *lines: str) -> None:
@@ -100,6 +100,7 @@ class ServiceManager:
 
             if lines[0] in (_READY, _STOPPING):
                 is_busy = lines[0] == _STOPPING
+            # A newline within a value would begin another KEY=value line.
             text = "\n".join(" ".join(line.split("\n")) for line in lines)
             try:
                 with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:

@@ -23,10 +23,11 @@ from zkstore.server.takeover.participant_state import Place
 VOTE: Final = Struct(">iiqqqqi")
 """The start of a vote: its length, the sender's state, the leader, a zxid, the round, the epoch and a version."""
 
+# The sender is LOOKING (0), and names no leader (-1). The length does not count its own 4 bytes.
 _EMPTY_VOTE: Final = VOTE.pack(VOTE.size - 4, 0, -1, 0, 0, 0, 1)
-_STATES: Final = range(4)
+_STATES: Final = range(4)  # LOOKING, FOLLOWING, LEADING and OBSERVING
 _VOTE_VERSIONS: Final = (1, 2)
-_PACKET_START: Final = Struct(">iq")
+_PACKET_START: Final = Struct(">iq")  # a quorum packet's type and zxid
 _FIRST_GUEST_ID: Final = 1 << 62
 """No voter has such an id. So Apache counts no vote of this server's, and replies with its own."""
 

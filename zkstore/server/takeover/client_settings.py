@@ -27,6 +27,7 @@ def _is_no_lower(old: int, new: int) -> bool:
 
 
 def _is_kept(old: object, new: object) -> bool:
+    """Return whether the new server has the old value. If the old server had it off or unset, any value will do."""
     return not old or old == new
 
 

@@ -47,7 +47,7 @@ class ParticipantReport(NamedTuple):
     Attributes:
         name: the name of the takeover that it takes part in, or "".
         epoch: the epoch of the Apache leader that it is in sync with, or 0.
-        barrier_zxid: see `participant_state.ParticipantState`.
+        barrier_zxid: the last zxid on its disk when it passed, which covers every acknowledged write.
         digest_zxid, digest: the tree's digest at the newest txn that it knows to be committed. It excludes
             /zookeeper/config, which differs between Apache's servers.
         reason: why it rejected a request, or has not advanced.
@@ -128,8 +128,8 @@ class Coordinator:
         self._reports: dict[int, ParticipantReport | None] = dict.fromkeys(servers)
         self._stopped: set[int] = set()
         self._killed: set[int] = set()
-        self._running: set[int] = set()
-        self._following: set[int] = set()
+        self._running: set[int] = set()  # the held voters that have resumed
+        self._following: set[int] = set()  # the new servers that know of the abort
         self._has_sent_arm = False
         self.actions: list[Action] = []
         self._broadcast(TakeoverVerb.PREPARE)
@@ -170,7 +170,7 @@ class Coordinator:
             self.actions += map(StopVoter, self._held)
         elif self.step is Step.PASSING:
             trees = {(each.digest_zxid, each.digest) for each in reports}
-            if len(trees) > len({zxid for zxid, _ in trees}):
+            if len(trees) > len({zxid for zxid, _ in trees}):  # One zxid has two different digests.
                 self.fail("the new servers' trees are not the same")
                 return
             self.step = Step.ARMING

@@ -2,7 +2,7 @@
 
 Until then, each server has split the old ensemble's txns into segments in its own way, so their CRCs differ. A server
 that joined later also has less history. The first segment makes them converge: its CRC is derived from the tree's
-digest, and stored as in `rechaining`. So no server has to sync when the new ensemble starts.
+digest, instead of from the segments before it. So no server has to sync when the new ensemble starts.
 
 The content of /zookeeper/config differs between Apache's servers, so the segment empties it. The first leader then
 writes the new members there.
@@ -34,6 +34,7 @@ class TakeoverRecord(NamedTuple):
     """The record of a takeover in a server's log. Its field order, also in nested records, is part of the format.
 
     Attributes:
+        founding: where the old ensemble's history ends, and the new ensemble's id and first zxid.
         has_succeeded: the takeover is complete, and the server belongs to the ensemble in its own server lines.
     """
 
@@ -71,6 +72,7 @@ def _decode_record(fields: Sequence[Any] | None) -> TakeoverRecord | None:
 def begin(tree: Tree, prev_crc: int, founding: Founding) -> Segment:
     """Apply the first txn to the tree, and return its segment. The old history's last segment has `prev_crc`."""
     assert tree.zxid == founding.after_zxid, "an ensemble begins where the old one's history ends"
+    # Without a /zookeeper/config to empty, the txn changes nothing. Either txn has 0 as its session and its cxid.
     txn: Txn = ErrorTxn(ERROR, 0, 0, founding.time_ms, 0)
     if CONFIG in tree.records:
         txn = SetDataTxn(SET_DATA, 0, 0, founding.time_ms, CONFIG, b"", -1)

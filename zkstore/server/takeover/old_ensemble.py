@@ -1,6 +1,7 @@
 """Keeps a server that has taken over from serving beside Apache's ensemble.
 
-An export skips `EXPORT_SKIPPED_EPOCHS`, so an Apache server's epoch shows whether it continues this ensemble's tree.
+To return to ZooKeeper, an operator starts Apache's servers on the output of `zkstore export`. Such an export skips
+`EXPORT_SKIPPED_EPOCHS`, so an Apache server's epoch shows whether it continues this ensemble's tree.
 Once a majority of the old voters does, this server stops, and its directory never serves again. Any other Apache server
 is only reported, and never stops a running ensemble.
 """
@@ -28,7 +29,7 @@ from zkstore.server.takeover.first_segment import TakeoverRecord
 from zkstore.server.takeover.participant_state import Place, are_quorum
 from zkstore.storage.durable_files import replace_file
 
-logger = logging.getLogger("zkstore.server.takeover.participant")  # Released configurations name it.
+logger = logging.getLogger("zkstore.server.takeover.participant")  # Users' logging configurations rely on this name.
 
 RETURNED_FILE: Final = "returned-to-zookeeper"
 """A file with the name of the takeover that was undone. It does not affect a later takeover in the same directory."""
@@ -149,6 +150,7 @@ class OldEnsemble:
     async def look(self) -> None:
         """Update `running`. Raises ConfigError if the old servers have replaced this ensemble."""
         self.looks_begun += 1
+        # These are all old servers: `held` are the former followers, and `left` the leader and the observers.
         answers = await ask_all(self._reader.ask_voter, (*self._order.held, *self._order.left))
         self.running = {place: age_of(answer.epoch, self._first_epoch) for place, answer in answers.items()}
         self.looks_finished += 1

@@ -6,6 +6,10 @@
     in doubt      it queries the other new servers, and sends the old ensemble a write that has no effect
     the disk      records the takeover before this server becomes ARMED, and before it acts on SUCCEEDED
 
+The *held* voters are Apache's followers, which the command stops and later kills. The *barrier* is a query to the
+leader, whose reply follows every acknowledged write. During a takeover, the adapter to Apache's leader (`interpreter`)
+`is_exact`: it gives each txn its own segment, so that the log can be cut after any txn.
+
 `run` returns when the server must switch to its own ensemble. `start_new_ensemble` then prepares the tree and the log.
 """
 
@@ -209,6 +213,7 @@ class TakeoverParticipant:
         state = self.state
         tree = self._replica.tree
         config = tree.records.get(CONFIG)
+        # The digest is a sum of checksums. Take out that of /zookeeper/config, which differs between Apache's servers.
         digest = tree.digest - (0 if config is None else crc32(config, crc32(CONFIG)))
         old = self._old_ensemble
         running = {} if old is None else old.running

@@ -228,7 +228,10 @@ class ParticipantState:
         return self.stage is TakeoverStage.ARMED and now_ms >= self._hold_ends_ms
 
     def keeps_zxid(self, epoch: int) -> int:
-        """Return the zxid below which a leader of `epoch` may not roll this server back, by truncation or snapshot."""
+        """Return the zxid below which a leader of `epoch` may not roll this server back, by truncation or snapshot.
+
+        The result is 0 if there is no such limit.
+        """
         if self.stage is TakeoverStage.PASSED and self.request is not None and epoch <= self.request.epoch:
             return self.barrier_zxid
         if self.stage is not TakeoverStage.ARMED or self.founding is None or epoch >= epoch_of(self.founding.zxid):
@@ -283,7 +286,7 @@ class ParticipantState:
         if self.stage in (TakeoverStage.FOLLOWING, TakeoverStage.SUCCEEDED):
             return
         if self.founding is not None:
-            expected_epoch = epoch_of(self.founding.zxid) - 1
+            expected_epoch = epoch_of(self.founding.zxid) - 1  # The new ensemble begins one epoch after Apache's.
         elif self.request is not None:
             expected_epoch = self.request.epoch
         else:

@@ -69,6 +69,7 @@ class Rehearsal:
         return [
             f"no handshake with server {other.server_id} ({links.problem_with(other.server_id) or _NO_ANSWER})"
             for other in self._ensemble.others
+            # `dialled_runs` has the servers that have answered this server's handshake.
             if other.server_id not in links.admission.dialled_runs
         ]
 
