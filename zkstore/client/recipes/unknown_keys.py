@@ -3,7 +3,8 @@
 1. An unknown key stays with its Python object, wherever you move that object and however you edit it.
 2. A new or copied object inherits the keys of a removed object of its class: the one with the same unique name, or
    else the one that it replaces under the same field or dict key, or in a list with the same first field.
-3. A warning names each key that passes to another name, and each that is dropped, unless its object was only removed.
+3. A warning names each key that is inherited under another name, and each that is dropped, unless its object was only
+   removed.
 
 All values here are JSON. `stored` is the parsed znode, `old` is the dump of what the type has read from it, and `new`
 is the dump of the update's result. Only `old` and `new` consist of `Dump`s, which know their Python objects.
