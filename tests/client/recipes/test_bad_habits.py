@@ -320,3 +320,18 @@ def test_an_anyio_that_hides_its_shields_is_named_and_costs_no_clean_up(
     monkeypatch.setattr(asyncio_tasks, "sys", SimpleNamespace(modules={}))
     assert time_to_stop(lambda: cleans_up(lambda: shielded(9, []))) == 10
     assert "cannot see the shields of this release of anyio" in caplog.text
+
+
+@pytest.mark.parametrize("wrap", WRAPS)
+def test_a_task_that_works_on_in_shields_gets_one_warning(wrap: Callable, caplog: pytest.LogCaptureFixture) -> None:
+    async def steps(*, follows_advice: bool) -> None:
+        for _ in range(5):
+            await shielded(2, [])
+            if follows_advice:
+                await asyncio.sleep(0)
+
+    assert time_to_stop(lambda: wrap(steps(follows_advice=True))) == 2
+    assert time_to_stop(lambda: wrap(cleans_up(lambda: shielded(9, [])))) == 10
+    assert not caplog.records
+    assert time_to_stop(lambda: wrap(steps(follows_advice=False))) == 10
+    assert caplog.text.count("a shield has kept one of its tasks") == 1

@@ -170,6 +170,13 @@ class AsyncioBody:
         self._start_grace(asyncio.get_running_loop())
         if task is not None and not self._is_unwinding and not self._is_overdue:
             return  # The first cancellation is waiting for the end of a shield.
+        if self._postponed and not self._is_overdue:
+            _log.warning(
+                "%s had to stop, but a shield has kept one of its tasks from being cancelled for %g s. Between"
+                " shielded steps, put `await asyncio.sleep(0)` outside the shield",
+                self._name,
+                self._grace_s,
+            )
         self._is_overdue = True
         # A shield also covers the tasks that are awaited within it.
         covered = with_descendants(child for each in filter(self._is_shielded, running) for child in children_of(each))
