@@ -116,6 +116,20 @@ def test_the_readme_is_short_and_leads_to_the_index() -> None:
     assert "](zkstore/manual/README.md)" in text
 
 
+def test_only_the_pages_about_versions_name_old_releases() -> None:
+    _, *old_releases = re.findall(r"(?m)^## (\d+\.\d+\.\d+)", manual.source("changes"))
+    assert old_releases
+    pages = {topic: manual.source(topic) for topic in manual.TOPICS if topic not in _PAGES_ABOUT_VERSIONS}
+    pages["README"] = README.read_text()
+    named = [
+        (topic, number)
+        for topic, text in pages.items()
+        for number in re.findall(r"\d+(?:\.\d+)+", text)
+        if number in old_releases
+    ]
+    assert named == [], "describe today's product there, and put what is about older releases into upgrade.md"
+
+
 def prose(path: Path) -> str:
     return re.sub(r"(?ms)^ *```.*?^ *```$", "", path.read_text())
 
