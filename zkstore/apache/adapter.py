@@ -71,7 +71,7 @@ class LeaderAdapter:
         to_leader, to_learner: The pending output for each side, which the caller takes.
         epoch: The leader's epoch, once it is known.
         arriving: A snapshot that the owner must convert, pass to the learner, and then reset to None.
-        is_exact: Whether each txn gets its own segment.
+        is_exact: Whether each txn gets its own segment, so that the digest can be compared after each.
         members: The leader's ensemble as in /zookeeper/config, or b"" if it is not sent (ZooKeeper 3.4).
         barrier_zxid: The end of the log when the reply to `send_barrier` arrived, or None before that.
         probe_replies: The number of replies to `send_probe`, which the caller takes.
@@ -120,7 +120,7 @@ class LeaderAdapter:
         self._joined_zxid = 0
         self._has_joined = False
         self._has_sent_new_leader = False
-        self._is_adopted = False
+        self._is_adopted = False  # whether the learner has acknowledged NewLeader
         self._is_up_to_date = False
         self._serves = False
 
@@ -140,7 +140,8 @@ class LeaderAdapter:
         self._requests = ForwardedRequests(replica)
         self._owned = SessionEphemerals(replica)
         self._uncommitted = CommitTracker()
-        self._pings: deque[int | None] = deque()  # None stands for a ping that did not come from the leader.
+        # The zxids of the pings that the learner has yet to answer. None is a ping that did not come from the leader.
+        self._pings: deque[int | None] = deque()
         self._send(packets.FOLLOWER_INFO if follows else packets.OBSERVER_INFO, 0, packets.learner_info(server_id))
 
     def _send(self, kind: int, zxid: int, data: bytes | None = None) -> None:
@@ -172,7 +173,7 @@ class LeaderAdapter:
         return 0 if self._snapshot is None else len(self._snapshot.tree.nodes)
 
     def send_probe(self) -> None:
-        """Send a no-op request for `lag`. Its reply has no bearing on a barrier."""
+        """Send a probe: a no-op request by which `apache.lag` measures how far behind this server is."""
         self._send(packets.REVALIDATE, -1, packets.revalidation(PROBE_SESSION, 0))
 
     # --- from the leader --------------------------------------------------------------------------
@@ -272,6 +273,7 @@ class LeaderAdapter:
 
     def _on_new_leader(self, members: bytes) -> None:
         self.members = members
+        # This finds a line such as "server.3=host:2888:3888:participant;2181" with this server's id.
         if re.search(rb"(?m)^server\.%d=[^;\n]*:participant" % self._server_id, members):
             raise ServerIdTakenError(f"server {self._server_id} is a voter of the ensemble, and has our id")
 
@@ -535,6 +537,7 @@ class CommitTracker:
     def commit(self, zxid: int) -> None:
         """Record that the leader has committed all txns up to `zxid`."""
         self.committed_zxid = max(self.committed_zxid, zxid)
+        # A txn that is committed during the synchronisation needs no ACK of its own.
         if not self.may_confirm:
             while self._unconfirmed and self._unconfirmed[0] <= zxid:
                 self._unconfirmed.popleft()

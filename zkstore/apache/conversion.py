@@ -29,11 +29,13 @@ Elections after the export show clients higher zxids, and an Apache server refus
 than its own. The gap also shows whether an Apache server runs on an export, or on its own data from before a takeover.
 """
 
-_NO_MEMBERS: Final = Struct(">q40xi16x")  # key of the ACL, aversion
+# What follows a znode's data in a snapshot: the key of its ACL, and a Stat that is all zeros except for aversion.
+_CONFIG_KEY_AND_STAT: Final = Struct(">q40xi16x")
 _PROGRESS_ZNODES: Final = 100_000
 _SLICE: Final = 1_000
 
-_PASSWORD_SEED: Final = 0xB3415C00
+_PASSWORD_SEED: Final = 0xB3415C00  # Apache's `superSecret`
+# java.util.Random keeps 48 bits of state. Each step multiplies by this factor, adds 0xB, and yields the top 32 bits.
 _RANDOM_FACTOR: Final = 0x5DEECE66D
 _RANDOM_MASK: Final = (1 << 48) - 1
 
@@ -62,13 +64,14 @@ def clean_up(tree: ApacheTree, zxid: int) -> CleanUpResult:
 
     for path in (b"/zookeeper", QUOTA_ROOT):
         if path not in tree.nodes:
+            # Empty data, the open ACL, and a Stat of zeros.
             tree.load(path, bytes(4) + OPEN_ACL_KEY.to_bytes(8, "big", signed=True) + bytes(STAT_BYTES - 8))
 
-    old_members = tree.nodes.get(CONFIG, b"")[4:-STAT_BYTES]
+    old_members = tree.nodes.get(CONFIG, b"")[4:-STAT_BYTES]  # the data, between its length and the Stat
     if old_members or CONFIG not in tree.nodes:
         if CONFIG in tree.nodes:
             tree.remove(CONFIG)
-        tree.load(CONFIG, bytes(4) + _NO_MEMBERS.pack(tree.acl_key(READ_ONLY_ACL), -1))
+        tree.load(CONFIG, bytes(4) + _CONFIG_KEY_AND_STAT.pack(tree.acl_key(READ_ONLY_ACL), -1))
 
     count_quotas(tree)
     return CleanUpResult(orphans, old_members)
@@ -145,6 +148,7 @@ def convert(tree: ApacheTree) -> Converted:
     counts[ROOT] -= 1  # the root is not its own child
 
     # A raw znode does not hold its number of children, so the record of every parent must be rebuilt.
+    # `set_apart` adds a path to `tree.odd`, the znodes to rebuild. All others are valid records already.
     tree.set_apart(b"")
     for path in counts.keys() - tree.odd - {ROOT}:
         tree.set_apart(path)
@@ -197,7 +201,7 @@ def _record(tree: ApacheTree, path: bytes, raw: bytes, count: int, extras_cache:
 
 
 def _extras(tree: ApacheTree, path: bytes, key: int, owner: int, shown_owner: int, *, has_overflowed: bool) -> bytes:
-    """Return the encoded extras that follow a record's image."""
+    """Return the extras that follow a record's data and Stat: its ACL and stored owner, or b"" if it needs none."""
     acl = tree.acls.get(key)
     if acl is None:
         raise DamageError(f"the ACL of {path[:80]!r} is number {key}, which the files do not hold")

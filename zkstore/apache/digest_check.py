@@ -33,8 +33,8 @@ _UNCOUNTED: Final = b"/zookeeper/"
 
 # Offsets from the end of a Stat: ctime and mtime at 52, cversion at 32, numChildren at 12, pzxid at 8.
 _COUNTS: Final = Struct(">i16xi")  # cversion, numChildren
-_CREATED: Final = Struct(">20si4sq")  # ctime to version, children created, aversion, owner
-_KEPT: Final = Struct(">20s4x4sq")  # ctime to version, aversion, owner
+_APACHE_FIELDS: Final = Struct(">20si4sq")  # ctime to version, children created, aversion, owner
+_UNCHANGED_FIELDS: Final = Struct(">20s4x4sq")  # ctime to version, aversion, owner
 
 
 class Difference(NamedTuple):
@@ -53,7 +53,7 @@ class DigestCheck:
         self._replica = replica
         self._report = tell
         self._expected: dict[int, int] = {}
-        self._arrived = -1, 0
+        self._arrived = -1, 0  # the zxid and digest of the leader's last snapshot; -1 matches no tree
         self._track(replica.tree)
         self.digests: deque[tuple[int, int]] = deque(maxlen=_KEPT_MAX)
 
@@ -118,7 +118,7 @@ class ApacheDigest:
 
     def _sum(self, paths: Iterable[bytes]) -> int:
         records = self._tree.records
-        special = self._tree.special
+        special = self._tree.special  # the extras of the znodes that have any, such as a container's stored owner
         total = 0
         for path in paths:
             record = records.get(path)
@@ -126,19 +126,20 @@ class ApacheDigest:
                 continue
 
             (length,) = unpack_int32(record)
+            # Where the Stat ends. A record is the data's length (-1 for null), the data, the Stat, and any extras.
             end = IMAGE_OVERHEAD + length if length > 0 else IMAGE_OVERHEAD
             cversion, num_children = _COUNTS.unpack_from(record, end - 32)
             if cversion == num_children and path not in special:  # no child was ever deleted
-                fields = record[end - 52 : end - 16]
+                fields = record[end - 52 : end - 16]  # ctime to owner, which then equal Apache's
             else:
-                times, aversion, owner = _KEPT.unpack_from(record, end - 52)
+                times, aversion, owner = _UNCHANGED_FIELDS.unpack_from(record, end - 52)
                 extras = special.get(path)
                 has_overflowed = False
                 if extras is not None:
                     owner = extras.owner
                     has_overflowed = extras.has_overflowed
                 created = children_created(cversion, num_children, has_overflowed=has_overflowed)
-                fields = _CREATED.pack(times, created, aversion, owner)
+                fields = _APACHE_FIELDS.pack(times, created, aversion, owner)
 
             crc = crc32(path if path != ROOT else b"")
             crc = crc32(record[4 : end - 52], crc)  # the data, czxid and mzxid

@@ -2,6 +2,9 @@
 
 The leader replies in order: to a write with the txn that all servers get, to a sync with an empty packet, and to a
 session revalidation with that session's id.
+
+A ticket is the number by which the learner recognises the reply to a request. A claim travels with a segment, and tells
+the learner which txn answers which ticket.
 """
 
 from __future__ import annotations
@@ -32,10 +35,10 @@ from zkstore.replica.leading.origins import Origins
 from zkstore.replica.role import Claim
 from zkstore.replica.state import ReplicaState
 
-_SYNC_ROOT: Final = b"\0\0\0\1/"
+_SYNC_ROOT: Final = b"\0\0\0\1/"  # the body of a sync request for the path "/"
 _NO_SESSION: Final = 0
 PROBE_SESSION: Final = 1
-"""The session id that the probes of `lag` revalidate. No real session has it, because real ids contain the time."""
+"""The session id that `apache.lag` revalidates to time the leader's reply. Real ids differ: they contain the time."""
 
 
 _DECODERS: Final[dict[int, Callable[[Reader], object]]] = {
@@ -66,9 +69,9 @@ class ForwardedRequests:
         self._claims: list[Claim] = []
         self._origins = Origins()
         self._forwarded: deque[Forward] = deque()
-        self._unreadable: set[int] = set()
+        self._unreadable: set[int] = set()  # the tickets of malformed requests
         self._syncs: deque[int] = deque()
-        self._revalidating: deque[Revalidate | None] = deque()
+        self._revalidating: deque[Revalidate | None] = deque()  # None stands for a `barrier`.
 
     @property
     def are_open(self) -> bool:
@@ -121,6 +124,7 @@ class ForwardedRequests:
 
     def logged(self, size: int) -> None:
         """Record that a segment of `size` bytes was sealed."""
+        # The call also counts the bytes. Once a repeat is due, each client's origin is noted again at its next write.
         self._origins.is_repeat_due(size)
 
     # --- syncs ------------------------------------------------------------------------------------

@@ -1,5 +1,6 @@
 """Measures how far this server is behind Apache's leader, which queues everything unsent in its heap, without a limit.
 
+A probe is a no-op request that this server sends to the leader twice a second.
 The lag is the age of the oldest unanswered probe, because a reply waits in that queue like a txn. If data keeps
 arriving while the lag exceeds syncLimit, or initLimit just after joining, this server hangs up. It then waits, twice as
 long each time, and asks for a snapshot, because the leader would load all the missed txns into its heap at once.
@@ -44,7 +45,7 @@ class LagMeter:
         self._unanswered = deque([_Moment(0, 0)])
         self._has_probed = False
         self._next_probe_ms = 0
-        self._queue_ms = 0
+        self._queue_ms = 0  # the lag if the arriving data shows a queue at the leader, or else 0
 
     @property
     def lag_ms(self) -> int:
@@ -102,7 +103,7 @@ class LagMeter:
         """Note data from the leader, which has contained this many replies to probes."""
         self._received_bytes += size_bytes
         if replies and is_serving and self.lag_ms < self._sync_ms // 2:
-            self._limit_ms = self._sync_ms
+            self._limit_ms = self._sync_ms  # This server has caught up, so initLimit no longer applies.
         for _ in range(min(replies, len(self._unanswered))):
             self._unanswered.popleft()
         ahead_bytes = self._received_bytes - self._unanswered[0].received_bytes if self._unanswered else 0

@@ -43,11 +43,11 @@ PROTOCOL_VERSION: Final = 0x10000
 NO_EPOCH: Final = -1
 """The epoch in the ACK_EPOCH of a learner without a vote."""
 
-_HEAD: Final = Struct(">iqi")
-_LEARNER_INFO: Final = Struct(">qiq")
-_REQUEST: Final = Struct(">qii")
-_SESSION: Final = Struct(">qi")
-_VALIDITY: Final = Struct(">qB")
+_HEAD: Final = Struct(">iqi")  # kind, zxid, length of the data
+_LEARNER_INFO: Final = Struct(">qiq")  # server id, protocol version, config version
+_REQUEST: Final = Struct(">qii")  # session id, cxid, opcode
+_SESSION: Final = Struct(">qi")  # session id, timeout
+_VALIDITY: Final = Struct(">qB")  # session id, whether it is valid
 
 
 class Packet(NamedTuple):
@@ -99,7 +99,7 @@ class PacketStream:
 
             start = at + _HEAD.size
             stop = start + length if length > 0 else start
-            end = stop + 4
+            end = stop + 4  # The number of identities follows the data.
             if end > len(data):
                 continue
 
@@ -121,7 +121,7 @@ class PacketStream:
         """Return the identities at `at` and their end offset. If incomplete, return None and the offset needed."""
         (count,) = unpack_int32(data, at)
         end_max = at + 4 + self._bytes_max
-        if not 0 <= count <= self._bytes_max // 8:
+        if not 0 <= count <= self._bytes_max // 8:  # Each identity has at least two 4-byte lengths.
             raise PeerMessageError(f"a packet cannot name {count:,} identities")
 
         at += 4

@@ -18,7 +18,7 @@ from zkstore.model.quota_paths import LIMITS_NAME, QUOTA_ROOT, STATS_NAME
 ROOT_LIMITS: Final = QUOTA_ROOT + LIMITS_NAME
 """A quota on the root. Apache logs its creation, but can neither apply that txn nor load a snapshot with the quota."""
 
-_LONG: Final = re.compile(rb"[+-]?[0-9]{1,18}")
+_LONG: Final = re.compile(rb"[+-]?[0-9]{1,18}")  # a decimal number that fits a Java long
 
 
 class Failure(NamedTuple):
@@ -167,6 +167,7 @@ def _usage_error(data: bytes | None) -> str:
     text = data.rstrip(b",;")
     if not text:
         return ""
+    # Valid data looks like "count=2,bytes=10".
     for pair in re.split(rb"[,;]+", text):
         _, *values = pair.rstrip(b"=").split(b"=")
         if not values:

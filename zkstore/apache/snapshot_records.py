@@ -19,8 +19,8 @@ from zkstore.errors import ProtocolError
 from zkstore.model.integers import INT32, unpack_int32
 from zkstore.model.stat import STAT_BYTES
 
-_SESSION: Final = Struct(">qi")
-_ACL: Final = Struct(">qi")
+_SESSION: Final = Struct(">qi")  # id, timeout
+_ACL: Final = Struct(">qi")  # key, number of entries
 _MISSES_MAX: Final = 7
 
 
@@ -90,7 +90,9 @@ def _read_znodes(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> 
     unpack = unpack_int32
     data, start = window.data, window.at
     last_bytes = 0  # the size of the previous znode
-    misses = skips = 0  # Back off after misses: failed searches for uniform runs cost more than they save.
+    # `uniform_znodes` reads a run of equally long siblings in bulk. A search that finds no such run wastes time, so
+    # after n misses in a row, the next 2**n - 1 chances are skipped.
+    misses = skips = 0
     while True:
         # `end` is how far the znode at `start` is known to extend. Each length field moves it further.
         path_at = end = start + 4

@@ -52,6 +52,7 @@ def _plain_set(body: bytes) -> Translated | None:
 
     session_id, cxid, zxid, time_ms, kind = apache_txns.HEADER.unpack_from(body)
     path_end = path_at + unpack_int32(body, apache_txns.HEADER_BYTES)[0]
+    # The path must be longer than the root's, and leave room for the data's length.
     if kind != apache_txns.SET_DATA or not path_at + 1 < path_end <= size - INT32.size:
         return None
 
@@ -130,6 +131,7 @@ class _Collector:
         owner: int,
         parent_cversion: int,
     ) -> None:
+        # A cversion of 0 or -2**31 after a create means that the parent's sequence counter has overflowed.
         kind = txns.CREATE if parent_cversion & COUNTER_MAX else txns.CREATE_OVERFLOWING
         entries = None if acl is OPEN_ACL else acl
         self.changes.append(txns.CreateTxn(kind, self._session_id, self._cxid, time_ms, path, data, entries, owner))

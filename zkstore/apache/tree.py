@@ -28,14 +28,14 @@ _STAT: Final = Struct(">qqqqiiiqqq")
 # The last fields of a Stat. A replay copies unchanged fields as bytes, which is much faster than `RawStat._replace`.
 _FROM_MZXID: Final = Struct(">q8sqi32s")  # mzxid, ctime, mtime, version, the rest
 _FROM_CREATED: Final = Struct(">i20sq")  # created, three other fields, pzxid
-_LENGTHS: Final = Struct(">ii")
+_LENGTHS: Final = Struct(">ii")  # dataLength, numChildren
 _OPEN_KEY_BYTES: Final = b"\xff" * 8
 _FOUND_NOWHERE: Final = (0x7FFFFFFF).to_bytes(8, "big")  # replaces an invalid key, and matches no ACL
 _NO_OWNER: Final = bytes(8)
 _NO_COUNTERS: Final = bytes(16)  # created, aversion, owner
-_NO_KEY: Final = bytes(4)
+_NO_KEY: Final = bytes(4)  # the second half of `acl_or_lengths`, raw[-12:-8], if the znode has the open ACL
 _MASK: Final = 0xFFFFFFFFFFFFFFFF
-UNCOUNTED: Final = b"/zookeeper/"
+UNCOUNTED: Final = b"/zookeeper/"  # Apache's digest leaves out the znodes below this.
 
 
 class RawStat(NamedTuple):
@@ -102,8 +102,8 @@ class ApacheTree:
         Raises ProtocolError if the znode already exists.
         """
         at = len(written) - STAT_BYTES
-        shared = acl_or_lengths(written[at : at + 8], at - INT32.size)
-        self._add(path, written[:at] + written[at + 8 : -8] + shared + written[-8:])
+        acl_field = acl_or_lengths(written[at : at + 8], at - INT32.size)
+        self._add(path, written[:at] + written[at + 8 : -8] + acl_field + written[-8:])
 
     def load_uniform(self, paths: Sequence[bytes], raws: Sequence[bytes], digest: int, plain_digest: int) -> None:
         """Add a batch of raw znodes that never had a child or an owner, and their share of the two digests.
@@ -229,8 +229,8 @@ class ApacheTree:
         before = self.nodes.get(path)
         if before is not None:
             content, stat = split(before)
-            shared = _acl_or_lengths(self.acl_key(acl), content)
-            self._replace(path, before, content + stat._replace(aversion=aversion, acl_or_lengths=shared).encode())
+            acl_field = _acl_or_lengths(self.acl_key(acl), content)
+            self._replace(path, before, content + stat._replace(aversion=aversion, acl_or_lengths=acl_field).encode())
 
     def open_session(self, session_id: int, timeout_ms: int) -> None:
         self.sessions[session_id] = timeout_ms
@@ -323,8 +323,8 @@ def split(raw: bytes) -> tuple[bytes, RawStat]:
 
 def with_data(raw: bytes, data: bytes | None) -> bytes:
     """Return a raw znode with its data replaced."""
-    shared = _LENGTHS.pack(len(data or b""), 0) if raw[-12:-8] == _NO_KEY else raw[-16:-8]
-    return _content(data) + raw[-STAT_BYTES:-16] + shared + raw[-8:]
+    acl_field = _LENGTHS.pack(len(data or b""), 0) if raw[-12:-8] == _NO_KEY else raw[-16:-8]
+    return _content(data) + raw[-STAT_BYTES:-16] + acl_field + raw[-8:]
 
 
 def _content(data: bytes | None) -> bytes:
@@ -339,4 +339,5 @@ def acl_or_lengths(key: bytes, data_bytes: int) -> bytes:
 
 
 def _acl_or_lengths(key: int, content: bytes) -> int:
+    """Like `acl_or_lengths`, for numbers. For the open ACL, dataLength is the upper half, and numChildren is 0."""
     return (len(content) - INT32.size) << 32 if key == OPEN_ACL_KEY else key

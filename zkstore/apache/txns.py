@@ -31,14 +31,14 @@ CREATE_TTL: Final = 21
 CREATE_SESSION: Final = -10
 CLOSE_SESSION: Final = -11
 
-_OK: Final = bytes(4)
-OPEN_ACL_BYTES: Final = b"\0\0\0\1\0\0\0\x1f\0\0\0\5world\0\0\0\6anyone"
+_OK: Final = bytes(4)  # the record of an error txn with the code 0
+OPEN_ACL_BYTES: Final = b"\0\0\0\1\0\0\0\x1f\0\0\0\5world\0\0\0\6anyone"  # one entry: all permissions, world:anyone
 
 HEADER: Final = Struct(">qiqqi")
 HEADER_BYTES: Final = HEADER.size
-_DIGEST: Final = Struct(">iQ")
+_DIGEST: Final = Struct(">iQ")  # version, digest
 DIGEST_VERSION: Final = 2
-"""The digest format. A list of two paths also starts with a 2, but is always longer than a digest."""
+"""The digest format. A closeSession's list of two paths also starts with a 2, but is always longer than a digest."""
 
 
 class Header(NamedTuple):
@@ -89,7 +89,7 @@ def header_of(body: bytes) -> Header:
     """Decode the header of a log entry. Raises DamageError if the body is too short."""
     if len(body) < HEADER_BYTES:
         raise DamageError(f"an entry of {len(body)} bytes is shorter than its header")
-    return tuple.__new__(Header, HEADER.unpack_from(body))
+    return tuple.__new__(Header, HEADER.unpack_from(body))  # faster than the constructor
 
 
 def apply(tree: TxnVisitor, header: Header, body: bytes) -> int | None:
@@ -121,6 +121,7 @@ def multi_parts(reader: Reader) -> tuple[tuple[int, bytes], ...]:
 
 
 def _is_rewritten(kind: int, content: bytes) -> bool:
+    """Return whether only the type or only the record of an operation was turned into an error; see `multi_parts`."""
     return len(content) > len(_OK) if kind == ERROR else content == _OK
 
 
@@ -284,5 +285,6 @@ def java_text(raw: bytes | None) -> str:
         return ""
     for errors in ("strict", "surrogatepass", "replace"):
         with suppress(UnicodeDecodeError):
+            # The round trip through UTF-16 joins each pair of surrogates into one character.
             return raw.decode("utf-8", errors).encode("utf-16-le", "surrogatepass").decode("utf-16-le", "replace")
     raise AssertionError("replacing cannot fail")

@@ -41,7 +41,8 @@ def _layout(path_bytes: int, data_bytes: int) -> _Layout:
     parts = Struct(f"4x{path_bytes}s4x{data_bytes}s8x16s36s8s")
     data_length = INT32.size + path_bytes
     key = data_length + INT32.size + data_bytes
-    return _Layout(parts, data_length, key, key + 8 + 16 + 20)
+    counters = key + 8 + 16 + 20  # after the key; czxid and mzxid; and ctime, mtime and version
+    return _Layout(parts, data_length, key, counters)
 
 
 def read(data: bytes, start: int, path_bytes: int, data_bytes: int, tree: ApacheTree) -> int:
@@ -98,6 +99,7 @@ def _alike(block: bytes, size: int, places: Iterable[int]) -> int:
     """Count the leading entries of `size` bytes that match the first entry at these offsets."""
     count = len(block) // size
     for place in places:
+        # Take this byte of every entry, and strip those that equal the first. The rest begins at the first mismatch.
         others = block[place::size].lstrip(block[place : place + 1])
         if others:
             count = min(count, len(block) // size - len(others))

@@ -5,6 +5,7 @@
     a child's name    needs READ in both ACLs of each ancestor, up to the znode that the caller named
     a deleted znode   is visible to super only, even if it was re-created, because no current ACL covers it
 
+A mirror is a client's live copy of a subtree. Its ticket is a token from the server that it presents when it resumes.
 A resuming mirror is the only exception to the last rule. Its mirror ticket proves that it was connected, so it receives
 what it would have received had it stayed, including deleted znodes. Znodes that it may not read now remain hidden. A
 ticket that could have been computed from a slice of history proves nothing and gives no such right (`protocol.mirror`).

@@ -81,7 +81,7 @@ class CopyCheck:
         return obstacle is None
 
     def _candidates(self, view: FullTree, result: _Result | None, end_zxid: int) -> Iterable[tuple[bytes, bytes]]:
-        """Return the znodes to check. If the tree has any obstacle, one is expected among them."""
+        """Return the znodes to check: all at first, and later only the known obstacle, or else those that changed."""
         if result is None:
             return view.znodes()
         if result.obstacle is not None:

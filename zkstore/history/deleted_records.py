@@ -39,7 +39,10 @@ class DeletedRecords(NamedTuple):
     now_containers: frozenset[bytes]
 
     def wanted(self, live_parents: Mapping[bytes, bytes | None]) -> dict[bytes, bytes]:
-        """Return the records to merge. A missing parent comes back too, and a recreated one gets only its counter."""
+        """Return the records to merge. A missing parent comes back too, and a recreated one gets only its counter.
+
+        `live_parents` maps the paths in `parents` to their current records.
+        """
         wanted = dict(self.znodes)
         for path, now in live_parents.items():
             then = self.parents[path]
@@ -110,8 +113,10 @@ class _Replay:
     def __init__(self, records: dict[bytes, bytes | None], top: bytes) -> None:
         self._records = records
         self._top = top
+        # For each path: the children created since its record was taken, and its highest sequence counter so far.
         self._new_children = Counter[bytes]()
         self._counters: dict[bytes, int] = {}
+        # The records of the znodes that this deletion removed.
         self._selected: dict[bytes, bytes] = {}
         self._deleted_by_others: dict[bytes, bytes] = {}
         self._needed_parents: set[bytes] = set()
@@ -154,6 +159,7 @@ class _Replay:
             self._deleted_by_others.setdefault(path, record)
 
     def _select(self, zxid: int, path: bytes, record: bytes) -> None:
+        """Keep a deleted znode's record for putting back. Of several with one path, the first with data is kept."""
         first = self._selected.setdefault(path, record)
         if first is not record and (data := records_.data_of(record)):
             if not records_.data_of(first):
@@ -206,6 +212,7 @@ def _changed(record: bytes, txn: SetDataTxn | SetAclTxn) -> bytes:
 
 
 def _with_counter(record: bytes, counter: int) -> bytes:
+    """Return the record as if `counter` children had been created and deleted, each of which adds 2 to cversion."""
     stat = records_.stat_of(record)._replace(cversion=wrap32(2 * counter), num_children=0)
     extras = _extras_of(record)._replace(has_overflowed=counter > COUNTER_MAX)
     return records_.with_extras(records_.with_stat(record, stat), extras)

@@ -23,11 +23,15 @@ PAUSE_MS: Final = 60_000
 """Two deletes that are further apart do not belong together."""
 
 _ROUNDS_MIN: Final = 10
-"""Names that differ only in a number or id count as jobs once they were deleted in this many rounds."""
+"""Names that differ only in a number or id count as jobs once they were deleted in this many rounds.
+
+`recurring_names` defines a round.
+"""
 
 _ROUNDS_OF_ONE_NAME_MIN: Final = 50
 """The same for a fixed name. It is higher, so that a setting which each deploy replaces does not count as a job."""
 
+# A UUID, a long hex string or a number: the "42" in "job-42".
 _ID: Final = re.compile(rb"[0-9a-fA-F-]{8,}|[0-9]+")
 
 
@@ -53,7 +57,7 @@ class Delete:
 
 class _Creation(NamedTuple):
     zxid: int
-    author: int | None  # None if it had no data
+    author: int | None  # the creating session, or None if the znode had no data
     is_ephemeral: bool
 
 
@@ -65,6 +69,7 @@ def read(history: History, below: bytes, after_zxid: int, up_to_zxid: int) -> li
     for zxid, txn in history.txns(after_zxid, up_to_zxid):
         for part in parts_of(txn):
             if isinstance(part, CreateTxn) and is_at_or_below(part.path, below):
+                # Containers and TTL znodes have an owner too, but it is a marker and not a session.
                 is_ephemeral = part.owner != 0 and not is_stored_only(part.owner)
                 created[part.path] = _Creation(zxid, txn.session_id if part.data else None, is_ephemeral)
             elif isinstance(part, DeleteTxn):
@@ -141,7 +146,7 @@ def mark_routine(deletes: Sequence[Delete], recurring: set[bytes]) -> None:
     """Set `is_routine` for the deletes that one session made without a pause."""
     later: dict[bytes, Delete] = {}
     newest_czxids: dict[bytes, int] = {}  # by parent, of the children that were deleted later
-    has_failed = False
+    has_failed = False  # whether the session got NotEmpty after this delete
     for each in reversed(deletes):
         if each.precedes_not_empty:
             has_failed = True
@@ -149,8 +154,10 @@ def mark_routine(deletes: Sequence[Delete], recurring: set[bytes]) -> None:
         parent = parent_of(each.path)
         recurs = bool(recurring) and _kind_of(each.path) in recurring
         newest_czxid = newest_czxids.get(parent, 0)
+        is_by_server = not each.session_id
         # A recursive delete lists the children first, so it began after the newest of them was created.
-        if not each.session_id or (recurs and each.zxid < newest_czxid):
+        precedes_new_sibling = each.zxid < newest_czxid
+        if is_by_server or (recurs and precedes_new_sibling):
             each.is_routine = True
         elif parent in later:
             each.is_routine = later[parent].is_routine

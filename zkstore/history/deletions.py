@@ -159,7 +159,13 @@ def _before(current: list[Deletion], earlier: list[Deletion]) -> list[Deletion]:
     If the deleting session had itself recreated that subtree, the deletions before that are left out.
     """
     top = common_ancestor(each.path for each in current)
-    written_zxid = min(each.last.czxid if each.last.is_own and each.last.path == top else 0 for each in current)
+
+    def recreation_zxid(deletion: Deletion) -> int:
+        """Return the zxid at which the deleting session had created `top`, or else 0, which excludes nothing."""
+        last = deletion.last
+        return last.czxid if last.is_own and last.path == top else 0
+
+    written_zxid = min(map(recreation_zxid, current))
     return [part for each in earlier if each.last.zxid > written_zxid and (part := each.below(top))]
 
 
@@ -209,6 +215,7 @@ def _zxid_at(history: History, time_ms: int, within: ZxidRange) -> int:
 
 
 def _time_ms_after(history: History, zxid: int) -> int:
+    """Return the time of the first txn after `zxid`, or 0 if there is none."""
     with ignoring_damage(history):
         return next((txn.time_ms for _, txn in history.txns(zxid, history.info.end.zxid)), 0)
 
@@ -230,6 +237,7 @@ def _grouped(deletes: list[Delete]) -> Iterator[Deletion]:
 
 
 def _deletions_in(run: list[Delete]) -> Iterator[Deletion]:
+    """Split the deletes that one session made without a pause into deletions, and yield the routine ones last."""
     for unpaused in _split_at_pauses([each for each in run if not each.is_routine]):
         for part in _split_at_rewrites(unpaused):
             # What looks routine in the middle of a deletion, and within its subtree, is a part of it.

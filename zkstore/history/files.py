@@ -1,5 +1,6 @@
 """Reads past trees and log segments from a data directory while its server is running.
 
+A `Source` is the open files, and a `View` is their tree at one zxid (see `offline.inspection`).
 Sources and views stay open between requests, because a client usually walks through a tree in many of them.
 """
 
@@ -161,13 +162,15 @@ class HistoryFiles:
             raise StorageError(f"the log after {after_zxid:#x} is not kept: history begins at {start:#x}")
         previous: int | None = None
         for segment in source.segments(after_zxid, end_zxid):
-            if segment.prev_zxid != previous and (previous is not None or segment.prev_zxid > after_zxid):
+            follows_gap = segment.prev_zxid > after_zxid if previous is None else segment.prev_zxid != previous
+            if follows_gap:
                 self._check_intact(source)
                 raise StorageError(f"the log after {after_zxid:#x} is not kept any more")
             previous = segment.last_zxid
             yield segment
         self._check_intact(source)
-        if (after_zxid if previous is None else previous) < _last_zxid_up_to(source, end_zxid):
+        reached_zxid = after_zxid if previous is None else previous
+        if reached_zxid < _last_zxid_up_to(source, end_zxid):
             raise StorageError(f"the log after {after_zxid:#x} was dropped while it was read")
 
     def _check_intact(self, source: Source) -> None:

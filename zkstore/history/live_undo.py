@@ -1,4 +1,4 @@
-"""Plans the web UI's undos. They follow the command's rules, but use the server's own tree and the caller's rights."""
+"""Plans the web UI's undos. They follow `history.undo`, but use the server's own tree and the caller's rights."""
 
 from __future__ import annotations
 
@@ -65,7 +65,10 @@ class LiveUndo(NamedTuple):
         return self._checked(planner.plan(_in_order_of_creation(changes)), past.zxid)
 
     def of_deletion(self, when: str, until: str = "") -> Undo:
-        """Plan to put back the deletion that began right after `when`, or else the subtree as it was then."""
+        """Plan to put back the deletion that began right after `when`, or else the subtree as it was then.
+
+        `until` is the deletion's last txn. If it is "", the log is searched for the deletion.
+        """
         past = self.trees.at(when)
         self.requester.read_record(past, self.top, self.trees.current_record)
         history = CachedHistory(self.trees)
@@ -86,6 +89,7 @@ class LiveUndo(NamedTuple):
         return next((each.selection for each in found if each.first.zxid == zxid + 1 and each.path == self.top), None)
 
     def _merged(self, wanted: dict[bytes, bytes], when: str) -> Plan:
+        """Plan to merge the `wanted` records into the current tree, if the caller may see them at `when`."""
         now = self.trees.current()
         changes = [RecordChange(path, now.get(path), then) for path, then in wanted.items() if not is_reserved(path)]
         self._check_visible(now, self.trees.at(when), changes)
@@ -109,14 +113,15 @@ class LiveUndo(NamedTuple):
         access = self.requester
         if access.is_super:
             return
+        # `may_discover` needs one cache for each tree. The key is the tree's `is_now`.
         open_parents: dict[bool, dict[bytes, bool]] = {False: {}, True: {}}
-        for path, today, old in changes:
+        for path, current, old in changes:
             tree = now if old is None else past
-            sets_acl = old is not None and today is not None and acl_of(old) != acl_of(today)
+            sets_acl = old is not None and current is not None and acl_of(old) != acl_of(current)
             if (
-                not access.may_see_change(old, today, today)
+                not access.may_see_change(old, current, current)
                 or not access.may_discover(tree, path, self.trees.current_record, open_parents[tree.is_now], self.top)
-                or (old is not None and sets_acl and not access.may_copy(past.zxid, old, today))
+                or (old is not None and sets_acl and not access.may_copy(past.zxid, old, current))
             ):
                 raise NoAuthError(self.top)
 

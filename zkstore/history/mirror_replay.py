@@ -2,6 +2,10 @@
 
 The client receives exactly what it would have received had it stayed, or nothing. `HistoryAccess.may_resume` decides
 which.
+
+A mirror is a client's live copy of the subtree at `top`. The txns that it missed are its `Gap`, which is replayed one
+`Piece` at a time. Its ticket is a token from a server, which ties the copy to a position in the log and to the client's
+identities. `current_of` returns a znode's record in the current tree.
 """
 
 from __future__ import annotations
@@ -50,7 +54,9 @@ _TXN_PATH: Final = CreateTxn._fields.index("path")
 _MULTI_CHANGES: Final = MultiTxn._fields.index("changes")
 
 
-def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, access: HistoryAccess, today: RecordOf) -> Piece:
+def next_piece(
+    files: HistoryFiles, past_acls: AclHistory, gap: Gap, access: HistoryAccess, current_of: RecordOf
+) -> Piece:
     """Return the first part of a gap, up to the end of a segment. Raise StorageError if it cannot be replayed."""
     steps: list[Step] = []
     last: Segment | None = None
@@ -69,31 +75,34 @@ def next_piece(files: HistoryFiles, past_acls: AclHistory, gap: Gap, access: His
         raise StorageError(f"the log does not lead from {gap.after_zxid:#x} to {gap.end_zxid:#x}")
 
     may_read = cache(partial(access.has_permission, acls.READ))
-    acl_before = partial(past_acls.acl_before, gap, today, may_read)
+    acl_before = partial(past_acls.acl_before, gap, current_of, may_read)
     builder = EntryBuilder(gap.top, acl_before, may_read, parent=cache(parent_of))
     entries = builder.entries(steps)
     if builder.opened:
         raise StorageError("a new ACL has opened znodes to the client")
-    _check_entries(entries, gap, access, today)
+    _check_entries(entries, gap, access, current_of)
     return Piece(msgpack.packb(entries), last.last_zxid, last.crc)
 
 
-def _check_entries(entries: Sequence[Entry], gap: Gap, access: HistoryAccess, today: RecordOf) -> None:
+def _check_entries(entries: Sequence[Entry], gap: Gap, access: HistoryAccess, current_of: RecordOf) -> None:
     """Raise StorageError if a value has been forgotten, or if the client may not receive all entries."""
     values = [entry for entry in entries if entry[_ENTRY_KIND] in (mirror.CREATED, mirror.SET)]
     all_data = (entry[_ENTRY_DATA] for entry in values)
     if any(data and data == placeholder(data) for data in all_data):
         raise StorageError("values were forgotten")
+    # Only a trusted ticket proves that the client was connected, and so lets it see deleted znodes (`history.access`).
     checked = values if gap.is_trusted else entries
-    if not (gap.is_trusted or access.is_super or all(_znode_still_exists(entry, today) for entry in checked)):
+    if not (gap.is_trusted or access.is_super or all(_znode_still_exists(entry, current_of) for entry in checked)):
         raise StorageError("znodes are gone since, and with history enabled only this server's own tickets show those")
-    if not access.may_resume((entry[_ENTRY_PATH] for entry in checked), gap.top, today):
+    if not access.may_resume((entry[_ENTRY_PATH] for entry in checked), gap.top, current_of):
         raise StorageError("znodes were closed to the client since")
 
 
-def _znode_still_exists(entry: Entry, today: RecordOf) -> bool:
+def _znode_still_exists(entry: Entry, current_of: RecordOf) -> bool:
     # Deletions never pass: a multi can re-create a znode, and then the czxid cannot distinguish old from new.
-    return entry[_ENTRY_KIND] != mirror.DELETED and has_existed_since(entry[_ENTRY_ZXID], today(entry[_ENTRY_PATH]))
+    return entry[_ENTRY_KIND] != mirror.DELETED and has_existed_since(
+        entry[_ENTRY_ZXID], current_of(entry[_ENTRY_PATH])
+    )
 
 
 def _check_ticket(gap: Gap, first: Segment) -> None:
@@ -104,6 +113,8 @@ def _check_ticket(gap: Gap, first: Segment) -> None:
 
 
 def _steps(segment: Segment, top: bytes) -> list[Step]:
+    """Return the changes in a segment that concern the subtree at `top`."""
+    # A txn contains the paths that it changes, except that a reconfig does not name /zookeeper/config.
     if top not in segment.data and not is_at_or_below(CONFIG, top):
         return []
     return mirror_entries.steps_by_top(segment.first_zxid, segments_.fields(segment), PathTrie([top])).get(top, [])
@@ -122,13 +133,13 @@ class AclHistory:
         self._recorded: dict[bytes, list[tuple[int, tuple[Acl, ...]]]] = {}
         self._count = 0
 
-    def acl_before(self, gap: Gap, today: RecordOf, may_read: MayRead, path: bytes) -> tuple[Acl, ...]:
+    def acl_before(self, gap: Gap, current_of: RecordOf, may_read: MayRead, path: bytes) -> tuple[Acl, ...]:
         """Return an ACL that lets the client read a znode if and only if it could at the start of the gap.
 
         Raises StorageError.
         """
         zxid = gap.after_zxid
-        record = today(path)
+        record = current_of(path)
         if record is not None:
             stat = stat_of(record)
             if stat.czxid <= zxid and not stat.aversion:

@@ -62,17 +62,17 @@ class PartialTree:
         zxid: int,
         now: Callable[[], TreeAt],
         whole: Callable[[], TreeAt],
-        growth: ChildCreationIndex,
+        index: ChildCreationIndex,
         tracer: ZnodeTracer,
     ) -> None:
         """`whole` builds the complete tree at `zxid`, which is slow. `tracer` must start at or before `zxid`."""
         self.zxid = zxid
         self._now = now
         self._whole = whole
-        self._index = growth
+        self._index = index
         self._tracer = tracer
         self._known: dict[bytes, bytes | None] = {}
-        self._grown: set[bytes] = set()
+        self._grown: set[bytes] = set()  # the paths that the index resolved: they have only gained children
         self._names: dict[bytes, list[bytes]] = {}
 
     def get(self, path: bytes) -> bytes | None:
@@ -122,13 +122,14 @@ class PartialTree:
         """Return the children's names of a znode that has only gained children, or None if some were deleted since."""
         now = self._now()
         names = now.names(path)
-        today = now.get(path)
-        if today is None or records_.stat_of(today).pzxid > self.zxid:
+        current_record = now.get(path)
+        if current_record is None or records_.stat_of(current_record).pzxid > self.zxid:
             names = sorted_in_steps(name for name, child in now.children(path) if records_.czxid_of(child) <= self.zxid)
         return names if len(names) == records_.stat_of(record).num_children else None
 
     def _find_in_log(self, wanted: list[bytes], opened: tuple[bytes, ...]) -> None:
         """Scan the log for the `wanted` znodes, and for the children's names of the `opened` ones."""
+        # The config and quota znodes can change without a txn that names them, so they need the whole tree.
         followed = [path for path in wanted if path != CONFIG and not path.startswith(QUOTA_ROOT + b"/")]
         try:
             self._tracer.trace(followed, self.zxid, opened=[path for path in opened if path in followed])
@@ -181,28 +182,35 @@ class ChildCreationIndex:
         found = {path: record for path in paths if (record := now.get(path)) is not None}
         base.prefetch(found)
         left = self._children_max
-        for path, today in list(found.items()):
-            stat = records_.stat_of(today)
+        for path, current_record in list(found.items()):
+            stat = records_.stat_of(current_record)
             start = _start(stat, base, path)
             added = stat.num_children - start.num_children
+            # The numbers of setACLs, and of child changes that the added children do not explain.
             changes = (stat.aversion - start.aversion, stat.cversion - start.cversion - added)
             if max(stat.czxid, stat.mzxid) > zxid or any(changes):
                 del found[path]
             elif stat.pzxid > zxid:
-                births = self._child_czxids(path, stat, zxid, now, left)
-                if births is None or records_.counter_has_overflowed(today):
+                child_czxids = self._child_czxids(path, stat, zxid, now, left)
+                if child_czxids is None or records_.counter_has_overflowed(current_record):
                     del found[path]
                     continue
-                left -= len(births)
-                first, end = bisect_right(births, base.zxid), bisect_right(births, zxid)
+                left -= len(child_czxids)
+                first, end = bisect_right(child_czxids, base.zxid), bisect_right(child_czxids, zxid)
                 # Go back to the children of `base`, and add those that were created up to `zxid`.
                 past = stat._replace(cversion=start.cversion, num_children=start.num_children, pzxid=start.pzxid)
-                found[path] = record = records_.with_stat(today, past)
-                if born := end - first:
-                    found[path] = with_children(record, records_.image_end(record), born, born, births[end - 1])
+                found[path] = record = records_.with_stat(current_record, past)
+                if created := end - first:
+                    found[path] = with_children(
+                        record, records_.image_end(record), created, created, child_czxids[end - 1]
+                    )
         return found
 
     def _child_czxids(self, path: bytes, stat: Stat, zxid: int, now: TreeAt, left: int) -> array[int] | None:
+        """Return the sorted czxids of a znode's children, or None if that means reading more than `left` of them.
+
+        Also return None if children were deleted while they were read.
+        """
         known = self._by_parent.get(path)
         if known is not None and known.czxid == stat.czxid and known.zxid >= zxid:
             return known.czxids  # Children created later do not matter, and none was deleted.
@@ -240,6 +248,8 @@ class ZnodeTracer:
         self._segments = segments
         self._opened: set[bytes] = set()
         self._incarnations: dict[bytes, list[Incarnation]] = {}
+        # Each znode's newest incarnation. The root's key is b"", so that a path cut at its last slash is its parent's
+        # key.
         self._current: dict[bytes, Incarnation] = {}
         self._read_to = 0
         self.kept_bytes = 0
@@ -272,11 +282,11 @@ class ZnodeTracer:
         """Return the sorted names of an opened znode's children at `zxid`."""
         incarnation = self._incarnation_at(path, zxid)
         before = self.base().names(path) if incarnation is self._incarnations[path][0] else []
-        moved = incarnation.changed_children(zxid)
-        if not moved:
+        changed = incarnation.changed_children(zxid)
+        if not changed:
             return before
-        stayed = [name for name in before if name not in moved]
-        return sorted_in_steps(stayed + [name for name, is_there in moved.items() if is_there])
+        stayed = [name for name in before if name not in changed]
+        return sorted_in_steps(stayed + [name for name, is_there in changed.items() if is_there])
 
     def _incarnation_at(self, path: bytes, zxid: int) -> Incarnation:
         incarnations = self._incarnations[path]
@@ -367,6 +377,7 @@ class Incarnation:
         self._start = start
         self._sets: list[tuple[int, txns.Change]] = []
         self._acls: list[tuple[int, txns.Change]] = []
+        # The zxid of each create or delete of a child. `_counts[n]` is the net gain in children after n of them.
         self._child_zxids = array("q")
         self._counts = array("q", (0,))
 
@@ -390,6 +401,8 @@ class Incarnation:
         start = self._initial_record()
         if start is None:
             return None
+        # Take the last setData and setACL up to `zxid`. If all are later, the index is -1, and the next line drops that
+        # txn.
         changes = [each[bisect_right(each, zxid, key=_ZXID) - 1] for each in (self._sets, self._acls) if each]
         changes = [(at, txn) for at, txn in changes if at <= zxid]
         if changes:
@@ -397,10 +410,16 @@ class Incarnation:
             for at, txn in changes:
                 apply.change(tree, at, txn)
             start = tree.records[self.path]
-        moves = bisect_right(self._child_zxids, zxid)
-        if not moves:
+        child_changes = bisect_right(self._child_zxids, zxid)
+        if not child_changes:
             return start
-        return with_children(start, records_.image_end(start), moves, self._counts[moves], self._child_zxids[moves - 1])
+        return with_children(
+            start,
+            records_.image_end(start),
+            child_changes,
+            self._counts[child_changes],
+            self._child_zxids[child_changes - 1],
+        )
 
     def changed_children(self, zxid: int) -> dict[bytes, bool]:
         """Map the name of each child created or deleted up to `zxid` to whether it existed at `zxid`."""

@@ -41,7 +41,7 @@ class History(Protocol):
         """A hint for error messages that says where older history is kept, or ""."""
 
     def txns(self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None = None) -> Iterator[tuple[int, Txn]]:
-        """Yield these txns, as far as they are known. Segments without `containing` may be skipped."""
+        """Yield the known txns in this range. Segments that lack the bytes `containing` may be skipped."""
 
     def view(self, zxid: int | None = None) -> PastTree:
         """Return the tree at `zxid`, or the newest."""

@@ -1,7 +1,8 @@
 """Remembers where sessions wrote from, between one query of the newest txns and the next.
 
-A session's origin note may lie thousands of segments before its txn. A page that follows a busy log would read all of
-those again every few seconds. With the notes kept, it reads only the segments that are new.
+An origin note is a record in the log that says where a session's client is (`offline.inspection.origins`). It may lie
+thousands of segments before the session's txn. A web page that follows a busy log would read all of those again every
+few seconds. With the notes kept, it reads only the segments that are new.
 """
 
 from __future__ import annotations
@@ -34,18 +35,20 @@ class RecentOrigins:
         """Return these sessions' origins in adjacent segments, which are given newest first."""
         first_zxid = segments[-1].first_zxid
         older: list[Segment] = []
-        is_joined = first_zxid in self._zxids
-        if not is_joined:
-            older, is_joined = self._read_older(source, segments[-1])
-        if not is_joined:
+        continues_known = first_zxid in self._zxids
+        if not continues_known:
+            older, continues_known = self._read_older(source, segments[-1])
+        if not continues_known:
             self.clear()
 
         notes = self._notes
         known = self._zxids
-        self._zxids = range(known.start if is_joined else first_zxid, max(known.stop, segments[0].last_zxid + 1))
+        self._zxids = range(known.start if continues_known else first_zxid, max(known.stop, segments[0].last_zxid + 1))
         for segment in reversed([*segments, *older]):
             source.follow(notes, segment)
             if notes.count > _NOTES_MAX:
+                # There are too many notes to cache. Finish this query with the wanted sessions, and start the next one
+                # empty.
                 notes.track_only(session_ids)
                 self.clear()
         return notes

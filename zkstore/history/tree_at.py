@@ -49,9 +49,10 @@ def zxid_of(when: str, end_zxid: int, source: Callable[[], Source]) -> int:
     The result is never after `end_zxid`, because the log of an ensemble member may contain uncommitted txns.
     """
     zxid = time_parsing.zxid_of(when)
-    epoch_start_zxid = end_zxid & ~COUNTER_MAX
+    epoch_start_zxid = end_zxid & ~COUNTER_MAX  # the same epoch, with the counter 0
     if zxid and time_parsing.is_decimal(when) and not epoch_start_zxid <= zxid <= end_zxid:
-        source().zxid_of(when)  # This raises if the number is no zxid here; it may be meant as a time, or as hex.
+        # The user may have meant a time, or hex without 0x. This call raises unless the history has that zxid.
+        source().zxid_of(when)
     return min(source().resolve(when), end_zxid) if zxid is None else check_in_history(zxid, end_zxid)
 
 

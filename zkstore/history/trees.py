@@ -30,7 +30,7 @@ from zkstore.storage.log_metadata import ErasureRecord
 
 _BATCH_SIZE: Final = 1000  # The number of znodes in a batch. Lists of names are cached above this length.
 _LISTS_MAX: Final = 32  # The number of cached lists of names.
-_TIME_MS: Final = re.compile("@[0-9]{1,19}")
+_TIME_MS: Final = re.compile("@[0-9]{1,19}")  # milliseconds since 1970, as in "@1700000000000"
 _PARTIAL_TREES_MAX: Final = 8
 _CHILDREN_IN_FILES_MAX: Final = 3_000  # How many children one query may read, in files and in memory.
 _CHILDREN_IN_MEMORY_MAX: Final = 1_000_000
@@ -75,8 +75,8 @@ class TreeInMemory:
             if known_version == version:
                 return known_names
 
-        start = 1 if path == ROOT else len(path) + 1
-        names = sorted_in_steps(child[start:] for child in list(self._tree.children.get(path, ())))
+        name_offset = 1 if path == ROOT else len(path) + 1
+        names = sorted_in_steps(child[name_offset:] for child in list(self._tree.children.get(path, ())))
         if len(names) > _BATCH_SIZE:
             self._known.pop(path, None)
             self._known[path] = version, names
@@ -86,10 +86,10 @@ class TreeInMemory:
 
     def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield (name, record) for each child of a znode. Each record is read when it is yielded."""
-        start = 1 if path == ROOT else len(path) + 1
+        name_offset = 1 if path == ROOT else len(path) + 1
         for child in list(self._tree.children.get(path, ())):
             if (record := self._tree.records.get(child)) is not None:
-                yield child[start:], record
+                yield child[name_offset:], record
 
     def slices(self, below: bytes) -> Iterator[Rows]:
         """Yield a subtree in batches, and read each batch's records when it is yielded.
@@ -168,7 +168,7 @@ class TreeHistory:
         self.times_ms: dict[int, int] = {}
         self.origins = RecentOrigins()
         self.place = place
-        self._today = today
+        self._live_tree = today
         # A long query can outlive its source.
         self._files = HistoryFiles(place, log_directory, guard, stays_open=True, on_damage=on_damage, reopen=reopen)
         self._is_stale = False
@@ -183,12 +183,12 @@ class TreeHistory:
     @property
     def end_zxid(self) -> int:
         """The zxid of the newest tree."""
-        return self._files.source_up_to(0).info.end.zxid if self._today is None else self._today().zxid
+        return self._files.source_up_to(0).info.end.zxid if self._live_tree is None else self._live_tree().zxid
 
     def current(self) -> TreeAt:
         """Return the newest tree."""
-        if self._today is not None:
-            return TreeInMemory(self._today(), self._names_now)
+        if self._live_tree is not None:
+            return TreeInMemory(self._live_tree(), self._names_now)
         return TreeInFiles(self._files.view(self.end_zxid), self._past_names, is_now=True)
 
     def at(self, when: str) -> TreeAt:
@@ -228,8 +228,8 @@ class TreeHistory:
 
     def view(self, zxid: int | None = None) -> PastTree:
         """Return the tree at `zxid`, or the newest. Raises StorageError."""
-        if zxid is None and self._today is not None:
-            return TreeInMemory(self._today(), self._names_now)
+        if zxid is None and self._live_tree is not None:
+            return TreeInMemory(self._live_tree(), self._names_now)
         return self._files.view(self.end_zxid if zxid is None else zxid)
 
     def current_record(self, path: bytes) -> bytes | None:
@@ -238,7 +238,7 @@ class TreeHistory:
 
     def source(self) -> Source:
         """Return a source that reaches at least `end_zxid`."""
-        return self._files.source_up_to(0 if self._today is None else self.end_zxid)
+        return self._files.source_up_to(0 if self._live_tree is None else self.end_zxid)
 
     def resolve(self, when: str) -> int:
         """Convert a point in time to a zxid, or raise StorageError.

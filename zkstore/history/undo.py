@@ -29,10 +29,10 @@ class Undo(NamedTuple):
     """The writes that restore some znodes to their state at `back_to_zxid`.
 
     Attributes:
-        until_zxid: the last txn that is undone, unless the plan is made from the current tree.
+        until_zxid: the last txn that is undone. It is 0 in the plans of `live_undo`, which start from the live tree.
         missing: the deletions of which the plan brings back only a part, or nothing; see `deletions.missing_at`.
-        merges: a znode that somebody writes meanwhile is left out, and does not stop the other writes.
-        deleted: the deletion that is put back, if the plan is yet to be merged with the live tree.
+        merges: whether to skip a znode that somebody writes meanwhile, instead of stopping the other writes.
+        deleted: from `of_deletion`, the records that the caller still has to merge with the live tree. Otherwise None.
     """
 
     plan: planner.Plan
@@ -122,7 +122,7 @@ def missing_from(source: History, plan: planner.Plan, zxid: int) -> list[deletio
 
 
 def recreated_tops(plan: planner.Plan) -> list[bytes]:
-    """Return the sorted paths that a plan creates without their parents."""
+    """Return the sorted roots of the subtrees that a plan creates."""
     created = {each.path for each in plan.changes if each.now is None and each.then is not None}
     return sorted(path for path in created if parent_of(path) not in created)
 

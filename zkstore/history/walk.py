@@ -82,10 +82,10 @@ def visible_changes(
 class ForwardEventFilter:
     """Decides which events at and below `top` a caller may see. `before` reads the tree at the start of the scan."""
 
-    def __init__(self, access: HistoryAccess, top: bytes, today: RecordOf, before: RecordOf) -> None:
+    def __init__(self, access: HistoryAccess, top: bytes, current_of: RecordOf, before: RecordOf) -> None:
         self._access = access
         self._top = top
-        self._today = today
+        self._current_of = current_of
         self._before = before
         self._acls: dict[bytes, tuple[Acl, ...]] = {}
 
@@ -97,7 +97,7 @@ class ForwardEventFilter:
 
     def is_visible(self, zxid: int, path: bytes) -> bool:
         """Return whether the caller may learn that the current txn changed a znode."""
-        return self._access.may_see_event(zxid, path, self._top, self._today, self._past_acl)
+        return self._access.may_see_event(zxid, path, self._top, self._current_of, self._past_acl)
 
     def _past_acl(self, path: bytes) -> tuple[Acl, ...]:
         if path not in self._acls:
@@ -200,7 +200,7 @@ class BackwardEventFilter:
         self._access = access
         self._trees = trees
         self._end_zxid = end_zxid
-        self._passed: set[bytes] = set()
+        self._passed: set[bytes] = set()  # the paths of the setACLs that the scan has stepped back over
         self._acls: dict[bytes, tuple[Acl, ...]] = {}
 
     def step_back(self, txn: txns.Txn) -> None:
@@ -215,6 +215,7 @@ class BackwardEventFilter:
         return self._access.may_see_event(zxid, path, ROOT, self._trees.current_record, partial(self._past_acl, zxid))
 
     def _past_acl(self, zxid: int, path: bytes) -> tuple[Acl, ...] | None:
+        """Return a znode's ACL at `zxid`, or None if no later txn has set it."""
         if path not in self._passed and path not in self._acls_set_later:
             return None
         if path not in self._acls:

@@ -116,6 +116,7 @@ KEYWORDS: Final = {
 
 _MONITORING_FILES: Final = "admin/metrics/files"
 _MARKUP: Final = re.compile(r"\[([^][]+)\]\([\w.#-]+\)|```.*|\*\*")  # a link with its text, a code fence, or bold
+# The newline before an empty line, a table row or a list item; or the space between a full stop and the next sentence.
 _SENTENCE_END: Final = re.compile(r"\n(?=[\n|]|- |\d\. )|(?<=\.)\s+(?=[A-Z`])")
 
 

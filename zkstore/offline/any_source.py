@@ -26,8 +26,9 @@ from zkstore.storage.tree_image import Progress
 
 _LMDB_MAGIC: Final = 0xBEEFC0DE.to_bytes(4, sys.byteorder)
 _LMDB_MAGIC_AT: Final = 16
+# ClickHouse Keeper's files, such as "snapshot_100.bin" and "changelog_1_100000.bin".
 _KEEPER_NAME: Final = re.compile(r"(?:snapshot|changelog_[0-9]+)_[0-9]+\.bin")
-_PROGRAM_BYTES: Final = 50 << 20
+_PROGRAM_BYTES: Final = 50 << 20  # an estimate of the memory that the process needs without a tree
 
 
 class Opened(NamedTuple):
@@ -77,7 +78,7 @@ def _explaining_memory(path: Path, snapshots: list[Path]) -> Iterator[None]:
 
 
 def is_own(path: Path, log_directory: Path | None = None) -> bool:
-    """Return whether `open_source` takes this path as it is."""
+    """Return whether this is zkstore's own data, which `open_source` can open without unpacking."""
     try:
         recognise(path, backup_file.MAGIC, log_directory)
     except DirectoryUnusableError:
@@ -176,6 +177,7 @@ def _own_opener(
 ) -> Callable[[], Source] | None:
     """Find zkstore's data directory, backup or tree image among unpacked or renamed files."""
     images = [file for file in files if head_of(file).startswith(_LMDB_MAGIC, _LMDB_MAGIC_AT)]
+    # The tree and the log are each an LMDB folder. Only the log's folder has a file named "generation".
     homes = [file.parent for file in images if file.name == "data.mdb"]
     logs = [home.parent for home in homes if (home / "generation").exists()]
     places = _outermost_data_directories(homes) or logs
@@ -187,6 +189,7 @@ def _own_opener(
 
     layout.require_one(path, places)
     (place,) = places
+    # LMDB opens a folder and expects this name in it, so link a renamed file into a new folder.
     if place in images and place.name != "data.mdb":
         folder = unpacker.new_folder()
         (folder / "data.mdb").symlink_to(place.absolute())

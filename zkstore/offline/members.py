@@ -155,7 +155,7 @@ def compare(first: MemberFiles, second: MemberFiles, scope: Scope) -> Comparison
     found.znodes = list(islice(znodes, ZNODES_MAX))
     found.znodes_more = sum(1 for _ in znodes)
     found.sessions = _sessions(views, scope)
-    del views, znodes
+    del views, znodes  # Free these trees before the search builds others.
 
     for run in runs:
         _, second_txn = run.txns
@@ -270,7 +270,10 @@ def _entries(side: int, source: Source, start_zxid: int, end_zxid: int) -> Itera
 
 def _has_passed(source: Source, zxid: int) -> bool:
     """Return whether a member went on without a txn that its log lacks, rather than getting it within a snapshot."""
-    return next((reach.first_zxid < zxid for reach in source.info.reach if reach.last_zxid >= zxid), True)
+    for reach in source.info.reach:  # the gapless ranges of its history, oldest first
+        if reach.last_zxid >= zxid:
+            return reach.first_zxid < zxid
+    return True
 
 
 def _views(found: Comparison, zxid: int) -> tuple[View, View] | None:
@@ -294,6 +297,7 @@ def _znodes(views: tuple[View, View], scope: Scope) -> Iterator[ZnodeDifference]
 
 
 def _sessions(views: tuple[View, View], scope: Scope) -> dict[int, tuple[int | None, int | None]]:
+    """Return both timeouts of each session that differs. Sessions are compared only for the whole tree."""
     if scope.path != ROOT:
         return {}
     first, second = (

@@ -25,14 +25,18 @@ def set_aside(root: Path, log_directory: Path | None) -> list[str]:
     if holder := holder_of(place.root):
         raise ZkStoreError(f"{root} is in use by {holder}; stop that server first")
 
-    former = history_archive.newest_former(place)
+    former = history_archive.newest_former(place)  # where the last reset put the data, or None
+    # An interrupted reset may have moved the log already.
     has_log = place.log.exists() or (former and history_archive.unfinished_move(place) and (former / "log").exists())
+    # By naming the dataDir itself as the log directory, the user confirms that the log is lost.
     if history_archive.has_data(place) and not has_log and (log_directory is None or place.log_root != place.root):
         raise ZkStoreError(
             f"there is no log in {place.log_root}. Give the server's dataLogDir as --log-directory, or give {root}"
             " itself if the log is lost"
         )
-    _check_own_log(place, place if history_archive.has_data(place) or former is None else directory.locate(former))
+    # The log must match the id of the data, which an earlier reset may have moved.
+    owner = place if history_archive.has_data(place) or former is None else directory.locate(former)
+    _check_own_log(place, owner)
 
     if (kept := history_archive.move(place)) is not None:
         return _describe(place, kept)
@@ -45,6 +49,7 @@ def _describe(place: directory.DataDirectory, kept: Path) -> list[str]:
     lines = [f"the old data is in {kept}"]
     if (home := history_archive.log_home(place, kept)) != kept and home.exists():
         lines.append(f"its log stays on its volume, in {home}")
+    # Warn unless each volume has twice the space for a new journal and, in the dataDir, a new tree.
     tree_bytes_by_volume = {place.log_root: 0}
     tree_bytes_by_volume[place.root] = disk_usage_bytes(kept / "tree")
     for volume, tree_bytes in tree_bytes_by_volume.items():

@@ -129,6 +129,7 @@ def _write_history(
             if ended := tracker.follow(zxid, txn):
                 add_session(ended, ended.ending)
             who = txn.time_ms, hex_text(txn.session_id), address(txn.session_id, zxid), txn.cxid
+            # The column `part` counts a multi's operations from 1, and is 0 for a txn of its own.
             first_number = 1 if isinstance(txn, MultiTxn) else 0
             for number, part in enumerate(parts_of(txn) or (txn,), first_number):
                 paths = list(map(text_of, paths_of(part)))

@@ -1,4 +1,8 @@
-"""The core of the web UI: shared state, authorisation, worker threads for reads, and error responses."""
+"""The core of the web UI: shared state, authorisation, worker threads for reads, and error responses.
+
+The owner is a caller who has proved that it can read the server's files (`net.locality`). `server.http_rights` says
+which callers are trusted, and so may see sessions and history.
+"""
 
 from __future__ import annotations
 
@@ -119,7 +123,8 @@ class WebApp:
         self.trees = trees
         self.users = visitors
         self.live = live
-        self.warnings: Callable[[], list[str]] = list  # what is damaged or uncertain in the files that are shown
+        # Returns what is damaged or uncertain in the files that are shown. The default returns an empty list.
+        self.warnings: Callable[[], list[str]] = list
         self.streams: dict[str, ChangeStream] = {}
         self._readers = trio.CapacityLimiter(_READERS_MAX)
         self._has_read = trio.Event()
@@ -225,7 +230,10 @@ class WebApp:
         return self.live.sessions
 
     def entered_acl(self, request: Request, given: Mapping[str, Any], path: str, *, shown_at: bytes) -> tuple[Acl, ...]:
-        """Return the ACL that the caller has entered for `path`. The form began with the ACL of `shown_at`."""
+        """Return the ACL that the caller has entered for `path`.
+
+        `shown_at` is the znode whose ACL the form showed at first: `path` itself, or the parent of a new znode.
+        """
         assert self.live is not None, "files cannot be written"
         record = self.trees.current_record(shown_at)
         stored = () if record is None else acl_of(record)

@@ -30,7 +30,9 @@ PreloadedResponses = Callable[[Request], Awaitable[Mapping[str, bytes]]]
 
 _STYLES: Final = ("layout.css", "components.css")
 _IMPORT: Final = re.compile(r'^import \{ (.+) \} from "\./(\w+)\.js";\n', re.MULTILINE)
+"""Matches `import { a, b } from "./tree.js";`. Its groups are the names and the module."""
 _EXPORT: Final = re.compile(r"^export (?=(?:async )?(?:const|class|function\*?) (\w+))", re.MULTILINE)
+"""Matches the `export ` in `export async function load`. Its group is the exported name."""
 _JSDOC: Final = re.compile(r"^ */\*\*(?:[^*]|\*(?!/))*\*/\n|/\*\*.*?\*/ ?", re.DOTALL | re.MULTILINE)
 """Matches JSDoc comments, which are a sizeable part of the script and of no use to a browser."""
 
@@ -92,7 +94,7 @@ def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
     style = _read("critical.css")
     nonce = secrets.token_urlsafe(16)
     about = json.loads(responses.get("/api/about", b"{}"))
-    light = about.get("light")
+    light = about.get("light")  # the user's colour theme
     children = next((response for address, response in responses.items() if address.startswith(_CHILDREN)), None)
     parts = {
         "light": f' data-light="{light}"' if light in _THEMES else "",
@@ -103,6 +105,7 @@ def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
         "begin": _read("loader.js"),
         "nonce": nonce,
     }
+    # Fill in the placeholders of the HTML, such as {style}.
     content = re.sub(r"\{(\w+)\}", lambda found: parts[found[1]], _read("index.html")).encode(errors="replace")
 
     policy = guard.content_policy(style=_digest(style), script=f"'nonce-{nonce}'")
@@ -161,6 +164,7 @@ def script(name: str) -> str:
 
 
 def _collect(name: str, found: dict[str, str]) -> None:
+    """Add a module's code to `found`, after that of its imports. `tree.js` becomes an object `$tree` of its exports."""
     text = _JSDOC.sub("", _read(f"{name}.js"))
     for _, imported in _IMPORT.findall(text):
         if imported not in found:
@@ -193,7 +197,7 @@ def _first_rows(children: bytes | None) -> str:
 
 
 def _row(child: Mapping[str, Any], depth: int) -> str:
-    turn = "turn opens" if child["num_children"] else "turn"
+    turn = "turn opens" if child["num_children"] else "turn"  # the CSS classes of the arrow that expands a row
     name = escape(child["name"])
     return (
         f'<div class="tree-row" data-depth="{depth}"><span class="{turn}"></span><span class="name">{name}</span></div>'

@@ -16,7 +16,7 @@ from zkstore.web.reading import UserView
 _SCANNED_MAX: Final = 200_000
 _FOUND_MAX: Final = 5_000
 _ROUTINE_MAX: Final = 200
-_TOPS_MAX: Final = 3
+_TOPS_MAX: Final = 3  # how many roots of deleted subtrees a row names
 
 
 def gone(reader: UserView, below: bytes, before: str) -> dict[str, Any]:
@@ -30,7 +30,7 @@ def gone(reader: UserView, below: bytes, before: str) -> dict[str, Any]:
 
     walk = BackwardScan(reader.trees, before, _SCANNED_MAX)
     until_zxid = walk.last - 1
-    walk.skip()
+    walk.skip()  # This moves `walk.last` back to the oldest txn of the batch.
     history = CachedHistory(reader.trees)
     found = deletions.between(history, below, walk.last - 1, until_zxid, history.end_zxid)
 

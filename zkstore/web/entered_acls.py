@@ -36,7 +36,11 @@ def parse(given: Mapping[str, Any], path: str, shown: tuple[Acl, ...], algorithm
 
 
 def _as_stored(entry: Acl, password: str, stored_ids: Mapping[str, str]) -> Acl:
-    """Restore a stored id that the page was not shown, because it may be a bare password. Raises ValueError."""
+    """Return the entry with its stored id, if the page was shown a stand-in for it. Raises ValueError.
+
+    A digest id may have a password in place of the user's name, so the page gets `NO_USER` for such a name.
+    `stored_ids` maps each id as it was shown to the stored one.
+    """
     if entry.scheme != "digest" or not entry.id.startswith(NO_USER):
         return entry
     if password or entry.id not in stored_ids:

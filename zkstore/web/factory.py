@@ -51,6 +51,7 @@ def for_server(server: Service) -> WebUi:
     replica = server.replica
     config = server.view.config()
     settings = replica.settings
+    # A failed read of the history makes the server check its files. After `forget`, cached values must be dropped.
     on_damage = server.view.warnings.scrubs.damage.suspect
     trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard, on_damage)
     server.forget_worker.readers.append(trees.invalidate)

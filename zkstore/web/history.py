@@ -22,7 +22,7 @@ from zkstore.web.reading import UserView
 
 _VERSIONS_MAX: Final = 500
 _VERSION_BYTES_MAX: Final = 16 << 10
-_TICKS: Final = 160
+_TICKS: Final = 160  # The web UI's time slider has up to about this many marks.
 _EPOCHS_MAX: Final = 100
 _TXNS_SCANNED_MAX: Final = 50_000
 _CHANGES_LISTED_MAX: Final = 5_000
@@ -83,6 +83,7 @@ def _spread(source: Source, first_zxid: int, end_zxid: int) -> list[int]:
     if not spans:
         return [end_zxid]
 
+    # The smallest power of two that is larger than the number of txns per tick.
     step = 1 << (sum(last - first for first, last in spans) // _TICKS).bit_length()
     inner = (zxid for first, last in spans for zxid in range(first + step - first % step, last, step))
     oldest_zxid, _ = spans[-1]
@@ -97,7 +98,10 @@ def _time_ms(source: Source, zxid: int) -> int | None:
 
 
 def _tick_ms(source: Source, zxid: int) -> int:
-    """Return when a txn was proposed, or 0 if it is not in the log or is one of a lock holder's empty multis."""
+    """Return when a txn was proposed, or 0 if it gets no tick: it is not in the log, or is an empty multi.
+
+    Lock holders keep sending empty multis, which would make an idle period look busy.
+    """
     for _, txn in source.txns(zxid - 1, zxid):
         return 0 if isinstance(txn, MultiTxn) and not txn.changes else txn.time_ms
     return 0
@@ -107,8 +111,8 @@ def versions(reader: UserView, path: bytes) -> dict[str, Any]:
     """Return a znode's versions, newest first. Raises NoAuthError, or NoNodeError if it has none and does not exist."""
     trees = reader.trees
     access = reader.access
-    today = trees.current_record(path)
-    access.check_readable(path, today)
+    current = trees.current_record(path)
+    access.check_readable(path, current)
 
     source = trees.source()
     begin = znode_versions.history_start(source)
@@ -116,9 +120,9 @@ def versions(reader: UserView, path: bytes) -> dict[str, Any]:
     found: deque[dict[str, Any]] = deque(maxlen=_VERSIONS_MAX)
     for version in znode_versions.versions(source, path, trees.end_zxid, origins=origins):
         acls_then = (version.acl, version.acl_was) if version.what is ChangeKind.ACL else (version.acl,)
-        if access.may_see_version(version.czxid, today, *acls_then):
+        if access.may_see_version(version.czxid, current, *acls_then):
             found.appendleft(_version_value(reader, version, origins))
-    if not found and today is None:
+    if not found and current is None:
         raise NoNodeError(path)
     return {"path": values.text(path), "versions": list(found), "is_cut": len(found) == _VERSIONS_MAX}
 

@@ -20,8 +20,8 @@ from zkstore.web.users import LogIn
 async def verify(app: WebApp, request: Request, log_in: LogIn) -> Sequence[Identity]:
     """Return the identities of a login. Raises AuthFailedError.
 
-    A digest login that no ACL knows is reported, but accepted unless it claims to be super. A new user has such a
-    login, and refusing only the wrong passwords would reveal which users exist.
+    A digest login that no ACL names is reported, but accepted unless it claims to be super. It may be a new user, or a
+    known user with a wrong password. Refusing only the latter would reveal which users exist.
     """
     assert app.live is not None, "files have no login"
     view = app.live.view
@@ -45,6 +45,7 @@ async def verify(app: WebApp, request: Request, log_in: LogIn) -> Sequence[Ident
 
 
 def _demand(settings: ReplicaSettings, identities: Sequence[Identity]) -> str:
+    """Return the message for a login that does not suffice to use this server."""
     if settings.is_authenticated(identities):
         return "the password is wrong, or the user is neither super nor named in the ACL of /"
     schemes = " or ".join(sorted(settings.required_schemes))

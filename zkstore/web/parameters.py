@@ -31,7 +31,7 @@ async def body(request: Request) -> dict[str, Any]:
     """Read the body as a JSON object."""
     sent = await request.read()
     values_max = sum(map(sent.count, b",[{"))  # Each item of a list or an object follows one of these characters.
-    memory.borrow(_VALUE_BYTES * values_max)
+    memory.borrow(_VALUE_BYTES * values_max)  # Reserve memory for the parsed objects, or refuse the request.
     try:
         found = json_text.parsed(sent or b"{}")
     except ValueError as error:
@@ -161,7 +161,7 @@ def acl_of(given: Mapping[str, Any]) -> tuple[Acl, ...]:
 
 
 def shown_znodes(given: Mapping[str, Any]) -> Mapping[str, KnownStat]:
-    """Return the znodes that a tab shows, each with its `values.mark`."""
+    """Return the znodes that a tab shows, each with the Stat fields that it last read (`values.mark`)."""
     shown = given.get("znodes")
     if not isinstance(shown, dict) or not all(map(_is_known_stat, shown.values())):
         raise ValueError("znodes has to be an object that gives each path null or [czxid, mzxid, pzxid, acl_version]")

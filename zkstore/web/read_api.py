@@ -222,8 +222,8 @@ class ReadApi:
         )
         memory.borrow(_ROW_BYTES * len(rows))
 
-        rest = ".jsonl" if is_whole else "-without-closed-znodes.jsonl"
-        headers = {"Content-Disposition": _attachment(path.rsplit(b"/", 1)[-1].decode() or "root", rest)}
+        suffix = ".jsonl" if is_whole else "-without-closed-znodes.jsonl"
+        headers = {"Content-Disposition": _attachment(path.rsplit(b"/", 1)[-1].decode() or "root", suffix)}
         format_version = await self._app.read(lambda: jsonlines.version_of(rows), is_past=False)
         head = {"format": jsonlines.FORMAT, "version": format_version, "zxid": zxids.text(zxid)}
         lines = (json.dumps(jsonlines.as_json(*row)).encode() + b"\n" for row in rows)
@@ -244,7 +244,7 @@ class ReadApi:
     async def _overview(self, request: Request) -> Any:
         live = self._app.live
         assert live is not None
-        self._app.status_reader(request)
+        self._app.status_reader(request)  # This raises unless the caller may see the status.
         return await server_status.overview(live.view, self._app.rights(request), request.query.get("minute", ""))
 
     async def _server(self, request: Request) -> Any:
@@ -273,10 +273,10 @@ class ReadApi:
 
     async def _live(self, request: Request) -> Response:
         app = self._app
-        number = parameters.required(request, "id")
+        tab_id = parameters.required(request, "id")
         assert app.live is not None
         user = app.users.of(request)
-        stream = app.streams[number] = ChangeStream(app.status_reader(request), self._facts)
+        stream = app.streams[tab_id] = ChangeStream(app.status_reader(request), self._facts)
         while len(app.streams) > _STREAMS_MAX:
             del app.streams[next(iter(app.streams))]
 
@@ -292,15 +292,15 @@ class ReadApi:
             try:
                 await stream.feed(emit, is_allowed, view.is_serving)
             finally:
-                if app.streams.get(number) is stream:
-                    del app.streams[number]
+                if app.streams.get(tab_id) is stream:
+                    del app.streams[tab_id]
                 stream.belong_to(None)
 
         return events.response(feed)
 
 
-def _attachment(name: str, rest: str) -> str:
+def _attachment(name: str, suffix: str) -> str:
     """Return a Content-Disposition header for this file name, with an ASCII fallback."""
     plain = "".join(letter if letter.isascii() and (letter.isalnum() or letter in "-_.") else "_" for letter in name)
-    real = "" if plain == name else f"; filename*=UTF-8''{quote(name, safe='')}{rest}"
-    return f'attachment; filename="{plain}{rest}"{real}'
+    real = "" if plain == name else f"; filename*=UTF-8''{quote(name, safe='')}{suffix}"
+    return f'attachment; filename="{plain}{suffix}"{real}'

@@ -20,7 +20,7 @@ from zkstore.web import values
 
 ROWS_MAX: Final = 1000
 FOUND_MAX: Final = 500
-_LONG_BYTES: Final = 16 << 10
+_LONG_BYTES: Final = 16 << 10  # An export checks the memory before each record that is longer.
 _MEMORY_CHECK_INTERVAL: Final = 256
 _EXCERPT_CONTEXT: Final = 60
 
@@ -89,8 +89,8 @@ def children(reader: UserView, path: bytes, moment: str, which: ChildrenQuery) -
     names = tree.names(path)  # Read the names before the record, so that a past tree finds both in one scan.
     record = reader.record(tree, path)
     if not tree.is_now and not reader.access.is_super:
-        today = reader.trees.current_record
-        names = [name for name in names if reader.access.may_list_child(tree.zxid, today(join(path, name)))]
+        current_of = reader.trees.current_record
+        names = [name for name in names if reader.access.may_list_child(tree.zxid, current_of(join(path, name)))]
 
     total = len(names)
     if wanted:
@@ -209,6 +209,7 @@ def search(reader: UserView, wanted: str, below: bytes, moment: str, *, in_value
         found = []
         for path, record in seen:
             is_named = matches(path if is_path else name_of(path))
+            # Searching the whole record avoids decoding it. `_found` then checks that the match is in the data.
             if not is_named and not (in_values and matches(record)):
                 continue
             value = _found(reader, tree, path, wanted if in_values else "", matches, is_named=is_named)

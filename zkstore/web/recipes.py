@@ -55,8 +55,8 @@ class _ReaderView:
             return []
         names = every = tree.names(path)
         if not tree.is_now:
-            today = reader.trees.current_record
-            names = [name for name in every if reader.access.may_list_child(tree.zxid, today(join(path, name)))]
+            current_of = reader.trees.current_record
+            names = [name for name in every if reader.access.may_list_child(tree.zxid, current_of(join(path, name)))]
             if len(names) < len(every):
                 self.has_gaps = True
         return [values.text(name) for name in names]

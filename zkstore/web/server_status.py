@@ -54,6 +54,7 @@ def server(view: ServerView, replica: Replica) -> dict[str, Any]:
         "data_bytes": sizes.data_bytes,
         "log_bytes": sizes.log_bytes,
         "digests": [[zxids.text(zxid), f"{digest:016x}"] for zxid, digest in list(view.digests())[-5:]],
+        # Only a server that follows an Apache leader has an apply hook, which checks that leader's digests.
         "members": [] if ensemble is None else _members(ensemble, is_apaches=replica.apply_hook is not None),
         "leader": None if ensemble is None else str(ensemble.leader_id),
     }
@@ -136,10 +137,10 @@ async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
         health = _for_page(judge([view.facts().public()]))
         return found | {"health": health, "warnings": load_report.warnings(view, rights), "load": None}
 
-    of_health: list[Fields] = []
+    reports: list[Fields] = []
 
     async def ask_health() -> None:
-        of_health.extend(await health_reports.gather(view, rights))
+        reports.extend(await health_reports.gather(view, rights))
 
     load_report.check_minute(minute or None)  # Check it here, because a nursery would raise an exception group.
     async with trio.open_nursery() as nursery:  # A silent server then delays the page only once.
@@ -148,7 +149,7 @@ async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
             view, load_report.REPORT, rights, {"minute": minute} if minute else {"events": ""}
         )
 
-    own = next(iter(by_server.values()))
+    own = next(iter(by_server.values()))  # This server's report comes first.
     recent = [each | {"server_id": str(each["server_id"])} for each in events.merged(by_server.values())]
     warnings: dict[str, Fields] = {}
     for name, each in by_server.items():
@@ -156,11 +157,11 @@ async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
         for warning in each.pop("warnings", ()):
             warnings.setdefault(warning["message"], warning | {"server": None if each is own else name})
     return found | {
-        "health": _for_page(judge_reports(of_health)),
+        "health": _for_page(judge_reports(reports)),
         "warnings": list(warnings.values()),
         "load": await report_thread.run(load_merging.merged, by_server, own["minute_ms"]),
         "events": recent,
-        "states": _states(of_health),
+        "states": _states(reports),
         "data_bytes": replica.tree.data_bytes,
         "disk_bytes": sum(view.directory_sizes()),
         "backup_ms": view.warnings.backups.newest_ms(),

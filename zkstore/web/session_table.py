@@ -59,8 +59,8 @@ async def table(view: ServerView, rights: HttpRights, request: Request) -> Field
     query = request.query
     replica = view.member.replica
     owned = view.ephemerals()
-    sees = rights.path_filter()
-    keys = _sort_keys(owned, sees)
+    visible_paths = rights.path_filter()
+    keys = _sort_keys(owned, visible_paths)
     key = keys[parameters.choice(query, "sort", keys, "work_ms")]
     is_descending = parameters.choice(query, "order", ("ascending", "descending"), "descending") == "descending"
     first = parameters.number(request, "first", 0)
@@ -72,11 +72,11 @@ async def table(view: ServerView, rights: HttpRights, request: Request) -> Field
     by_server = await ensemble_reports.gather(view, ensemble_reports.SESSIONS_REPORT, rights, selection)
 
     def row(each: _Session, timeouts: Mapping[int, int]) -> Fields:
-        paths = sees(list(owned.get(each.session_id, ())))
+        paths = visible_paths(list(owned.get(each.session_id, ())))
         if each.session_id == selected_id and each.server:
             watches = by_server[each.server]["selected"]
         else:
-            watches = _watches(replica, each.session_id, sees)
+            watches = _watches(replica, each.session_id, visible_paths)
         return {**_row(each, timeouts.get(each.session_id), paths), **watches}
 
     def page() -> Fields:
@@ -126,14 +126,17 @@ def _row(session: _Session, timeout_ms: int | None, ephemerals: Collection[bytes
     }
 
 
-def _sort_keys(owned: Mapping[int, Collection[bytes]], sees: PathFilter) -> dict[str, Callable[[_Session], Any]]:
+def _sort_keys(
+    owned: Mapping[int, Collection[bytes]], visible_paths: PathFilter
+) -> dict[str, Callable[[_Session], Any]]:
     """Return the sort key for each column. `owned` has the ephemerals of each session."""
     return {
+        # Padding with zeros sorts 10.0.0.9 before 10.0.0.10.
         "address": lambda each: ([part.zfill(4) for part in each.host.split(".")], each.port),
         "user": lambda each: each.names,
         "server": lambda each: int(each.server or -1),
         "since": lambda each: each.since_ms or 0,
-        "ephemerals": lambda each: len(sees(owned.get(each.session_id, ()))),
+        "ephemerals": lambda each: len(visible_paths(owned.get(each.session_id, ()))),
         **{name: _by_figure(at) for at, name in enumerate(USAGE)},
     }
 
@@ -154,9 +157,9 @@ def _matches(session: _Session, words: list[str]) -> bool:
     return all(word in text for word in words)
 
 
-def _watches(replica: Replica, session_id: int | None, sees: PathFilter) -> Fields:
+def _watches(replica: Replica, session_id: int | None, visible_paths: PathFilter) -> Fields:
     connection = None if session_id is None else replica.by_session.get(session_id)
-    paths = [] if connection is None else sees(replica.watches.held(connection))
+    paths = [] if connection is None else visible_paths(replica.watches.held(connection))
     return {"watches": [values.text(path) for path in islice(paths, _PATHS_MAX)], "watches_count": len(paths)}
 
 

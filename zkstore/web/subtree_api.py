@@ -171,6 +171,7 @@ class _Call:
 
         outcome = await action.execute(writer.client)
         value: dict[str, Any] = {"count": outcome.written, **fields}
+        # Without a mark the caller has seen no preview, so the reply carries the preview's warnings.
         unseen = [] if self._mark else [*effects.ephemerals, *action.cautions]
         warnings = [*previews.first(outcome.omissions), *previews.first([*outcome.warnings, *unseen])]
         if warnings:

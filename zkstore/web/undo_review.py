@@ -56,7 +56,7 @@ async def carry_out(client: Client, undo: Undo, bytes_max: int = limits.FRAME_BY
     await report_thread.run(executor.check_request_sizes, plan, bytes_max)
     await logins.resume_login(client, (change.then for change in plan.changes if change.then is not None))
     if not undo.merges:
-        # The writes themselves check all versions.
+        # Check only the znodes that the preview has listed. For the others, each write checks the version itself.
         shown = await report_thread.run(lambda: plan.written[: previews.STEPS_SHOWN_MAX])
         await refreshing.verify_unchanged(client, shown, ADVICE)
     return await executor.execute(client, plan, bytes_max=bytes_max, merges=undo.merges)

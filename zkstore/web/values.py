@@ -105,7 +105,7 @@ def row_value(name: bytes, record: bytes) -> dict[str, Any]:
     """Return one row of a znode listing."""
     stat = records_.stat_of(record)
     kind = kind_value(record)["kind"]
-    size = int.from_bytes(record[:4], signed=True)
+    size = int.from_bytes(record[:4], signed=True)  # A record begins with its data's length, which is -1 for null.
     return {
         "name": text(name),
         "kind": kind,

@@ -21,7 +21,7 @@ from zkstore.web.app import WebApp, json_handler
 from zkstore.web.users import LogIn, WebUser
 from zkstore.web.writing import single
 
-_WRONG_PASSWORD_S: Final = 0.5
+_WRONG_PASSWORD_S: Final = 0.5  # The reply to a failed login waits this long, to slow down guessing.
 _MODES: Final = ("persistent", "ephemeral", "container", "ttl")
 
 
@@ -78,6 +78,7 @@ class WriteApi:
         return Response(content=b"{}", content_type=json_text.JSON, headers=headers)
 
     async def _show(self, request: Request) -> Any:
+        """Register the znodes that a tab shows with its `ChangeStream`. `turn` is the request's sequence number."""
         given = await parameters.body(request)
         stream = self._app.streams.get(parameters.text(given, "id"))
         if stream is None:

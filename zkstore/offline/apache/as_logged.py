@@ -34,6 +34,7 @@ def describe(body: bytes, txn: Txn) -> dict[str, Any] | None:
             reader = Reader(content)
             parts.append({"type": "check", "path": reader.buffer() or b"", "version": reader.int32()})
         else:
+            # A failed multi has no translated changes, so each operation is translated as a txn of its own.
             part = next(changes, None) or translate(txns.HEADER.pack(*header._replace(kind=kind)) + content).txn
             parts.append(_named(kind, part))
     if isinstance(txn, ErrorTxn):

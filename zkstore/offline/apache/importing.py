@@ -25,7 +25,8 @@ from zkstore.storage.durable_files import to_storage_error
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.tree_image import Progress, gc_paused
 
-_SERVERS_NAME: Final = re.compile(r"(snapshot|log)\.([0-9a-f]{1,15})(\.gz|\.snappy)?")
+# The names that a server gives its files, such as "log.1f" and "snapshot.1e.gz". Groups: kind, zxid, compression.
+_FILE_NAME: Final = re.compile(r"(snapshot|log)\.([0-9a-f]{1,15})(\.gz|\.snappy)?")
 _OTHER_COPY: Final = "Name the directory of another server of the ensemble, or a backup"
 
 
@@ -217,7 +218,7 @@ def _by_zxid(files: ApacheFiles, kind: str) -> dict[int, Path]:
     """
     found: dict[int, Path] = {}
     for file in sorted([*files.snapshots, *files.logs, *files.unread], key=lambda each: each.name):
-        if (match := _SERVERS_NAME.fullmatch(file.name)) and match[1] == kind:
+        if (match := _FILE_NAME.fullmatch(file.name)) and match[1] == kind:
             found.setdefault(int(match[2], 16), file)
     return dict(sorted(found.items()))
 
@@ -262,7 +263,10 @@ def _not_apaches(root: Path) -> DirectoryUnusableError:
 def _write_directory(
     recovery: Recovery, epochs: Epochs, target: Path, progress: Progress, *, gives_up_later: bool
 ) -> NewDirectory:
-    """Write the new directory, which consumes the tree."""
+    """Write the new directory, which consumes the tree.
+
+    `gives_up_later` says that the old server may have had later txns, which the new directory lacks.
+    """
     tree = recovery.past.tree
     zxid = recovery.past.zxid
     orphans, old_members = conversion.clean_up(tree, zxid)

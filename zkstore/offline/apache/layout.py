@@ -28,7 +28,7 @@ VERSION_DIRECTORY: Final = "version-2"
 EPOCH_FILES: Final = ("acceptedEpoch", "currentEpoch")
 
 _KINDS: Final = {b"ZKSN": "snapshot", b"ZKLG": "log"}
-_LONG: Final = re.compile(rb"[+-]?[0-9]{1,18}")
+_LONG: Final = re.compile(rb"[+-]?[0-9]{1,18}")  # a decimal number that fits a Java long
 
 
 class Homes(NamedTuple):
@@ -154,12 +154,17 @@ def _is_expected(file: Path) -> bool:
 
 
 def _homes(where: Path, files: list[Path], log_files: list[Path] | None, log_directory: Path | None) -> Homes | None:
+    """Return the folders in which Apache would look for these files, or None if they form no data directory."""
+
     def folder(some: list[Path], *prefixes: str) -> Path | None:
+        """Return the folder of an Apache file with the first of these prefixes that occurs, or None."""
         named = list(filter(_is_expected, some))
         return next((file.parent for prefix in prefixes for file in named if file.name.startswith(prefix)), None)
 
     home = folder(files, "snapshot", "currentEpoch", "log")
-    if home is None or not (where.is_dir() or (files != [where] and home.name == VERSION_DIRECTORY)):
+    is_single_file = files == [where]
+    # In an archive, only a version-2 folder counts as a data directory.
+    if home is None or not (where.is_dir() or (not is_single_file and home.name == VERSION_DIRECTORY)):
         return None
 
     if log_files is None:
@@ -197,7 +202,7 @@ def kind_of(file: Path) -> str:
 
 
 def is_lone_snapshot(file: Path) -> bool:
-    """Return whether a snapshot is outside any server's directory, or a copy of one, so that no logs follow it."""
+    """Return whether a snapshot is neither in a version-2 folder nor next to a log, so that no logs follow it."""
     home = file.absolute().parent
     return home.name != VERSION_DIRECTORY and all(zxid_in_name(log) is None for log in home.glob("log.*"))
 

@@ -34,11 +34,14 @@ FILE_HEADER_BYTES: Final = 16
 LAST_ZXID: Final = (1 << 63) - 1
 REPEATED: Final = "the server has logged some txns more than once, as after a lost connection; each counts once"
 
+# "log.1f" or "snapshot.1e", with any further suffix, such as ".gz" or ".bak". The group is the zxid.
 _NAME: Final = re.compile(r"(?:snapshot|log)\.([0-9a-fA-F]{1,16})(?:\..*)?")
 _ENTRY: Final = Struct(">qi12xq")  # checksum, length, zxid
-_BODY_AT: Final = 12
+_BODY_AT: Final = 12  # An entry's body follows 8 bytes of checksum and 4 bytes of length.
 _TRAILER: Final = ord("B")
 _BLOCK_BYTES: Final = 1 << 17
+# Where an entry may begin: a 32-bit checksum stored as a long (four zero bytes, then four that are not all zero), and
+# the first byte of a length that is not negative. It is a lookahead, so that overlapping candidates are all found.
 _LIKE_AN_ENTRY: Final = re.compile(rb"(?=\0{4}(?!\0{4}).{4}[\0-\x7f])", re.DOTALL)
 
 
@@ -61,7 +64,8 @@ class Block(NamedTuple):
             raise to_storage_error(error, self.file) from error
         if (last_zxid, size) != (self.last_zxid, self.size_bytes):
             raise DamageError("this file changed while it was read", where=self.file, advice="Try again")
-        return bodies[self.first_zxid - last_zxid - 1 :]
+        txn_count = last_zxid - self.first_zxid + 1
+        return bodies[-txn_count:]  # Any earlier entries belong to another block.
 
 
 class Conflict(NamedTuple):
@@ -158,7 +162,7 @@ class LogIndex:
         self.snapshot_zxids: list[int] = []
         self._odd_versions: set[int] = set()
         self._flaws: list[int] = []  # the zxids after which txns may be missing
-        self._names = {zxid_in_name(file) or 0 for file in files}
+        self._file_name_zxids = {zxid_in_name(file) or 0 for file in files}
 
         found: list[Block] = []
         done = 0
@@ -169,6 +173,7 @@ class LogIndex:
                 progress(f"{done + block.offset >> 10:,} of {total >> 10:,} KiB of the logs checked")
             done += file.stat().st_size
 
+        # The blocks that follow a block of a later epoch (the upper 32 bits of a zxid) in the same file.
         late = {
             new for old, new in pairwise(found) if old.file == new.file and old.last_zxid >> 32 > new.last_zxid >> 32
         }
@@ -184,6 +189,7 @@ class LogIndex:
 
         for file, text in unread.items():
             zxid = zxid_in_name(file) or LAST_ZXID
+            # Whether this is the log that the server would have begun next.
             is_next = last_zxid < zxid and follows(max(last_zxid, snapshot_zxid), zxid) and snapshot_zxid <= zxid
             if is_next and file.is_file() and not file.stat().st_size:
                 self.report.warn(
@@ -294,12 +300,12 @@ class LogIndex:
         """Note why there is no entry at `at`, after the txn `zxid`, and return where the next one is."""
         head, trailer = Stop.read(content, at)
         # Only the newest log needs this check. After any other log, the next log shows whether a txn is missing.
-        has_more = (zxid_in_name(file) or 0) == max(self._names) and _has_more(content)
+        has_more = (zxid_in_name(file) or 0) == max(self._file_name_zxids) and _has_more(content)
         following = _next_entry(content, at)
         if _has_entry_at(content, at):  # A running server has appended to the log meanwhile.
             return None
-        is_filled = any(head) and any(trailer)
-        if not is_filled and at > FILE_HEADER_BYTES and zxid + 1 in self._names:
+        is_filled = any(head) and any(trailer)  # Both ends of an entry were written, so it is not merely torn.
+        if not is_filled and at > FILE_HEADER_BYTES and zxid + 1 in self._file_name_zxids:
             if any(head) or following is not None:  # The server has restarted here, so none of this was acknowledged.
                 self.report.warn(f"{file.name} is torn at byte {at}, and the next log continues it")
             return None
@@ -362,7 +368,7 @@ def _is_intact(content: BinaryIO, at: int, length: int, checksum: int) -> bool:
     if content.read(1) != b"B":
         return False
     content.seek(at)
-    computed = 1
+    computed = 1  # Adler-32's initial value
     for left in range(length, 0, -_BLOCK_BYTES):
         computed = adler32(content.read(min(left, _BLOCK_BYTES)), computed)
     return computed == checksum
@@ -374,6 +380,7 @@ def _has_more(content: BinaryIO) -> bool:
 
 
 def _next_entry(content: BinaryIO, at: int) -> int | None:
+    """Return the offset of the first intact entry at or after `at`, or None."""
     while True:
         content.seek(at)
         data = content.read(_BLOCK_BYTES + _BODY_AT)

@@ -30,7 +30,7 @@ TXN_ERRORS: Final = (DamageError, ProtocolError, StructError)
 """The errors from applying an unreadable txn. StructError means that a number is too large to store."""
 
 _PROGRESS_TXNS: Final = 8192
-_ZNODES_PER_LEAF: Final = 16
+_ZNODES_PER_LEAF: Final = 16  # Callers size a slice in leaves of the stored tree, which a tree in memory lacks.
 _UNKNOWN_ACL: Final = (Acl(0, "unknown", ""),)
 _UNKNOWN_ZNODE: Final = b"\xff" * 12 + bytes(60)  # null data, the open ACL and a Stat of zeros
 
@@ -178,7 +178,7 @@ def first_tree() -> ApacheTree:
     """Return the tree of a server that has never been written to."""
     tree = ApacheTree()
     for path in (b"", b"/zookeeper", b"/zookeeper/quota"):
-        tree.load(path, b"\0\0\0\0" + b"\xff" * 8 + bytes(60))
+        tree.load(path, b"\0\0\0\0" + b"\xff" * 8 + bytes(60))  # empty data, the open ACL and a Stat of zeros
     return tree
 
 
@@ -247,9 +247,10 @@ class ConvertedImage:
         if past.txns:
             conversion.count_quotas(past.tree)
         self._sessions = conversion.sessions(past.tree)
-        self._records, self._paths, _, (odd, digest, data_bytes) = conversion.convert(past.tree)
+        self._records, self._paths, _, (special_paths, digest, data_bytes) = conversion.convert(past.tree)
         self.owners: dict[bytes, int] = {}
-        for path in odd:
+        # Only these records may have an owner, or extras after the Stat, such as an ACL. Extras do not count as data.
+        for path in special_paths:
             record = self._records[path]
             data_bytes -= len(record) - records_.image_end(record)
             if owner := records_.stat_of(record).ephemeral_owner:

@@ -127,7 +127,8 @@ def _tree_to_save(source: ApacheSource, *, skips_damage: bool) -> PastTree:
     if skips_damage or best.is_proved or not best.lacks:
         return best
     exact = source.last_exact_tree()
-    if exact is None and best.damage and not best.txns and len(best.tree.nodes) == 1:  # Zeros read as a root.
+    # A single znode is worth nothing: even a run of zeros in a snapshot parses as a root znode.
+    if exact is None and best.damage and not best.txns and len(best.tree.nodes) == 1:
         raise DamageError(
             f"nothing can be saved, because no znode of {best.name} can be read, and no txn follows it",
             where=source.info.path,
@@ -151,10 +152,12 @@ def _epochs(source: ApacheSource) -> Epochs:
         return Epochs(0, 0)
     home = source.homes.snapshots
     accepted, current = (max(layout.number_in(home / name) or 0, 0) for name in layout.EPOCH_FILES)
-    return Epochs(max(accepted, source.info.end.zxid >> 32), current)
+    last_txn_epoch = source.info.end.zxid >> 32
+    return Epochs(max(accepted, last_txn_epoch), current)
 
 
 def _server_id(file: Path) -> bytes:
+    """Return the digits in myid, without white space or a UTF-8 byte order mark, or b"" if it holds no number."""
     text = file.read_bytes().strip(b" \t\r\n\xef\xbb\xbf") if file.is_file() else b""
     return text if text.isdigit() else b""
 
@@ -165,7 +168,7 @@ def _notes(written: SnapshotSummary, image: ConvertedImage, field_bytes_max: int
         notes.append("there are TTL znodes, so keep -Dzookeeper.extendedTypesEnabled=true")
     sizes = Counter[int]()
     for path, owner in image.owners.items():
-        sizes[owner] += 4 + len(path)
+        sizes[owner] += 4 + len(path)  # A closeSession txn lists each ephemeral's path, after a 4-byte length.
     for owner, size_bytes in sizes.most_common(1):
         if size_bytes > field_bytes_max:
             cure = startup.maxbuffer_cure(size_bytes)

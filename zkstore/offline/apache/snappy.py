@@ -46,27 +46,28 @@ def decompress(block: bytes) -> bytes:
     content = bytearray()
     end = len(block)
     while at < end and len(content) <= size:
+        # Each element begins with a tag: the kind in its low 2 bits, and usually the length minus 1 in the other 6.
         tag = block[at]
         at += 1
         kind = tag & 3
         length = tag >> 2
         if kind == 0:  # A literal. The other kinds are back-references, with offsets of 11, 16 or 32 bits.
-            if length >= 60:
-                wide = length - 59
-                length = int.from_bytes(block[at : at + wide], "little")
-                at += wide
+            if length >= 60:  # 60 to 63 mean that the length is in the next 1 to 4 bytes.
+                field_bytes = length - 59
+                length = int.from_bytes(block[at : at + field_bytes], "little")
+                at += field_bytes
             content += block[at : at + length + 1]
             at += length + 1
             continue
-        if kind == 1:
+        if kind == 1:  # Here the 6 bits are the top 3 bits of the offset, and the length minus 4.
             offset = (tag >> 5) << 8 | block[at]
             length = (length & 7) + 4
             at += 1
         else:
-            wide = 2 if kind == 2 else 4
-            offset = int.from_bytes(block[at : at + wide], "little")
+            field_bytes = 2 if kind == 2 else 4
+            offset = int.from_bytes(block[at : at + field_bytes], "little")
             length += 1
-            at += wide
+            at += field_bytes
         _copy(content, offset, length)
     if len(content) != size or at != end:
         raise ValueError(f"{len(content)} bytes where {size} were written")
@@ -86,6 +87,10 @@ def _copy(content: bytearray, offset: int, length: int) -> None:
 
 
 def _varint(block: bytes) -> tuple[int, int]:
+    """Return the uncompressed length at the start of a block, and the offset after it.
+
+    It takes up to five bytes. Each holds 7 bits, lowest first, and has its top bit set if another byte follows.
+    """
     value = shift = at = 0
     while True:
         byte = block[at]

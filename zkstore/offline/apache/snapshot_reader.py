@@ -70,7 +70,8 @@ class LoadedSnapshot(NamedTuple):
 def read(file: Path, progress: Callable[[str], None], into: ApacheTree | None = None) -> LoadedSnapshot:
     """Read a snapshot, and report to `progress` periodically.
 
-    Raises DamageError if the file is corrupt, and FormatTooNewError. The empty tree `into` then has what was read.
+    Raises DamageError if the file is corrupt, and FormatTooNewError. To keep what was read before such an error, pass
+    an empty tree as `into`.
     """
     tree = ApacheTree() if into is None else into
     try:
@@ -85,6 +86,7 @@ def read(file: Path, progress: Callable[[str], None], into: ApacheTree | None = 
 
 
 def _with_known_version(stream: Iterator[bytes]) -> Iterator[bytes]:
+    """Yield the stream with `FORMAT_VERSION` in place of the version in its header."""
     first = next(stream, b"")
     yield first[:4] + FORMAT_VERSION.to_bytes(4) + first[8:]
     yield from stream
@@ -96,6 +98,7 @@ def _read(
     tree: ApacheTree,
     amend: Callable[[Iterator[bytes]], Iterator[bytes]],
 ) -> LoadedSnapshot:
+    """Read a snapshot into `tree`. `amend` may change the bytes on their way; `iter` leaves them as they are."""
     try:
         with file.open("rb") as content, gc_paused():
             stream = amend(pieces(content, file))
@@ -141,9 +144,11 @@ def needed_bytes(path: Path) -> int:
                 # A compressed piece is used up only when the next one is read.
                 read_bytes = content.tell()
                 window.need(needed)
+                # Drop the data of the znodes that were just read.
                 new_paths = list(islice(reversed(tree.nodes), len(tree.nodes) - count))
                 tree.nodes.update(dict.fromkeys(new_paths, b""))
                 count = len(tree.nodes)
+                # Once the sample is large enough, scale its memory up to the size of the file.
                 if content.tell() > read_bytes >= _SAMPLE_BYTES:
                     return (window.offset + _ZNODE_BYTES * len(tree.nodes)) * path.stat().st_size // read_bytes
     return window.offset + _ZNODE_BYTES * len(tree.nodes)
@@ -177,6 +182,7 @@ def check_version(version: int, where: Path) -> None:
 
 
 def _feed(window: StreamWindow, reading: Iterator[int]) -> None:
+    """Run a parser, which yields the number of bytes that it needs next."""
     try:
         for needed in reading:
             window.need(needed)

@@ -33,9 +33,9 @@ from zkstore.protocol import jute
 from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, to_storage_error
 from zkstore.storage.log_metadata import Epochs
 
-_HEADER: Final = Struct(">iiq")
-_SESSION: Final = Struct(">qi")
-_DIGEST: Final = Struct(">qiQ")
+_HEADER: Final = Struct(">iiq")  # magic, version, dbid
+_SESSION: Final = Struct(">qi")  # session id, timeout
+_DIGEST: Final = Struct(">qiQ")  # zxid, digest version, digest
 _PIECE_BYTES: Final = 1 << 20
 _PIECE_ZNODES: Final = 2_000
 _PROGRESS_PIECES: Final = 5
@@ -109,11 +109,12 @@ def _write_snapshot(content: TreeContent, path: Path, progress: Callable[[str], 
     keys = _acl_keys(content)
     totals = _Totals()
     with atomic_write(path) as file:
-        checksum = 1
+        checksum = 1  # Adler-32's initial value
         for piece in _pieces(content, keys, totals, progress):
             checksum = adler32(piece, checksum)
             file.write(piece)
         digest = _DIGEST.pack(content.zxid, DIGEST_VERSION, totals.digest & DIGEST_MASK)
+        # The znodes, the digest and the last zxid are each followed by a seal: the checksum so far, and "/".
         for ending in (b"", digest, jute.int64(content.zxid)):
             checksum = adler32(ending, checksum)
             seal = jute.int64(checksum) + jute.buffer(ROOT)
@@ -144,7 +145,8 @@ def _pieces(
     content: TreeContent, keys: dict[tuple[Acl, ...], int], totals: _Totals, progress: Callable[[str], None]
 ) -> Iterator[bytes]:
     yield _HEADER.pack(MAGIC, FORMAT_VERSION, -1)
-    # Apache knows no tombstones. Without a timeout, it expires a closing session at once, and so finishes the job.
+    # A tombstone marks a session whose ephemerals are still being deleted. Apache has no such mark, so the session
+    # gets the timeout 0: Apache then expires it at once, and deletes the rest.
     closing = set(tombstones_in(content.sessions).values())
     yield jute.vector(
         _SESSION.pack(number, 0 if number in closing else session.timeout_ms)
@@ -188,4 +190,5 @@ def _znode(path: bytes, record: bytes, keys: dict[tuple[Acl, ...], int], totals:
     name = b"" if path == ROOT else path
     totals.digest += node_digest(name, content + raw_tail)
     totals.data_bytes_max = max(totals.data_bytes_max, stat.data_length)
+    # A snapshot's Stat lacks the 8 bytes of dataLength and numChildren, which precede the final pzxid.
     return jute.buffer(name) + content + jute.int64(key) + raw_tail[:-16] + raw_tail[-8:]

@@ -78,7 +78,8 @@ class ApacheSource(Source):
         self.is_as_loaded = False
 
         def guarded(text: str) -> None:
-            GUARD.get()()
+            check_memory = GUARD.get()
+            check_memory()
             progress(text)
 
         self._progress = guarded
@@ -331,7 +332,7 @@ class ApacheSource(Source):
             if attempts == _ATTEMPTS or (attempts and self._index.gaps(base.zxid, zxid)):
                 break
             past = self._replayed(base, zxid)
-            if b"" not in past.tree.nodes:
+            if b"" not in past.tree.nodes:  # Not even the root, which Apache calls "", could be read.
                 continue
             if not past.doubts():
                 if digest_failures:
@@ -404,6 +405,7 @@ class ApacheSource(Source):
         return past
 
     def _first_owners(self) -> dict[bytes, int]:
+        """Return the session of each ephemeral in the snapshots at which a gapless stretch of history begins."""
         owners: dict[bytes, int] = {}
         firsts = {reach.first_zxid for reach in self.info.reach}
         for zxid, file in self._bases:

@@ -49,7 +49,8 @@ _COMPRESSIONS: Final = {".gz": b"\x1f\x8b", ".snappy": snappy.MAGIC}
 _EXTRA_BYTES_MIN: Final = 1024
 _REPAIR: Final = "write a repaired copy with `zkstore verify SOURCE --repair-to NEWDIR`, which lists what is lost"
 
-# The second group of releases looks up ACLs as it replays. The third also renews the ACL of a znode that exists.
+# Apache's releases, by how they treat ACLs during a replay. `_OLD_ACLS` do not look them up, and `_CHECKED_ACLS` do.
+# `_RENEWED_ACLS` also renew the ACL of a znode that exists.
 _OLD_ACLS: Final = "up to 3.8.3, 3.9.0 and 3.9.1"
 _CHECKED_ACLS: Final = "3.8.4, 3.9.2, 3.9.3 and Debian's 3.8.0"
 _RENEWED_ACLS: Final = "since 3.8.5 and 3.9.4"
@@ -163,7 +164,8 @@ def field_bytes_max(maxbuffer_bytes: int) -> int:
 
 def maxbuffer_cure(size_bytes: int) -> str:
     """Return the advice for a txn or value that is larger than jute.maxbuffer."""
-    return f"start every server with -Djute.maxbuffer={(size_bytes >> 20) + 1 << 20}. Nothing is lost"
+    next_whole_mib = (size_bytes >> 20) + 1
+    return f"start every server with -Djute.maxbuffer={next_whole_mib << 20}. Nothing is lost"
 
 
 class _Loader:
@@ -207,6 +209,7 @@ class _Loader:
         for zxid, file in reversed(self._snapshots):
             cure = "none is needed, as long as the logs since an older snapshot are whole"
             if flaw := _outward_flaw(file):
+                # Apache logs this message only for an uncompressed file of at least 10 bytes.
                 message = "" if file.suffix in _COMPRESSIONS or file.stat().st_size < 10 else "Invalid snapshot"
                 skipped.append(Problem(file, message, f"{file.name} {flaw}, and is skipped", cure, Kind.REDUNDANT))
                 continue
@@ -233,7 +236,7 @@ class _Loader:
         if has_candidates:
             self._add(home, f"Not able to find valid snapshots in {home}", cause, cure)
         elif self._logs:
-            if self._logs[0].zxid not in (0x1, 0x100000001):
+            if self._logs[0].zxid not in (0x1, 0x100000001):  # the first txn of a server, or of an ensemble
                 cure += ". Do not set snapshot.trust.empty: Apache would start without all that is older than the logs"
             if not skipped and home == self._homes.logs:
                 cure = f"if this is the dataLogDir, name the dataDir, and this one with --log-directory. If not, {cure}"
@@ -344,6 +347,7 @@ class _Loader:
             what = "a check outside a multi" if kind == txns.CHECK else "of a type that ZooKeeper 3.9 does not know"
             cause = f"the txn {zxid:#x} in {log.path.name} is {what}"
             self._add(log.path, "Unsupported Txn with type=", cause, self._log_cure(log))
+        # Apache skips to the first txn after the snapshot. From there on it replays every txn, even an older one.
         if zxid > self._snapshot_zxid or self._last_zxid:
             if zxid != self.zxid + 1:
                 self._note_jump(log.path, zxid, kind)
@@ -367,6 +371,7 @@ class _Loader:
             self._add(snapshot, failure.message, cause, _REPAIR)
 
         lack = f"{snapshot.name} was written while ACLs were added, and lacks some"
+        # Apache's table of ACLs, as the older releases and as `_RENEWED_ACLS` would have it.
         old, new = tree.caches
         for cache, releases in ((old, _OLD_ACLS), (old, _CHECKED_ACLS), (new, _RENEWED_ACLS)):
             if (failure := cache.failure) and releases != _OLD_ACLS:
@@ -478,8 +483,9 @@ def _id_problems(file: Path) -> Iterator[Problem]:
 
 
 def _shown(file: Path) -> str:
+    """Return a file's first line with unprintable bytes escaped, or Java's "null" if the file is empty."""
     line = first_line(file)
-    return "null" if line is None else repr(line)[2:-1]
+    return "null" if line is None else repr(line)[2:-1]  # without the b'' around it
 
 
 def _no_number(file: Path) -> str:

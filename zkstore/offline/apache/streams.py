@@ -70,8 +70,8 @@ class StreamWindow:
         self.where = where
         self._source = source
         self._progress = progress
-        self._before = 0
-        self._checksum = 1
+        self._before = 0  # the number of bytes in the stream before `data`
+        self._checksum = 1  # the Adler-32 of those bytes, which starts at 1
 
     @property
     def offset(self) -> int:

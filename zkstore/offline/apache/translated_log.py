@@ -35,11 +35,11 @@ _BEGIN: Final = Struct(">qi8xqiI")  # a header without its zxid, and the length 
 _PATH_AT: Final = _BEGIN.size
 _CREATE_END: Final = Struct(">27s?i")  # the ACL, whether it is ephemeral, and the parent's cversion
 _CREATES: Final = (apache_txns.CREATE, apache_txns.CREATE2)
-_new: Final = tuple.__new__
+_new: Final = tuple.__new__  # builds a NamedTuple faster than its constructor does
 
 
 class TranslatedLog:
-    """A `SegmentLog` with one segment for each block. The segments have no digests, and no chain of CRCs."""
+    """A `SegmentLog` with one segment for each `log_index.Block`. The segments have no digests, and no CRC chain."""
 
     ensemble_id = None
     epochs = Epochs(0, 0)
@@ -57,7 +57,7 @@ class TranslatedLog:
     ) -> Iterator[tuple[int, Txn]]:
         """Yield (zxid, txn) for a range. A txn that cannot be decoded goes to `damage`, or raises DamageError."""
         for zxid, body in self._index.bodies(after_zxid, up_to_zxid):
-            if (txn := _common(body)) is not None:
+            if (txn := _translate_fast(body)) is not None:
                 yield zxid, txn
                 continue
             try:
@@ -119,7 +119,7 @@ class TranslatedLog:
         return deleted
 
 
-def _common(body: bytes) -> Txn | None:
+def _translate_fast(body: bytes) -> Txn | None:
     """Translate a delete, a setData or a create with the open ACL, and return None for any other txn.
 
     This is several times as fast as `translate`.
@@ -127,6 +127,7 @@ def _common(body: bytes) -> Txn | None:
     try:
         session_id, cxid, time_ms, kind, length = _BEGIN.unpack_from(body)
         at = _PATH_AT + length
+        # Leave the root, whose path is "" or "/", and a cut path to `translate`.
         if length < 2 or at > len(body):
             return None
         path = body[_PATH_AT:at]
@@ -143,6 +144,7 @@ def _common(body: bytes) -> Txn | None:
         acl, is_ephemeral, cversion = _CREATE_END.unpack_from(body, at)
     except StructError:
         return None
+    # The parent's cversion counts this create, so any value below 1 is a special case for `translate`.
     if kind not in _CREATES or acl != apache_txns.OPEN_ACL_BYTES or cversion <= 0:
         return None
     return _new(CreateTxn, (CREATE, session_id, cxid, time_ms, path, data, None, session_id if is_ephemeral else 0))
@@ -152,5 +154,5 @@ def readable_parts(index: LogIndex) -> Iterator[tuple[int, Txn]]:
     """Yield (zxid, txn) for all txns that can be decoded, with each multi taken apart."""
     for zxid, body in index.bodies(0, index.blocks[-1].last_zxid):
         with suppress(ProtocolError):
-            for part in parts_of(_common(body) or translate(body).txn):
+            for part in parts_of(_translate_fast(body) or translate(body).txn):
                 yield zxid, part

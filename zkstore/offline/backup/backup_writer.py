@@ -57,7 +57,7 @@ class BackupSummary(NamedTuple):
     """A summary of a new backup.
 
     `first_zxid` is the oldest zxid that it covers. Its txns up to `committed_zxid` are known to be committed.
-    `forgotten` are the znodes of its newest tree that hold a placeholder.
+    `forgotten` are the znodes of its newest tree that hold a placeholder, because `forget` has erased their data.
     """
 
     zxid: int
@@ -83,9 +83,11 @@ def write(
 ) -> BackupSummary:
     """Write a backup of `source` at `zxid`, or at its newest zxid. The file need not be seekable.
 
-    `znodes_expected` is the total for progress reports, if the source does not know it. `before_block` gets the
-    source's summary, a write's size, and the size that the tree is known to have by then. Raises DamageError if the
-    source is damaged, and StorageError if it does not cover `zxid`.
+    `znodes_expected` is the total for progress reports, if the source does not know it. `before_block` is called before
+    each write, so that it can raise if the disk lacks space. It gets the source's summary, the bytes to be written, and
+    the estimated disk size of the largest tree read so far.
+
+    Raises DamageError if the source is damaged, and StorageError if it does not cover `zxid`.
     """
     writer = _Writer(file, progress, znodes_expected, partial(before_block, source.info))
     view = source.whole_view(zxid)
@@ -125,6 +127,7 @@ def write(
         committed_zxid=committed_zxid,
     )
     writer.end(index)
+    # An overflowed sequence counter needs a newer format version, which the file's first line states.
     if writer.has_overflowed and file.seekable():
         file.seek(0)
         file.write(backup_format.MAGIC_OF_OVERFLOWED)
@@ -148,7 +151,7 @@ def read_back(path: Path, progress: Callable[[str], None]) -> None:
     """Check a new backup's blocks, the digests of its trees and the chain of its log. Raises DamageError."""
     try:
         with open_source(path) as backup:
-            deque(backup.segments(), maxlen=0)
+            deque(backup.segments(), maxlen=0)  # Reading the segments checks them.
             for image in backup.info.snapshots:
                 count = 0
                 for rows in backup.whole_view(image.zxid).slices():
@@ -217,6 +220,7 @@ class _Writer:
                 stat = records_.stat_of(record)
                 data_bytes += len(path) + stat.data_length
                 ephemerals += stat.ephemeral_owner != 0
+                # The last byte rules out nearly all records without decoding them.
                 if record[-1] == records_.OVERFLOWED_END and records_.counter_has_overflowed(record):
                     self.has_overflowed = True
             self._tree_bytes = max(self._tree_bytes, disk_space.tree_bytes(znodes, data_bytes))

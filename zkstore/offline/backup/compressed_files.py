@@ -64,7 +64,8 @@ def lines_of(file: Path) -> Iterator[IO[bytes] | IO[str]]:
     """
     with opened(file) as content:
         begin = content.peek()
-        encoding = decoding.encoding_of(begin[: len(begin) // 2 * 2])
+        encoding = decoding.encoding_of(begin[: len(begin) // 2 * 2])  # UTF-16 needs an even length.
+        # Only a text stream can split lines that end in a bare CR.
         if encoding == decoding.UTF_8 and (b"\n" in begin or b"\r" not in begin):
             if begin.startswith(_BYTE_ORDER_MARK):
                 content.read(len(_BYTE_ORDER_MARK))

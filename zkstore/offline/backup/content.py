@@ -36,7 +36,7 @@ class TreeContent(Protocol):
 
 
 class NotedContent:
-    """A `TreeContent` that collects its forgotten znodes while it is read."""
+    """A `TreeContent` that collects, while it is read, the znodes whose data `zkstore forget` has erased."""
 
     def __init__(self, content: TreeContent) -> None:
         self._content = content

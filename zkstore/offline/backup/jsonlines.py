@@ -28,7 +28,7 @@ from zkstore.storage.log_metadata import Epochs
 FORMAT: Final = "zkstore tree"
 FORMAT_VERSION: Final = 2
 PLAIN_VERSION: Final = 1
-"""The version of a file in which no counter has overflowed. All releases read it."""
+"""The version of a file in which no sequence counter has overflowed. All releases read it."""
 
 _PROGRESS_LINES: Final = 10_000
 ZXIDS: Final = ("czxid", "mzxid", "pzxid")
@@ -44,7 +44,7 @@ def write(content: TreeContent, epochs: Epochs, out: Path, progress: Callable[[s
     with atomic_write(out) as packed_file, compressing(packed_file, out) as file:
         for line in lines(content, epochs, progress):
             file.write(line)
-            if b'"path' in line[:8]:
+            if b'"path' in line[:8]:  # A znode's line begins with the key "path" or "path_base64".
                 count += 1
     return count
 
@@ -92,6 +92,7 @@ def as_json(path: bytes, record: bytes) -> dict[str, Any]:
 
 
 def _has_overflowed(znode: tuple[bytes, bytes]) -> bool:
+    """Return whether a znode's sequence counter has overflowed. The last byte rules out most records cheaply."""
     _, record = znode
     return record[-1] == records_.OVERFLOWED_END and records_.counter_has_overflowed(record)
 

@@ -56,7 +56,7 @@ _LINES_MAX: Final = 1_000_000  # the most lines for one object, including the em
 _REASON_CHARACTERS_MAX: Final = 500
 _MALFORMED: Final = (ValueError, TypeError, AttributeError, OverflowError, RecursionError)
 _PROGRESS_LINES: Final = 10_000
-_CHILD_COUNT_FROM_IMAGE_END: Final = 12
+_CHILD_COUNT_FROM_IMAGE_END: Final = 12  # A Stat ends with num_children (4 bytes) and pzxid (8 bytes).
 _OPEN_ACL: Final = [list(entry) for entry in OPEN_ACL]
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 
@@ -276,6 +276,7 @@ def _fix_counters(records: dict[bytes, bytes], counts: Mapping[bytes, int]) -> N
         stated = children_created(stat.cversion, stat.num_children, has_overflowed=has_overflowed)
         created = stated if has_overflowed else max(stated, created)
         if (stated, stat.num_children) != (created, count):
+            # cversion counts creations plus deletions, and `created - count` children were deleted.
             stat = stat._replace(cversion=wrap32(2 * created - count), num_children=count)
             records[path] = records_.with_stat(record, stat)
 
@@ -291,7 +292,10 @@ def _least_created(records: Mapping[bytes, bytes], counts: Mapping[bytes, int]) 
             continue
         parent = paths.parent_of(path)
         above = records_.stat_of(records[parent])
-        if not records_.czxid_of(record) or not (above.cversion or above.num_children):
+        # A line without a Stat has zeros there, which shows that somebody wrote it by hand.
+        is_added = not records_.czxid_of(record)
+        parent_has_counter = bool(above.cversion or above.num_children)
+        if is_added or not parent_has_counter:
             least[parent] = max(least[parent], number + 1)
     return least
 
@@ -435,6 +439,10 @@ def _entry_of(entry: Any) -> Acl:
 
 
 def _bytes(line: Mapping[str, Any], name: str, written: str | bytes = "") -> bytes | None:
+    """Return a field that is given as text or in base64, or None for null.
+
+    If `written`, the line's source text, is given, any other JSON value is accepted too, exactly as it is written.
+    """
     if f"{name}_base64" in line:
         if name in line:
             raise ValueError(f"there is {name}, and {name}_base64, too")
@@ -461,7 +469,7 @@ def _source_text(line: str, name: str) -> str:
     written = ""
     while line[at] != "}":
         key, at = decode(line, after_blanks(at + 1))
-        begin = after_blanks(after_blanks(at) + 1)
+        begin = after_blanks(after_blanks(at) + 1)  # Skip the colon.
         _, end = decode(line, begin)
         if key == name:
             written = line[begin:end]

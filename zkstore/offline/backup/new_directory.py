@@ -53,7 +53,7 @@ _BATCH_ZNODES: Final = 20_000
 class NewDirectory(NamedTuple):
     """A summary of the new data directory.
 
-    `report` names the znodes that hold a placeholder, and the limits on clients that were left out.
+    `report` names the znodes whose data `forget` has erased, and the limits on clients that were left out.
     """
 
     zxid: int
@@ -117,6 +117,7 @@ def create_data_directory(
     except OSError as error:
         raise to_storage_error(error, root) from error
     finally:
+        # The first part has moved and the last has not. Then keep the parts that are still here.
         is_half_moved = os.path.lexists(temporary / "format") and not os.path.lexists(temporary / "log")
         if not is_half_moved:
             shutil.rmtree(temporary, ignore_errors=True)
@@ -150,7 +151,7 @@ def _epochs_after(zxid: int, epochs: Epochs, gives_up_later: bool, root: Path) -
     current = max(epochs.current, epoch_of(zxid))
     accepted = max(epochs.accepted, current)
     if gives_up_later:
-        accepted = promise_after(accepted)
+        accepted = promise_after(accepted)  # Skip the epochs that the old history may have used.
     if accepted >= limits.EPOCH_MAX:
         raise StorageError(
             f"no server could start on this tree, as of zxid {zxid:#x} and epoch {max(epochs.accepted, current):#x},"
@@ -162,6 +163,7 @@ def _epochs_after(zxid: int, epochs: Epochs, gives_up_later: bool, root: Path) -
 
 
 def _without_settings(znode: tuple[bytes, bytes], report: Report) -> tuple[bytes, bytes]:
+    """Return the znode, with its data cleared if it is /zookeeper/config or a limit on clients."""
     path, record = znode
     if (path != CONFIG and not path.startswith(_LIMIT_PREFIX)) or not records_.data_of(record):
         return znode
@@ -213,8 +215,10 @@ def _build(
         incoming.finish(ImageMark(zxid, digest, crc, restarts_log=True), sessions)
         store.log.set_epochs(epochs)
         if gives_up_later:
-            store.log.set_discarded_zxids(zxid, epochs.accepted + 1 << 32)
+            next_epoch_zxid = (epochs.accepted + 1) << 32
+            store.log.set_discarded_zxids(zxid, next_epoch_zxid)
 
+        # Add the total to the store's progress reports: "5 znodes" becomes "5 of 9 znodes".
         of_all = f" of {count:,} znodes"
         incoming.progress = lambda text: progress(f"reading back: {text.replace(' znodes', of_all)}")
         store.checkpoint.progress = lambda text: progress(f"trying a start on it: {text.replace(' znodes', of_all)}")

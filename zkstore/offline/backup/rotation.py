@@ -27,8 +27,9 @@ from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.storage.disk_space import DiskSpace, growth_bytes, mib_text, shares_space
 from zkstore.storage.durable_files import make_directory, storage_errors
 
-_NAME: Final = re.compile(r"zkstore-[0-9]{8}.*\.zkb")
+_NAME: Final = re.compile(r"zkstore-[0-9]{8}.*\.zkb")  # as in zkstore-20260301T140005Z-host-0x1f.zkb
 _BUDGET_DIVISOR: Final = 4
+_UNLIMITED_BYTES: Final = 1 << 63  # the budget on a file system that reports no size
 _SLACK_BYTES: Final = 64 << 10  # Files take whole blocks, and the tree may grow after a dry run.
 
 
@@ -56,6 +57,7 @@ def require_room(directory: Path, info: SourceInfo, block_bytes: int, tree_bytes
 
 
 def _runs_beside(directory: Path, info: SourceInfo) -> bool:
+    """Return whether a server is running on the source, and shares disk space with `directory`."""
     return bool(info.holder) and any(shares_space(directory, path) for path in (info.path, info.log_path or info.path))
 
 
@@ -84,7 +86,7 @@ class Rotation:
         self._old: list[_Backup] = []  # oldest first
         with storage_errors(directory):
             make_directory(directory)
-            self._bytes_max = bytes_max or DiskSpace.at(directory).total_bytes // _BUDGET_DIVISOR or 1 << 63
+            self._bytes_max = bytes_max or DiskSpace.at(directory).total_bytes // _BUDGET_DIVISOR or _UNLIMITED_BYTES
 
     @contextmanager
     def add(self, host: Callable[[], str], progress: Callable[[str], None]) -> Iterator[BinaryIO]:
@@ -101,6 +103,7 @@ class Rotation:
             self._make_room()
             raise RetryError("the backup has not fitted", where=self._directory, advice="Run this again")
         try:
+            # `self.path` changes below, and the lambda gives that final name to the rename.
             with atomic_write(self.path, lambda: self.path) as file:
                 yield file
                 draft = flush_for_reading_back(file)
@@ -218,4 +221,5 @@ def _if_continued(path: Path, new: SourceInfo) -> _Backup | None:
 
 
 def _host_text(host: str) -> str:
+    """Return a host's name in a form that is safe within a file name."""
     return re.sub(r"[^A-Za-z0-9.-]", "_", host)[:100]

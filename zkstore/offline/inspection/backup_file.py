@@ -34,7 +34,7 @@ MAGIC: Final = backup_format.NAME
 """The first bytes of every backup, whatever its format version."""
 
 _BLOCKS_CACHED = 4
-_FIRST: Final = itemgetter(0)
+_FIRST: Final = itemgetter(0)  # The index lists each block as (first path or zxid, offset).
 
 
 def open_backup(path: Path) -> tuple[SourceInfo, list[tuple[int, Opener]], SegmentLog | None]:
@@ -42,7 +42,7 @@ def open_backup(path: Path) -> tuple[SourceInfo, list[tuple[int, Opener]], Segme
     with _open(path) as file:
         index = backup_format.read_index(file, path)
         version = backup_format.format_of(file)
-    images: list[tuple[int, Opener]] = [(place.zxid, partial(BackupImage, path, place)) for place in index.images]
+    images: list[tuple[int, Opener]] = [(entry.zxid, partial(BackupImage, path, entry)) for entry in index.images]
     log = None if index.log is None or not index.log.blocks else BackupLog(path, index, index.log)
     return _source_info(path, index, version, log), images, log
 
@@ -50,22 +50,22 @@ def open_backup(path: Path) -> tuple[SourceInfo, list[tuple[int, Opener]], Segme
 class BackupImage:
     """A `TreeImage` that is read from a backup file."""
 
-    def __init__(self, path: Path, place: ImageEntry) -> None:
+    def __init__(self, path: Path, entry: ImageEntry) -> None:
         self._path = path
-        self._place = place
+        self._entry = entry
         self._file = _open(path)
-        self.mark = ImageMark(place.zxid, place.digest, place.crc)
-        self.counts: TreeCounts | None = TreeCounts(place.znodes, place.data_bytes, place.ephemerals)
+        self.mark = ImageMark(entry.zxid, entry.digest, entry.crc)
+        self.counts: TreeCounts | None = TreeCounts(entry.znodes, entry.data_bytes, entry.ephemerals)
 
     @property
     def name(self) -> str:
         return f"backup of {zxids.text(self.mark.zxid)}"
 
     def sessions(self) -> dict[int, SessionRecord]:
-        return {number: SessionRecord(*session) for number, session in self._place.sessions.items()}
+        return {number: SessionRecord(*session) for number, session in self._entry.sessions.items()}
 
     def get_many(self, paths: Iterable[bytes]) -> Iterator[bytes | None]:
-        blocks = self._place.blocks
+        blocks = self._entry.blocks
         read_at = -1
         rows = dict[bytes, bytes]()
         for path in paths:
@@ -87,7 +87,7 @@ class BackupImage:
         leaves: int = SLICE_LEAVES,
         damage: list[DamageError] | None = None,
     ) -> Iterator[Rows]:
-        blocks = self._place.blocks
+        blocks = self._entry.blocks
         number = max(bisect_right(blocks, start, key=_FIRST) - 1, 0)
         for first, at in blocks[number:]:
             if stop is not None and first >= stop:
@@ -117,20 +117,20 @@ class BackupImage:
 class BackupLog:
     """A `SegmentLog` that is read from a backup file."""
 
-    def __init__(self, path: Path, index: Index, place: LogEntry) -> None:
+    def __init__(self, path: Path, index: Index, entry: LogEntry) -> None:
         self._path = path
-        self._place = place
+        self._entry = entry
         self._file = _open(path)
         self._block = lru_cache(_BLOCKS_CACHED)(self._read_block)  # A backward reader's ranges share blocks.
-        self.start = SegmentEnd(*place.start)
-        self.end = SegmentEnd(*place.end)
+        self.start = SegmentEnd(*entry.start)
+        self.end = SegmentEnd(*entry.end)
         self.epochs = Epochs(*index.epochs)
         self.ensemble_id = index.ensemble_id
 
     def segments(
         self, after_zxid: int, up_to_zxid: int, *, damage: list[DamageError] | None = None
     ) -> Iterator[Segment]:
-        blocks = self._place.blocks
+        blocks = self._entry.blocks
         number = max(bisect_right(blocks, after_zxid, key=_FIRST) - 1, 0)
         for first, at in blocks[number:]:
             if first > up_to_zxid:
@@ -147,7 +147,7 @@ class BackupLog:
                     yield segment
 
     def segment_at(self, zxid: int) -> Segment | None:
-        blocks = self._place.blocks
+        blocks = self._entry.blocks
         number = bisect_right(blocks, zxid, key=_FIRST) - 1
         if number < 0:
             return None

@@ -25,6 +25,7 @@ MAGIC: Final = NAME + b"%d\n" % _WITHOUT_OVERFLOWS
 MAGIC_OF_OVERFLOWED: Final = NAME + b"%d\n" % FORMAT_VERSION
 END: Final = b"zkstore end\n"
 
+# The kinds of block.
 ZNODES: Final = 1
 SEGMENTS: Final = 2
 INDEX: Final = 3
@@ -32,14 +33,14 @@ INDEX: Final = 3
 BLOCK_BYTES: Final = 1 << 20
 """The approximate size of a block before compression. A reader holds one block in memory at a time."""
 
-_HEAD: Final = Struct(">BII")
-_TAIL: Final = Struct(">QI")
+_HEAD: Final = Struct(">BII")  # a block's kind, its compressed length, and the CRC of its kind and content
+_TAIL: Final = Struct(">QI")  # the offset of the index, and the CRC of that offset
 _CONTENT_BYTES_MAX: Final = 1 << 30
 _LEVEL: Final = 1  # much faster than zlib's default, for a few percent more bytes
 
 
 class ImageEntry(NamedTuple):
-    """The index entry of a tree image: its mark, counts and sessions, and its blocks as (first path, offset)."""
+    """The index entry of a tree image: a whole tree at one zxid. Each of `blocks` is (first path, offset)."""
 
     zxid: int
     digest: int
@@ -52,7 +53,7 @@ class ImageEntry(NamedTuple):
 
 
 class LogEntry(NamedTuple):
-    """The index entry of the log: the start and end of its chain, and its blocks as (first zxid, offset)."""
+    """The index entry of the log. `start` and `end` are (zxid, CRC), and each of `blocks` is (first zxid, offset)."""
 
     start: tuple[int, int]
     end: tuple[int, int]

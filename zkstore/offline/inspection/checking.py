@@ -49,6 +49,8 @@ class CheckResult(NamedTuple):
 
     `awaiting` counts the segments that are only in the journal, because there was no clean shutdown. That is not
     damage.
+
+    `is_end_unproved` means that no marker file confirms where the log ends.
     """
 
     files: int
@@ -124,11 +126,11 @@ class _Check:
     def run(self) -> CheckResult:
         info = self._source.info
         images = [image for image in (*info.snapshots, info.checkpoint) if image is not None]
-        is_begun = info.log_path is not None and bool(info.start.zxid or images)
+        expects_checkpoint = info.log_path is not None and bool(info.start.zxid or images)
         is_reported = any(
             Path(each.where).is_relative_to(info.path.absolute() / "tree") for each in self._report.findings
         )
-        if is_begun and info.checkpoint is None and not (info.unfinished or is_reported):
+        if expects_checkpoint and info.checkpoint is None and not (info.unfinished or is_reported):
             self._add_message("there is no checkpoint", info.path)
 
         for image in images:
@@ -225,6 +227,7 @@ class _Check:
             if checkpoint is not None and view.base.name == checkpoint.kind:
                 # The checkpoint is read instead of a snapshot of the same zxid, whose checksum is valid.
                 place = checkpoint.path
+            # Otherwise the view has fallen back to an older image plus the log, and says nothing about this image.
             if view.base.mark.zxid == image.zxid and not view.overlay.records:
                 self._znodes += _check_znodes(
                     view, lambda message: self._add_message(message, place), self._count_znodes
@@ -232,6 +235,7 @@ class _Check:
             self._images += 1
         except StorageError as error:
             self._add(error, place)
+        # Report the damage that these reads ran into with the image's path, and not a second time without it.
         for each in damage[known:]:
             self._add(each, place)
         del damage[known:]
@@ -325,6 +329,7 @@ def _subtract(missing: dict[bytes, int], path: bytes, count: int) -> None:
 
 
 def _txnid(file: Path) -> int:
+    """Return the id of an LMDB file's last commit, which changes with each write, or -1 if it is unreadable."""
     try:
         with PageFile(file) as opened:
             return opened.newest().txnid

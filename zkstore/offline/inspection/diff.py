@@ -79,6 +79,7 @@ def owner_of(record: bytes) -> int:
 
 
 def _unequal(before: Iterator[Rows], after: Iterator[Rows]) -> Iterator[tuple[bytes, bytes | None, bytes | None]]:
+    """Yield (path, old record, new record) wherever the bytes differ. None stands for a missing znode."""
     left: Rows = next(before, [])
     right: Rows = next(after, [])
     while left or right:
@@ -100,7 +101,7 @@ def _after(rows: Rows, path: bytes) -> int:
 
 
 def _differ_only_in_stat(old: bytes, new: bytes) -> bool:
-    """Return True if two plain znodes differ at most in their Stats.
+    """Return True if two records differ at most in their Stats, have the same owner, and have no extras (ACL, TTL).
 
     This is the fast path for trees that were filled independently, in which every record differs.
     """

@@ -29,6 +29,7 @@ from zkstore.storage.snapshots import SNAPSHOT_NAME, Snapshots
 from zkstore.storage.tree_image import ImageMark
 
 SourceParts = tuple[SourceInfo, list[tuple[int, Opener]], SegmentLog | None, Callable[[], None]]
+"""The arguments of `Source`: the summary, the tree images as (zxid, opener), the log, and a function that closes it."""
 
 _ATTEMPTS: Final = 100
 _PAUSES_S: Final = (0.0, 0.01, 0.02, 0.05)
@@ -74,19 +75,21 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
     images = _images(layout, info)
 
     losses: list[StorageError] = []
-    table = _open_log(layout, info, losses)  # Open the log last, so that a running server's log covers all the images.
-    if info.unfinished and (table is None or table.start.zxid or images):  # The first checkpoint may be unfinished.
+    # Open the log last, so that a running server's log covers all the images.
+    stored_log = _open_log(layout, info, losses)
+    # A new server's first checkpoint may be unfinished. Its log then starts at 0, and there is no other image.
+    if info.unfinished and (stored_log is None or stored_log.start.zxid or images):
         report.add(Kind.REDUNDANT, info.unfinished)
-    if table is not None:
-        if info.store_id and table.store_id is not None and table.store_id.hex() != info.store_id:
+    if stored_log is not None:
+        if info.store_id and stored_log.store_id is not None and stored_log.store_id.hex() != info.store_id:
             report.add(Kind.MISSING, "this log belongs to another data directory", layout.log)
-        if not losses and (damage := end_marker.check(marked, table, partial(_crc_at, table))):
+        if not losses and (damage := end_marker.check(marked, stored_log, partial(_crc_at, stored_log))):
             report.add(Kind.MISSING, damage)
-        _use_installed_tree(layout, table, images, info)
-        _check_checkpoint_zxid(table, images, info)
-        _check_checkpoint_fits(table, images, info)
+        _use_installed_tree(layout, stored_log, images, info)
+        _check_checkpoint_zxid(stored_log, images, info)
+        _check_checkpoint_fits(stored_log, images, info)
 
-    log = table or _journal_alone(layout, info)
+    log = stored_log or _journal_alone(layout, info)
     if log is None and not images:
         reasons = [*map(str, losses), *(finding.message for finding in report.findings)]
         raise DamageError(". ".join(["nothing in this data directory can be read", *reasons]), where=path)
@@ -166,6 +169,7 @@ def _judge_end(info: SourceInfo, losses: list[StorageError], marked: end_marker.
 
 
 def _journal_alone(layout: DataDirectory, info: SourceInfo) -> JournalAlone | None:
+    """Return the journal as a stand-in for an unreadable log, or None if it does not continue the newest image."""
     ends = [SegmentEnd(image.zxid, image.crc) for image in (info.checkpoint, *info.snapshots) if image is not None]
     try:
         log = JournalAlone(layout.log, max(ends, default=info.start))
@@ -215,6 +219,7 @@ def _open_log(layout: DataDirectory, info: SourceInfo, losses: list[StorageError
 
 
 def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]:
+    """Return (zxid, opener) for each readable image, and add it to `info`. A checkpoint is always `images[0]`."""
     images: list[tuple[int, Opener]] = []
     places = [] if _is_missing(layout.tree / "data.mdb") else [(layout.tree, "checkpoint")]
     try:
@@ -349,7 +354,7 @@ def _check_checkpoint_zxid(log: StoredLog, images: list[tuple[int, Opener]], inf
 def _use_installed_tree(
     layout: DataDirectory, log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo
 ) -> None:
-    """Use the incoming tree as the checkpoint if the log has already been restarted for it. Recovery does the same."""
+    """Use a tree that a leader has sent as the checkpoint, if the log already starts at it. Recovery does the same."""
     with suppress(StorageError):  # Most of the time there is none, or an unfinished one.
         arrived = _read_image_info(layout.incoming, "checkpoint", Report(), Kind.REDUNDANT)
         if recovery.is_installed(_mark_of(arrived), log.start, log.end):

@@ -1,4 +1,7 @@
-"""Adds up numbers by the pattern of their paths, with look-alike names folded as `zkstore top` folds them."""
+"""Adds up numbers by the pattern of their paths, with look-alike names folded as `zkstore top` folds them.
+
+For example, /jobs/job-17 and /jobs/job-18 count for one pattern.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,8 @@ from zkstore.offline.inspection.tree_usage import Usage
 from zkstore.replica.load.patterns import Patterns, shortened
 from zkstore.storage.lmdb_file.page_file import Rows
 
-# Paths that differ only in these digits have the same pattern. A zero may begin a hex number.
+# Paths that differ only in these digits have the same pattern, so replacing them makes the cache hit more often.
+# A zero stays, because it may begin the "0x" of a hex number.
 _SAME_DIGITS: Final = bytes.maketrans(b"23456789", b"11111111")
 
 

@@ -9,7 +9,7 @@ from zkstore.model.origins import AS_BEFORE, Origin, without_passwords
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 
-_NOTHING: Final = -1
+_NOTHING: Final = -1  # the end zxid before any segment has been read
 
 
 class OriginNotes:
@@ -25,9 +25,11 @@ class OriginNotes:
     def __init__(self, wanted: Collection[int] | None = None) -> None:
         """Track only the sessions in `wanted`, or all sessions if it is None."""
         self._wanted = wanted
+        # For each session: (since which zxid, origin), oldest first. The origin is None after a gap.
         self._known: dict[int, list[tuple[int, Origin | None]]] = {}
         self._end_zxid = _NOTHING
-        self._whole_from_zxid = self.count = 0
+        self._whole_from_zxid = 0  # The log has had no gap since this zxid.
+        self.count = 0
 
     def track_only(self, wanted: Collection[int]) -> None:
         """From now on, ignore the notes of all other sessions."""
@@ -52,6 +54,7 @@ class OriginNotes:
             latest = None
             if known:
                 _, latest = known[-1]
+            # Such a note repeats an earlier one. If that one was not seen, the origin holds since the last gap.
             if zxid == AS_BEFORE:
                 zxid = self._whole_from_zxid if latest is None else segment.first_zxid
             if latest != origin:

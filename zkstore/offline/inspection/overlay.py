@@ -52,7 +52,7 @@ class Overlay:
         damage: the error that stopped the replay early, or None.
         is_done: False if the replay stopped after `step_bytes` of the log, before the requested zxid.
         crc: the CRC of the last segment applied.
-        digests: the most recent digests by zxid, for the next step.
+        digests: the most recent digests by zxid. Pass them to the next `Overlay` if this one is not done.
     """
 
     def __init__(
@@ -164,7 +164,7 @@ class _Touched:
         found = zip(paths, guarded(image.get_many(paths), GUARD.get()), strict=True)
         records = {path: record for path, record in found if record is not None}
         for subtree in self._subtrees:
-            for rows in image.slices(subtree + b"/", subtree + b"0"):
+            for rows in image.slices(subtree + b"/", subtree + b"0"):  # "0" is the byte after "/".
                 records.update(rows)
                 GUARD.get()()
         return records

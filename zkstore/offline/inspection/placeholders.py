@@ -1,4 +1,8 @@
-"""Finds the znodes with forgotten data or hidden digests, so that no command passes them off as real."""
+"""Finds the znodes with forgotten data or hidden digests, so that no command passes them off as real.
+
+`zkstore forget` replaces a value with a placeholder of the same length. Every placeholder begins with "(". For a
+value of one byte that is all of it (`AMBIGUOUS_PLACEHOLDER`), so it cannot be told from real data.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,8 @@ class ForgottenZnodes:
 
     def note(self, path: bytes, record: bytes) -> None:
         """Remember the znode if its data is a placeholder."""
-        if not record.startswith(AMBIGUOUS_PLACEHOLDER, INT32.size):  # This saves a copy of nearly all data.
+        # The data follows its length. Testing its first byte in place avoids copying most values.
+        if not record.startswith(AMBIGUOUS_PLACEHOLDER, INT32.size):
             return
         if not self._has_ephemerals and records_.stat_of(record).ephemeral_owner:
             return

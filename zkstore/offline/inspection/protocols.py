@@ -49,6 +49,7 @@ class TreeImage(Protocol):
     ) -> Iterator[Rows]:
         """Yield lists of (path, record) with `start` <= path < `stop`, in path order.
 
+        `leaves` is a hint for the size of each list, in leaf pages of an LMDB file.
         If `damage` is given, damaged parts are reported there and skipped; otherwise this raises DamageError.
         """
 

@@ -132,7 +132,8 @@ class Report:
 
     def _finding(self, kind: Kind, problem: StorageError | str, where: Path | None) -> Finding:
         error = StorageError(problem) if isinstance(problem, str) else problem
-        text = error.problem if error.advice == ADVICE else str(error)  # `ADVICE` suits only a server's start.
+        # Leave out the storage engine's general advice on damage, which is meant for a server that fails to start.
+        text = error.problem if error.advice == ADVICE else str(error)
         message = text if error.where is not None or where is None else f"{where}: {text}"
         zxid = error.zxid if isinstance(error, DamageError) else None
         return Finding(str(error.where or where or self.where), zxid, message, kind)

@@ -34,7 +34,7 @@ from zkstore.storage.replay import BAD_TXN_ERRORS, Replay
 from zkstore.storage.segment_chain import SegmentEnd
 
 _CRC_POLYNOMIAL: Final = 0xEDB88320
-_AFTER_ALL_PATHS: Final = b"0"
+_AFTER_ALL_PATHS: Final = b"0"  # the byte after "/"
 
 Records = dict[bytes, bytes]
 _Range = tuple[bytes, bytes]
@@ -66,7 +66,7 @@ class Rescued(NamedTuple):
 
 
 def images(source: Source) -> list[ImageInfo]:
-    """Return the images whose marks can be read, newest first."""
+    """Return the checkpoint and the snapshots whose zxid and digest can be read, newest first."""
     return sorted(filter(None, (source.info.checkpoint, *source.info.snapshots)), key=lambda image: -image.zxid)
 
 
@@ -88,6 +88,7 @@ def rescue(source: Source) -> Rescued | None:
 
     digest = sum(map(records_.digest_of, records, records.values()))
     digest += sum(map(session_digest, sessions, sessions.values()))
+    # The digest is a sum. This is what it lacks to match the stored one, so 0 means that it matches.
     shortfall = (newest.digest - digest) & DIGEST_MASK
     corrected = _correct(source, records, shortfall) if shortfall else []
     if shortfall and not corrected and not gaps:
@@ -150,6 +151,7 @@ def _read_table(file: PageFile, root: int, damage: list[DamageError]) -> tuple[R
             page = file.page(number)
             if not page.is_leaf:
                 keys, children = file.branches(page)
+                # Each child page covers the keys from its own key to the next child's. The first has no key of its own.
                 waiting += zip(children, (low, *keys[1:]), (*keys[1:], high), strict=True)
                 continue
             for at in range(len(page.offsets)):
@@ -219,9 +221,11 @@ def _suspects(records: Records, shortfall: int) -> Iterator[bytes]:
     by_change: defaultdict[int, list[bytes]] = defaultdict(list)
     for path, record in records.items():
         crc = records_.digest_of(path, record)
-        by_change[crc ^ (crc + shortfall & DIGEST_MASK)].append(path)
+        needed_crc = (crc + shortfall) & DIGEST_MASK
+        by_change[crc ^ needed_crc].append(path)
     change = 1
     for distance in range(1, 8 * max(len(path) + len(record) for path, record in records.items()) + 1):
+        # One step of CRC-32 gives the bits of the CRC that change if the bit `distance` from the end flips.
         change = change >> 1 ^ _CRC_POLYNOMIAL if change & 1 else change >> 1
         for path in by_change.get(change, ()):
             if distance <= 8 * (len(path) + len(records[path])):
@@ -245,7 +249,7 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
 
     children: Counter[bytes] = Counter()
     paths = list(records.keys() - {ROOT})
-    for path in paths:
+    for path in paths:  # The list grows by each parent that is added, whose own parent may be missing too.
         parent = parent_of(path)
         children[parent] += 1
         if parent not in records:
@@ -271,7 +275,7 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
             )
         if lost or data_length != stat.data_length:
             # Count the difference as deleted or created children, so that the sequence counter does not go back.
-            cversion = (stat.cversion + abs(lost) + (1 << 31)) % (1 << 32) - (1 << 31)
+            cversion = (stat.cversion + abs(lost) + (1 << 31)) % (1 << 32) - (1 << 31)  # wraps like a Java int
             stat = stat._replace(cversion=cversion, num_children=children[path], data_length=data_length)
             records[path] = records_.with_stat(record, stat)
 

@@ -82,7 +82,7 @@ class _RolledImage:
         self.name = image.name
         self._sessions = image.sessions()
         self._changed = changed
-        self._changed.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")
+        self._changed.execute(f"PRAGMA cache_size = -{_CACHE_KIB}")  # A negative size is in KiB.
         self._changed.execute("PRAGMA journal_mode = OFF")
         self._changed.execute("CREATE TABLE changed (path BLOB PRIMARY KEY, record BLOB) WITHOUT ROWID")
 

@@ -18,6 +18,7 @@ from zkstore.offline.inspection.view import View
 from zkstore.protocol import segment as segments_
 
 PATHS_MAX: Final = 1000
+_ZXID_MAX: Final = (1 << 63) - 1
 
 
 class LostTxns(NamedTuple):
@@ -72,8 +73,9 @@ def left_out(source: Source, saved_zxid: int) -> LostTxns:
     """Summarise what the source holds after `saved_zxid`."""
     paths: set[bytes] = set()
     segments = txns = last_zxid = 0
-    for segment in chain(source.segments(saved_zxid, (1 << 63) - 1), source.info.stranded):
-        if segment.last_zxid <= max(last_zxid, saved_zxid):  # The journal repeats the table's newest segments.
+    # Read past the known end of the log, and also the journal's segments after a gap, which are called stranded.
+    for segment in chain(source.segments(saved_zxid, _ZXID_MAX), source.info.stranded):
+        if segment.last_zxid <= max(last_zxid, saved_zxid):  # The journal repeats the log's newest segments.
             continue
         try:
             segment_txns = segments_.txns(segment)

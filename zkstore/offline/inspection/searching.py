@@ -13,8 +13,8 @@ from zkstore.model.paths import name_of
 from zkstore.offline.inspection.tree_usage import ProgressCounter
 from zkstore.offline.inspection.view import View
 
-_WILD: Final = re.compile(r"[*?\[]")
-_BYTE: Final = r"\x"
+_WILDCARD: Final = re.compile(r"[*?\[]")
+_BYTE_ESCAPE: Final = r"\x"
 
 Matches = Callable[[bytes], object]
 
@@ -28,7 +28,7 @@ def path_matcher(pattern: str, *, is_regex: bool = False, ignores_case: bool = F
     flags = re.IGNORECASE if ignores_case else 0
     if is_regex:
         return _matcher(pattern, flags)
-    if not _WILD.search(pattern):
+    if not _WILDCARD.search(pattern):
         return _matcher(re.escape(pattern), flags)
     glob = _matcher(rf"\A{fnmatch.translate(pattern)}", flags)
     if "/" in pattern:
@@ -59,7 +59,7 @@ def grep(
     """Yield (path, record) for each znode whose data matches."""
     for rows in view.slices(below, after):
         for path, record in rows:
-            (length,) = unpack_int32(record)
+            (length,) = unpack_int32(record)  # A record begins with its data's length, which is -1 for null.
             if length >= 0 and matches(record[4 : 4 + length]):
                 yield path, record
         progress(len(rows))
@@ -79,7 +79,7 @@ def _matcher(pattern: str, flags: int) -> Matches:
     in_bytes = _compile_for_bytes(pattern, flags)
     if in_bytes is None:
         return lambda content: in_text.search(content.decode("utf-8", "surrogateescape"))
-    if _BYTE in pattern:
+    if _BYTE_ESCAPE in pattern:
         return in_bytes.search
     is_ascii = pattern.isascii()
 

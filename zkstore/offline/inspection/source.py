@@ -56,6 +56,7 @@ def _next_span(segments: list[Segment]) -> int:
     """Return how many zxids to read ahead after these segments. Under load, each one holds many txns."""
     if not segments:
         return 1
+    # Double the span, unless that would exceed the limit on segments or on bytes.
     growth = min(2, _READ_AHEAD_MAX / len(segments), _READ_AHEAD_BYTES / sum(len(each.data) for each in segments))
     return max(1, int(growth * sum(each.last_zxid - each.first_zxid + 1 for each in segments)))
 
@@ -195,6 +196,7 @@ class Source:
         before = max(after_zxid, self.info.start.zxid)
         known = len(self.damage)
         for segment in self._log.segments(before, end, damage=self.damage):
+            # There is a gap before this segment, and no new damage explains it.
             if segment.prev_zxid > before and len(self.damage) == known:
                 if self.info.kind == "backup":
                     self.damage.append(segment_chain.missing(before, segment, self.info.path))
@@ -341,7 +343,8 @@ class Source:
             segment = self._log.segment_at(zxid)
         except DamageError:  # The read that follows reports it.
             return True
-        return not zxids.counter_of(zxid) or (segment is not None and segment.last_zxid >= zxid)
+        is_epoch_start = not zxids.counter_of(zxid)
+        return is_epoch_start or (segment is not None and segment.last_zxid >= zxid)
 
     def _resolve(
         self,
@@ -374,7 +377,7 @@ class Source:
             raise StorageError(f"there is no log here, so times cannot be resolved. Name a zxid{self.archive_hint}")
         last = self.info.last_time_ms
         if last is not None and time_ms >= last:
-            # Ignore earlier timestamps, because some servers start with a clock that is ahead.
+            # Test this first: older txns have later times if their server started with a clock that was ahead.
             return self.info.end.zxid
         if time_ms < first:
             return None

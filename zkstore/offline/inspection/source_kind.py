@@ -26,8 +26,9 @@ _ARCHIVES: Final = {
 }
 _TAR: Final = b"ustar"
 _TAR_AT: Final = 257
+# The start of an export in JSON lines: {"format": "zkstore tree"
 _EXPORT: Final = re.compile(rb'\s*\{\s*"format"\s*:\s*"zkstore tree"')
-_APACHE_NAME: Final = re.compile(r"(snapshot|log)\.[0-9a-f]+\b")
+_APACHE_NAME: Final = re.compile(r"(snapshot|log)\.[0-9a-f]+\b")  # as in log.1f or snapshot.1e.gz
 _HEAD_BYTES: Final = 512
 _UNINITIALISED_NAMES: Final = frozenset({"lock", "log", "opening", "myid"})
 _IMPORT_ADVICE: Final = (
@@ -71,7 +72,7 @@ def _directory(path: Path, log_directory: Path | None) -> tuple[SourceKind, Path
     if "format" in names or _has_environment(layout) or any(layout.snapshots.glob("*/data.mdb")):
         return SourceKind.DIRECTORY, path
     if "data.mdb" in names:
-        if "generation" in names:
+        if "generation" in names:  # Of the LMDB folders, only the log has this file.
             raise _unusable(
                 path, "this is the log of a data directory", f"Name the directory itself: {path.absolute().parent}"
             )
@@ -132,6 +133,7 @@ def archive(head: bytes) -> str:
 
 
 def _has_environment(layout: DataDirectory) -> bool:
+    """Return whether the LMDB file of the log or of the tree exists."""
     return any((place / "data.mdb").exists() for place in (layout.log, layout.tree))
 
 

@@ -98,6 +98,7 @@ class StoredImage:
         leaves: int = SLICE_LEAVES,
         damage: list[DamageError] | None = None,
     ) -> Iterator[Rows]:
+        # Paths that are too long for an LMDB key are in a table of their own. Merge them in, in path order.
         long = self._long_paths
         at = bisect_left(long, start) if long else 0
         end = len(long) if stop is None or not long else bisect_left(long, stop)
@@ -117,16 +118,19 @@ class StoredImage:
     def _valid_rows(self, rows: Rows, damage: list[DamageError] | None) -> Rows:
         """Return the rows whose records are well-formed. Report the others in `damage`, or raise DamageError."""
         try:
-            # Filter cheaply first. The second pass allows for null data, whose length is -1.
-            odd = [(path, record) for path, record in rows if len(record) - IMAGE_OVERHEAD != unpack_int32(record)[0]]
-            odd = [
+            # A record needs a closer look only if it is not exactly its data, that data's length, and a Stat.
+            # The second pass allows for null data, whose length is -1.
+            suspects = [
+                (path, record) for path, record in rows if len(record) - IMAGE_OVERHEAD != unpack_int32(record)[0]
+            ]
+            suspects = [
                 (path, record)
-                for path, record in odd
+                for path, record in suspects
                 if len(record) - max(unpack_int32(record)[0], 0) != IMAGE_OVERHEAD
             ]
         except StructError:
-            odd = rows
-        for path, record in odd:
+            suspects = rows
+        for path, record in suspects:
             problem = record_problem(record)
             if problem:
                 error = self._file.damage(f"the record of {path.decode('utf-8', 'replace')} {problem}")

@@ -2,6 +2,9 @@
 
 The server may append and purge segments concurrently. So each slice is read as of one LMDB transaction, and read again
 if its pages were reused. Each segment's CRC and its link to its predecessor are verified as usual.
+
+A server writes each segment to the journal first, and later flushes it to the LMDB table "segments". There, a large
+segment's row is split into chunks, whose keys all begin with its first zxid (`row_chunks`).
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ from zkstore.storage.log_metadata import Epochs, ErasureRecord
 from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
 
 _ATTEMPTS: Final = 100
+_ZXID_MAX: Final = (1 << 63) - 1
 
 
 class StoredLog:
@@ -99,7 +103,7 @@ class StoredLog:
         except DamageError as error:
             self.damage.append(error)
 
-        self.end = self.start
+        self.end = self.start  # `_find_end` may call `segments`, which needs a value here.
         self.end = self._find_end()
         journal = journal_reader.decode(journal_files, self.end)
         self.unflushed = journal.segments
@@ -167,6 +171,7 @@ class StoredLog:
     # --- internals --------------------------------------------------------------------------------
 
     def _skip(self, gap: DamageError, damage: list[DamageError] | None, *, has_moved_on: bool) -> None:
+        """Raise for a gap if `damage` is None. Otherwise record it there, unless a running server has caused it."""
         if damage is None and has_moved_on:
             raise MovedOnError("a running server has dropped this part of the log", where=self.path) from gap
         if damage is None:
@@ -249,12 +254,12 @@ class StoredLog:
 
     def _find_end(self) -> SegmentEnd:
         try:
-            newest = self.segment_at((1 << 63) - 1)
+            newest = self.segment_at(_ZXID_MAX)
         except DamageError as error:
             self.losses.append(error)
             end = self.start
             damage: list[DamageError] = []
-            for segment in self.segments(self.start.zxid, (1 << 63) - 1, damage=damage):
+            for segment in self.segments(self.start.zxid, _ZXID_MAX, damage=damage):
                 if damage:
                     break
                 end = SegmentEnd(segment.last_zxid, segment.crc)

@@ -16,20 +16,26 @@ SYNTAX_HELP: Final = (
     'Write a zxid (0x100000007 or decimal), a time (2026-03-01T14:00, 14:00, "yesterday 14:00"), or "2h ago"'
 )
 
+# "0x100000007", a snapshot directory's "0000000100000007", or the decimal "4294967303".
 _ZXID: Final = re.compile(r"0[xX][0-9a-fA-F]{1,16}|0[0-9a-fA-F]{15}|[0-9]{1,19}")
 _NAME_DIGITS: Final = 16  # A snapshot's directory is named by its zxid, in this many hex digits.
+# "version-2/snapshot.1f.gz" or "log.20". The group is the zxid.
 _FILE_NAME: Final = re.compile(r"(?:.*/)?(?:snapshot|log)\.([0-9a-f]{1,16})(?:\.gz|\.snappy)?")
 _HEX: Final = re.compile(r"[0-9a-fA-F]{1,15}")
 _DECIMAL: Final = re.compile(r"[0-9]{1,19}")
+# "14:00", "today" or "yesterday at 14:00:05.250 +01:00". Groups, all optional: day, time of day, zone.
 _CLOCK: Final = re.compile(
     r"(?:(today|yesterday)(?:\s+(?:at\s+)?)?)?([0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:\.[0-9]+)?)?)?"
     r"\s*(utc|gmt|z|[+-][0-9]{2}:?[0-9]{2})?"
 )
+# "Sun Dec 20 04:54:25 UTC 2026". Groups: month, day, time of day, zone, year.
 _JAVA: Final = re.compile(r"[A-Z][a-z]{2} ([A-Z][a-z]{2}) ([0-9]{1,2}) ([0-9:]{8}) (\S+) ([0-9]{4})")
+# "11/24/26, 8:58:17 PM UTC" or "24.11.2026 20:58". `_parse_toolkit` names the groups.
 _TOOLKIT: Final = re.compile(
     r"([0-9]{1,2})([/.])([0-9]{1,2})\2([0-9]{2}|[0-9]{4}),?"
     r" ([0-9]{1,2})(:[0-9]{2}(?::[0-9]{2})?)(?: ([AaPp][Mm]))?(?: (\S+))?"
 )
+# A time with seconds and no fraction: "14:00:05", but not "14:00:05.250".
 _TO_THE_SECOND: Final = re.compile(r"[0-9]:[0-9]{2}:[0-9]{2}(?![.,0-9])")
 _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _UTC: Final = re.compile(r"\s*(?:UTC|GMT)$", re.IGNORECASE)
@@ -66,13 +72,13 @@ def as_time(number: str) -> str | None:
     """Return the time that a bare number may stand for, in a notation that is understood, or None."""
     number = number.strip()
     with suppress(ValueError):
-        if len(number) in (10, 13) and number[0] in "123":  # a Unix time, from 2001 on
+        if len(number) in (10, 13) and number[0] in "123":  # a Unix time in s or ms, from 2001 on
             instant = datetime.fromtimestamp(int(number.ljust(13, "0")) / 1000, UTC)
             return instant.isoformat(timespec="seconds" if len(number) == 10 else "milliseconds").replace("+00:00", "Z")
-        if len(number) in (8, 12, 14) and number.startswith("20"):
+        if len(number) in (8, 12, 14) and number.startswith("20"):  # 20260301, perhaps followed by 1400 or 140005
             instant = datetime.strptime(number.ljust(14, "0"), "%Y%m%d%H%M%S")
             return instant.isoformat().removesuffix("T00:00:00")
-        if len(number) in (3, 4):
+        if len(number) in (3, 4):  # 930 or 1400
             return datetime.strptime(number.zfill(4), "%H%M").strftime("%H:%M")
     return None
 
@@ -216,6 +222,7 @@ def _in_named_zone(day: date, clock: str, name: str) -> datetime:
         return _at(day, clock, _zone(offset[1]))
     here = _at(day, clock, None)
     for fold in (0, 1):  # Zone abbreviations are ambiguous, so only those of the local zone are accepted.
+        # `fold` chooses between the two readings of the hour that repeats when daylight saving time ends.
         instant = here.replace(fold=fold).astimezone()
         if instant.tzname() == name:
             return instant

@@ -20,7 +20,10 @@ _LARGE_BYTES: Final = limits.FRAME_BYTES_MAX * size_warnings.DEFAULT_PERCENT // 
 
 
 class Outline(NamedTuple):
-    """The patterns of paths with the most bytes, and a line for each value or list that is near jute.maxbuffer."""
+    """The patterns of paths with the most bytes, and a line for each value or list that is near jute.maxbuffer.
+
+    A pattern stands for look-alike paths, such as /jobs/job-17 and /jobs/job-18; see `folding`.
+    """
 
     largest: list[Usage]
     warnings: list[str]
@@ -33,8 +36,8 @@ class Outline(NamedTuple):
 def outline(view: View, progress: ProgressCounter = lambda _: None) -> Outline:
     """Read the whole tree. Raises StorageError."""
     folded = FoldedTotals()
-    values = Counter[bytes]()
-    lists = Counter[bytes]()
+    values = Counter[bytes]()  # the bytes of data of each large znode
+    lists = Counter[bytes]()  # the bytes that each znode's children take in a getChildren reply
     for rows in view.slices():
         folded.add_znodes([rows])
         for path, record in rows:
@@ -42,7 +45,7 @@ def outline(view: View, progress: ProgressCounter = lambda _: None) -> Outline:
             if name:
                 lists[parent or ROOT] += INT32.size + len(name)
             if len(record) >= _LARGE_BYTES:
-                values[path] = unpack_int32(record)[0]
+                values[path] = unpack_int32(record)[0]  # A record begins with its data's length.
         progress(len(rows))
 
     warnings = []

@@ -15,11 +15,11 @@ from zkstore.model.record import image_end
 from zkstore.model.stat import STAT_BYTES
 from zkstore.offline.inspection.view import View
 
-# These unpack fields of a Stat: version, cversion and aversion; and num_children.
-_VERSIONS: Final = Struct(">32xiii")
-_CHILDREN: Final = Struct(">56xi")
-_OWNER: Final = Struct(">44xq")
-_NO_PATH: Final = b"\0"
+# A record is the data's length in 4 bytes (-1 for null), the data, and the Stat. These unpack fields of that Stat.
+_VERSIONS: Final = Struct(">32xiii")  # version, cversion, aversion
+_CHILDREN: Final = Struct(">56xi")  # num_children
+_OWNER: Final = Struct(">44xq")  # ephemeral_owner
+_NO_PATH: Final = b"\0"  # a prefix that no path has
 _NUMBER: Final = itemgetter(0)
 
 Ranked = list[tuple[int, bytes]]
@@ -146,6 +146,7 @@ def _subtree_sizes(view: View, below: bytes, progress: ProgressCounter) -> Itera
                 known_now.append(_end_run(runs, waiting))
             parent = parent_of(path)
             if path != below and (not runs or runs[-1].path != parent):
+                # Begin a run for the parent, and for each ancestor within `below` that has none yet.
                 known = runs[-1].path if runs else None
                 opened = [parent]
                 for ancestor in ancestors(parent):

@@ -43,7 +43,7 @@ def list_txns(
 
     `origins` must be as of `after_zxid`, and is updated along the way.
     """
-    containing = None
+    containing = None  # bytes that each relevant segment has, so that the others need not be decoded
     below = None
     if path is not None:
         below = ROOT if path == ROOT else path + b"/"

@@ -4,6 +4,9 @@ Znodes are yielded in slices, sorted by the bytes of their paths, and only the o
 turns out to be damaged, or a running server overwrites it, the view falls back to an older image with a larger overlay.
 It resumes at the same path, so all results are still of the same zxid. Damage is skipped and reported only if there is
 no older image.
+
+Ranges of paths use two kinds of bound. A path plus a zero byte is the first key after that path. A path plus "0" is the
+first key after its descendants, because "0" is the byte after "/".
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ from zkstore.storage.tree_image import TreeCounts
 Opener = Callable[[], TreeImage]
 """Opens a tree image. Each call opens it again."""
 
-_FEW_LEAVES: Final = 4
+_FEW_LEAVES: Final = 4  # LMDB pages per slice when listing children, where much of a large slice would be skipped
 _ATTEMPTS: Final = 5
 
 
@@ -83,6 +86,7 @@ class View:
         for rows in self.slices():
             znodes += len(rows)
             for path, record in rows:
+                # A record begins with its data's length in 4 bytes, which is -1 for null.
                 end = max(int.from_bytes(record[:4], signed=True), 0) + 4
                 data_bytes += len(path) + end - 4
                 owner = record[end + 44 : end + 52]  # ephemeral_owner, in the Stat that follows the data
@@ -188,7 +192,7 @@ class View:
                     is_done = True
             except DamageError as error:
                 if not self._fall_back(error):
-                    damage = self.damage
+                    damage = self.damage  # No other image is left, so go on, and skip what is damaged.
             except MovedOnError as error:
                 if not self._fall_back(error):
                     raise self._overwritten_error(error) from error
@@ -273,6 +277,10 @@ class View:
     def _try_base(
         self, opener: Opener, zxid: int, *, is_short_allowed: bool = False
     ) -> tuple[TreeImage, Overlay] | None:
+        """Return an image and its overlay up to `zxid`, or None if that image does not lead there.
+
+        With `is_short_allowed`, the overlay may end before `zxid`.
+        """
         for _ in range(_ATTEMPTS):
             try:
                 image = opener()

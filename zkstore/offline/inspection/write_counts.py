@@ -16,6 +16,7 @@ from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.txn_listing import TXN_TYPE_NAMES
 
 PERIODS_MS: Final = {"second": 1_000, "minute": 60_000, "hour": 3_600_000}
+# "znode" counts each path separately, while "path" adds up look-alike paths (see `folding`).
 GROUPS: Final = ("client", "session", "path", "znode", "kind", *PERIODS_MS)
 
 Key = int | str
@@ -61,7 +62,10 @@ def _paths_below(txn: Txn, below: bytes | None) -> Iterable[bytes]:
 
 
 def _key_function(by: str, origins: OriginNotes) -> Callable[[int, Txn], Key] | None:
+    """Return a function from (zxid, txn) to its key, or None for "path" and "znode", where a txn may have several."""
+
     def client(zxid: int, txn: Txn) -> Key:
+        """Return the client's address without the port, or its session id if the log has no address."""
         origin = origins.at(txn.session_id, zxid) if origins.count else None
         return origin.address.rpartition(":")[0] if origin and origin.address else txn.session_id
 

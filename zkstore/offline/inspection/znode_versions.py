@@ -38,9 +38,11 @@ from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.txn_listing import ending_of
 from zkstore.protocol import segment as segments_
 
-_BIN8: Final = 255
-_ARRAY_OF_5: Final = 0x95
-_ARRAY_OF_6: Final = 0x96
+# The log stores each txn as a msgpack array of its kind, its session id and its other fields. These constants help to
+# search segments without decoding them.
+_BIN8: Final = 255  # the longest bytes value whose length fits in one byte
+_ARRAY_OF_5: Final = 0x95  # the first byte of an array of five fields, such as a closeSession
+_ARRAY_OF_6: Final = 0x96  # the same for six fields, such as a createSession
 
 
 class ChangeKind(Enum):
@@ -110,6 +112,8 @@ class SessionTracker:
 
     def __init__(self) -> None:
         self.open: dict[int, SessionLifetime] = {}
+        # A tombstone marks another session as closing. It is logged like a session, but has no client
+        # (`model.sessions`).
         self._tombstones: set[int] = set()
 
     def follow(self, zxid: int, txn: Txn) -> SessionLifetime | None:

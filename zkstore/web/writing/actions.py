@@ -65,8 +65,9 @@ class Action(NamedTuple):
 
     Attributes:
         execute: makes the writes with the given client.
-        terms: returns what the user agrees to by confirming the preview. Each term is a series of values; see
-            `previews.mark`. The terms must hold nothing that the user may not read.
+        terms: returns what the user agrees to by confirming the preview. Each term is a series of values, such as the
+            paths to delete. `previews.mark` hashes them, so that an action that has changed since its preview is
+            refused. The terms must hold nothing that the user may not read.
         cautions: what the user should know, besides the sentences of `preview.of`.
         may_be_atomic: False if it takes several transactions, even if its steps would fit into one.
     """
@@ -86,6 +87,7 @@ def is_public(acl: tuple[Acl, ...]) -> bool:
 def public_below_closed(plan: Plan, tree: TreeAt) -> list[str]:
     """Return a warning if everybody can read a new znode, although its existing parent is protected."""
     paths = []
+    # `now` is a znode's current record, and `then` the record that the plan gives it. None means no znode.
     for path, now, then in plan.changes:
         if now is None and then is not None and is_public(acl_of(then)):
             parent = tree.get(parent_of(path))

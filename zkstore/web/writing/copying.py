@@ -31,7 +31,7 @@ from zkstore.web.writing.actions import COPIES, PLANNED_ZNODE_BYTES, Action, Wri
 from zkstore.web.writing.single import ConflictError
 
 _COPIED_BYTES_MAX: Final = 64 << 20  # the server holds the whole subtree in memory while it copies
-_ADVANCED_AT_ONCE_MAX: Final = 1_000
+_ADVANCED_AT_ONCE_MAX: Final = 1_000  # how far one transaction may advance the copies' sequence counters, in total
 _NEEDED_ON_PARENTS: Final = acls.READ | acls.CREATE | acls.DELETE
 
 
@@ -131,7 +131,7 @@ class _Copy:
         """Raise NodeExistsError unless an interrupted run can have left the target. Return cautions."""
         error = errors.NodeExistsError(self.target)
         top = self.target.encode()
-        is_older = czxid_of(self.existing[top]) <= czxid_of(self.wanted[top])
+        is_older = czxid_of(self.existing[top]) <= czxid_of(self.wanted[top])  # A copy is newer than its source.
         if is_older:
             raise error
         # A copy in one transaction cannot be left half done. The first run has copied the source as it was then, and
@@ -218,6 +218,7 @@ class _Copy:
             deleted = await self._execute(client, await report_thread.run(planner.plan, current), merges=True)
         except (errors.RequestError, errors.ClientError) as error:
             error.__notes__ = [
+                # The executor's last note is its own advice, which this one replaces.
                 *getattr(error, "__notes__", [])[:-1],
                 f"the copy is made, but some of {self.top} may be left. Run it again, unless {self.top} is gone",
             ]

@@ -48,7 +48,7 @@ class AclChoice:
         self._existing = existing
         self._takes_file_acls = file_acls
         self._passed_down = cache(self._acl_below)  # All children share one object.
-        self._hidden: set[bytes] = set()
+        self._hidden: set[bytes] = set()  # the new znodes that inherit digests which the user may not see
         self.by_path: dict[bytes, tuple[Acl, ...]] = {}
         for path, record in file.records.items():
             choose = self._for_existing if path in existing else self._for_new
@@ -83,6 +83,7 @@ class AclChoice:
         return self._writer.as_stored(path, acl)
 
     def _follows_parent(self, path: bytes, in_file: tuple[Acl, ...]) -> bool:
+        """Return whether a new znode gets its parent's ACL, instead of the one in the file."""
         if path in self._file.without_acl:
             return self._writer.inherits_acl
         parent = parent_of(path)
@@ -93,6 +94,7 @@ class AclChoice:
         return self._file.is_relocated if parent_in_file is None else own_acl(parent_in_file) == OPEN_ACL
 
     def _acl_below(self, parent: bytes) -> tuple[Acl, ...]:
+        """Return the ACL that a parent passes down to its new children."""
         acl = self.by_path.get(parent)
         if acl is None or (parent in self._existing and acl == own_acl(self._existing[parent])):
             stored = self._writer.tree.get(parent)  # What the user has read may lack the digests.
@@ -104,7 +106,11 @@ class AclChoice:
         return acls.inherited(acl, self._writer.access.identities, self._writer.access.any_sasl_user)
 
     def check_digests_stay_hidden(self, plan: Plan) -> None:
-        """Raise NoAuthError if a temporary entry of the executor could let the user read a parent's digests."""
+        """Raise NoAuthError if a temporary entry of the executor could let the user read a parent's digests.
+
+        The executor may add an ACL entry for the user while it writes: where the user lacks a permission, and on a new
+        parent of sequential znodes. That entry could also reveal the digests that the znode has inherited.
+        """
         goals = counters.goals_of(plan) if self._hidden else {}
         for path in self._hidden:
             goal = goals.get(path.decode())

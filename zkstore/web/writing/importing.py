@@ -32,6 +32,7 @@ async def plan(writer: Writer, content: bytes, target: str, *, file_acls: bool) 
 
     The user agrees to what is written to which znode. The values that it replaces may change after the preview.
     """
+    # Reserve memory for the plan before parsing, at one znode per line.
     memory.borrow((PLANNED_ZNODE_BYTES + 2 * len(target)) * content.count(b"\n"))
     file = await trio.to_thread.run_sync(_parse, content, target.encode())
     await logins.resume_login(writer.client, file.records.values())
@@ -77,7 +78,7 @@ def _inherited_bytes(file: ImportedFile, choice: AclChoice) -> int:
 
 def _action(writer: Writer, file: ImportedFile, existing: dict[bytes, bytes], choice: AclChoice) -> Action:
     changes = []
-    exposed = []
+    exposed = []  # the znodes whose new values are protected in the file, but public here
     for path, in_file in file.records.items():
         now = existing.get(path)
         then = in_file

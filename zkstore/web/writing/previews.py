@@ -34,11 +34,13 @@ class StalePreviewError(errors.ZkStoreError):
 def mark(action: Action, effects: preview.Preview) -> str:
     """Return a fingerprint, which has one hash for each of the action's terms and each effect on ephemerals.
 
+    A term is one thing that the user agrees to, such as the set of znodes to delete; see `Action.terms`.
     The ephemerals' names do not count, because a lock gets a new one with every holder.
     """
     hashes = sorted({_hash(term) for term in action.terms()})
     if len(hashes) > _TERMS_MAX:
         hashes = [_hash(hashes)]
+    # Each sentence describes an effect, and lists the names after a colon.
     hashes += (_hash([sentence.partition(":")[0]]) for sentence in effects.ephemerals)
     return "-".join(hashes)
 
@@ -121,6 +123,7 @@ def _step_value(step: SubtreeWrite) -> dict[str, Any]:
 
 def _begin_of_change(before: bytes, after: bytes) -> int:
     """Return an offset shortly before the first difference, at the start of a line or of a UTF-8 character."""
+    # Find the length of the common prefix: one less than the shortest length at which the prefixes differ.
     lengths = range(min(len(before), len(after)) + 1)
     common = bisect_left(lengths, True, key=lambda length: before[:length] != after[:length]) - 1
     line = before.rfind(b"\n", max(0, common - _LEAD_BYTES), common) + 1

@@ -27,6 +27,7 @@ from zkstore.web.writing.single import ANY_VERSION, ConflictError
 
 _LISTED_MAX: Final = 10_000
 _ZNODES_PER_TURN: Final = 64
+# Stands in for a znode that the user may not read, so that the preview reveals nothing of it.
 _UNKNOWN_RECORD: Final = records_.make(None, Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0))
 
 
@@ -37,7 +38,7 @@ async def _walk(writer: Writer, top: str) -> dict[bytes, bytes]:
     """
     found: dict[bytes, bytes] = {}
     paths = [top.encode()]
-    for index, path in enumerate(paths):
+    for index, path in enumerate(paths):  # The list grows as children are found.
         if not index % _ZNODES_PER_TURN:
             await trio.lowlevel.checkpoint()
         record = writer.tree.get(path)
