@@ -99,6 +99,7 @@ if TYPE_CHECKING:
     from zkstore.client.watching import Watch
 else:
     # These names are imported on first use, because importing anyio takes longer than a whole request to a server.
+    # The keys are modules. Any other name in `__all__` that is not imported yet comes from `threads.objects`.
     _LAZY_IMPORTS = {
         "client": ["Client", "connect"],
         "history": ["History", "HistoryFacts", "PastEvent", "Slice"],

@@ -134,7 +134,7 @@ def acl_of(given: Sequence[Acl] | None, default: tuple[Acl, ...] = OPEN_ACL) -> 
     """Return the given ACL, or `default` for None. Raises TypeError unless each entry has perms, a scheme and an id."""
     if given is None:
         return default
-    if given is EXPLICIT_OPEN_ACL:  # A restore passes it for every job of a queue.
+    if given is EXPLICIT_OPEN_ACL:  # This constant needs no check, and a restore may pass it for very many znodes.
         return EXPLICIT_OPEN_ACL
     if isinstance(given, Acl):
         raise TypeError(f"acl is a list of entries, not one entry; write acl=[{given!r}]")

@@ -561,6 +561,7 @@ class Client(AsyncOnly, Operations):
         server_path = self._chroot.to_server(path)
         register_watch = self._watch_on_success(_ADD_WATCH_KINDS[mode], server_path, watch)
 
+        # If this call is cancelled, `register_watch` becomes None. The reply still arrives, and its watch is unwanted.
         def on_reply(code: int) -> None:
             if register_watch is not None:
                 register_watch(code)

@@ -10,11 +10,15 @@ from zkstore.model import paths
 
 PORT: Final = 2181
 
+# A URL scheme, such as "zk://", at the start or after a separator.
 _SCHEME: Final = re.compile(r"(?:^|(?<=[,;\s]))([a-z][a-z0-9+]{0,20})://", re.IGNORECASE)
 _SCHEMES: Final = ("zk", "zookeeper", "tcp")
 _SEPARATORS: Final = re.compile(r"[,;\s]+")
+# "zk1", "zk1:2181" or "[::1]:2181"
 _HOST: Final = re.compile(r"(?:\[(?P<ipv6>[\w:.%-]+)\]|(?P<host>[\w.-]+))(?::(?P<port>[0-9]{1,9}))?")
+# "zk2:2181" or "zk2:2181/app"
 _WITH_PORT: Final = re.compile(r"[^/]+:[0-9]+(/.*)?")
+# "user:password@" before the first slash
 _USER_INFO: Final = re.compile("[^/]*@")
 
 
@@ -72,7 +76,10 @@ def parse(text: str) -> ConnectString:
 
 
 def _split(bare: str, text: str) -> tuple[list[str], str]:
-    """Return the servers and the chroot. Other clients treat everything after the first slash as the chroot."""
+    """Return the servers and the chroot. `bare` has no quotes or scheme, and `text` is the original, for errors.
+
+    Other clients treat everything after the first slash as the chroot, and so miss any server that follows it.
+    """
     before, slash, path = bare.partition("/")
     servers = _SEPARATORS.split(before)
     first, *later = _SEPARATORS.split(path)
@@ -86,6 +93,7 @@ def _split(bare: str, text: str) -> tuple[list[str], str]:
 
     # A znode's name may also contain commas and spaces, so the later words count as servers only if they look like it.
     has_port_after_chroot = any(map(_WITH_PORT.fullmatch, later))
+    # For example, "one:2181/app,two/other" or "one/app,two".
     has_host_after_chroot = "," in path and ("/" in later[-1] or ":" not in servers[-1])
     if has_port_after_chroot or has_host_after_chroot:
         raise ConfigError(

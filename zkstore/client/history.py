@@ -125,7 +125,7 @@ class History:
         """
 
         def decode_children(reply: Any) -> tuple[list[bytes], Stat, bool]:
-            image, more, has_more = reply
+            image, more, has_more = reply  # `image` is the parent, encoded like the body of a getData reply.
             batch = [bytes(name) for name in more]
             _, stat = _decode_znode(image)
             return batch, stat, bool(has_more and more)

@@ -167,6 +167,7 @@ class Operations:
                 raise
         else:
             return self._chroot.to_user(response.path or b""), response.stat
+        # The server lacks create2, so read the Stat separately.
         created = await self.create(path, data, acl=acl, ephemeral=ephemeral, sequential=sequential, makepath=makepath)
         stat = await self.exists(created)
         if stat is None:
@@ -238,7 +239,10 @@ class Operations:
             )
 
     async def _delete_atomically(self, path: str) -> int | None:
-        """Delete a subtree in one txn. Return how many znodes it had just before, or None if nothing was deleted."""
+        """Delete a subtree in one txn. Return how many znodes it had just before.
+
+        Returns None, with nothing deleted, if the server lacks ClickHouse Keeper's requests for this, or refuses them.
+        """
         top = self._chroot.to_server(path)
         count = await keeper_requests.count_descendants(self._sender, top)
         if count is not None and await keeper_requests.remove_recursive(self._sender, top, -1) == 0:
@@ -519,6 +523,7 @@ class Operations:
     def _watch_on_success(
         self, kind: PathWatch, path: bytes, watch: EventReceiver | None
     ) -> Callable[[int], None] | None:
+        """Return a callback for the reply's error code, which registers `watch` on success; None without a watch."""
         arguments.check_watch(watch)
         if watch is None:
             return None

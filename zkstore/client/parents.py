@@ -46,7 +46,10 @@ async def make_parents(ops: PathMaker, path: str, acl: tuple[Acl, ...], *, conta
 
 
 async def make_within(ops: PathMaker, home: str, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
-    """Create `path`, which is a recipe's `home` or below it. `home` and the znodes below it get `acl` itself."""
+    """Create `path`, which is a recipe's `home` or below it. `home` is the path that the user gave to the recipe.
+
+    `home` and the znodes below it get `acl` itself. Its ancestors, whose paths are shorter, get `acl_of_parents`.
+    """
     shared = acl_of_parents(acl)
     home_length = len(ops._chroot.to_server(home).decode())
     await ops._make_path(path, lambda each: shared if len(each) < home_length else acl, container)

@@ -122,14 +122,16 @@ def _table(content: bytes, path: Path) -> dict[str, Any]:
 
 
 def _value(key: str, value: object, folder: Path) -> Any:
+    """Validate one setting, and return it as its field in `Profile`. File names are relative to `folder`."""
     items = value if isinstance(value, list) else [value]
     texts = [each for each in items if isinstance(each, str) and each and "\0" not in each]
     if not all(map(decoding.is_valid, texts)):
         raise ConfigError("this is not UTF-8; save the file as UTF-8 text")
+    is_all_text = texts == items
     match key, value:
-        case "server", _ if texts == items:
+        case "server", _ if is_all_text:
             return str(connect_string.parse(",".join(texts)))
-        case "auth", _ if texts == items and all(re.match(r"[\w.+-]+:", each) for each in texts):
+        case "auth", _ if is_all_text and all(re.match(r"[\w.+-]+:", each) for each in texts):  # such as "digest:"
             return tuple((scheme, rest.encode()) for scheme, _, rest in (each.partition(":") for each in texts))
         case "ca" | "cert" | "key", str() if texts:
             file = folder / os.path.expanduser(texts[0])  # noqa: PTH111
@@ -138,6 +140,6 @@ def _value(key: str, value: object, folder: Path) -> Any:
             return file
         case "tls", bool():
             return value
-        case "admin_port", int(port) if port is not True and 0 < port < 1 << 16:
+        case "admin_port", int(port) if port is not True and 0 < port < 1 << 16:  # A bool is an int, too.
             return port
     raise ConfigError(f"give a value such as {_EXAMPLES[key]}")

@@ -45,6 +45,7 @@ class SubtreeDeletion:
             return
         if code != NotEmptyError.code:
             raise self._error(code, self._top, Opcode.DELETE)
+        # An ACL has refused the atomic delete. Deleting in steps could remove part of the subtree before it fails too.
         if atomic_code == NoAuthError.code and await self._delete_together(version):
             return
         for _ in range(_ROUNDS_MAX):
@@ -70,7 +71,10 @@ class SubtreeDeletion:
         return paths
 
     async def _delete_together(self, version: int) -> bool:
-        """Try a multi of deletes, and return whether it worked. Unlike removeRecursive, it names a refused znode."""
+        """Try a multi of deletes, and return whether it worked. Unlike removeRecursive, it names a refused znode.
+
+        removeRecursive is ClickHouse Keeper's atomic delete, which `run` tries first.
+        """
         paths = (await self._list_all())[::-1]
         first_batch = next(in_batches(paths, lambda path: len(path) + _DELETE_BYTES, len(paths)))
         if first_batch != paths:  # The deletes do not fit into one request.

@@ -50,6 +50,7 @@ class ResumableWatch:
                 if event is not None:
                     self._deliver_live(event)
                     event = None
+                # A reconnect sends no event, so wake up regularly to notice it.
                 with anyio.move_on_after(_POLL_INTERVAL_S):
                     event = await watch.receive()
 
@@ -79,7 +80,7 @@ class ResumableWatch:
     def _deliver_live(self, event: WatchEvent) -> None:
         if event.zxid <= self._complete_to:
             return
-        self._complete_to = event.zxid - 1
+        self._complete_to = event.zxid - 1  # More events of this txn may follow.
         if event.zxid != self._partial_zxid:
             self._partial_zxid = event.zxid
             self._partial = []

@@ -43,5 +43,6 @@ class Retries:
         if self._tries == self._tries_max:
             error.add_note(f"this was the last of {self._tries} tries")
             raise error
+        # The exponent is capped so that endless retries cannot overflow the float.
         longest_s = min(_PAUSE_S_MAX, _PAUSE_S_MIN * 2.0 ** min(self._tries - 1, 10))
         return random.uniform(longest_s / 2, longest_s)

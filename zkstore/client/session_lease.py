@@ -108,6 +108,7 @@ class SessionLease:
         life = self._life
         while self.is_over or not life.deadline.is_confirmed(life.now()):
             with suppress(ConnectionLossError):
+                # A probe is a write that changes nothing. PROBE is their interval, as a fraction of the timeout.
                 await self._session.probe(life)
                 if not life.deadline.is_confirmed(life.now()):
                     await anyio.sleep(life.deadline.timeout_s * PROBE)
@@ -132,4 +133,4 @@ class SessionLease:
 
 
 Term = SessionLease
-"""An alias, under which `SessionLease` was released."""
+"""The former name of `SessionLease`, kept so that existing programs work."""

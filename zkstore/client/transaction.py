@@ -193,8 +193,9 @@ class Transaction(AsyncOnly):
 
     def _values(self, results: Sequence[Result], paths: Sequence[str]) -> list[str | Stat | None]:
         for number, (result, path) in enumerate(zip(results, paths, strict=True)):
+            # The writes after the one that failed get RuntimeInconsistency.
             if result.code not in (0, RuntimeInconsistencyError.code):
-                # Another task may have committed meanwhile.
+                # Another task may have committed meanwhile, and so removed these writes from `_ops`.
                 opcode = self._ops[number].opcode if number < len(self._ops) else None
                 error = error_for(result.code, path, opcode, self._chroot.prefix)
                 error.add_note(f"write {number + 1} of {len(results)} in a transaction; none of them was done")

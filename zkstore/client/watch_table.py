@@ -219,6 +219,6 @@ class WatchTable:
                     piece = defaultdict(list)
                     size = 0
                 piece[kind].append(path)
-                size += len(path) + 4
+                size += len(path) + 4  # with its length prefix
         if piece:
             yield piece

@@ -1,4 +1,7 @@
-"""The environment of a server that a test or a tool starts: no variables that configure it, and no harmful patches."""
+"""The environment of a server that a test or a tool starts: no variables that configure it, and no harmful patches.
+
+The patches are those of pyfakefs, gevent and eventlet, which break a server that runs inside the test's process.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ _SERVER_PREFIXES = ("ZKSTORE_", "ZOO_", "NOTIFY_")
 
 
 def inherited() -> dict[str, str]:
-    """Return ZKSTORE_COMPILED if set. Test servers inherit only this, so that a suite can run in pure Python."""
+    """Return ZKSTORE_COMPILED if set. It switches the C extension on or off.
+
+    Of the variables that configure a server, test servers inherit only this, so that a suite can run in pure Python.
+    """
     return {name: value for name, value in os.environ.items() if name == native.VARIABLE}
 
 

@@ -38,7 +38,7 @@ def _is_owned(descriptor: int, owned: Owned) -> bool:
     found = posix.fstat(descriptor)
     if not stat.S_ISSOCK(found.st_mode):
         return owned.lock is not None and os.path.samestat(found, posix.stat(owned.lock))
-    # With this flag, Python leaves the blocking mode alone, which the parent shares.
+    # The parent shares the socket's blocking mode. NONBLOCKING_SOCKET keeps Python from changing that mode here.
     view = _socket.socket(type=_socket.SOCK_STREAM | NONBLOCKING_SOCKET, fileno=descriptor)
     try:
         if view.family not in (_socket.AF_INET, _socket.AF_INET6):
@@ -71,7 +71,7 @@ def _after(*, is_child: bool) -> None:
             running.clear()
     finally:
         if _pipe:
-            posix.close(_pipe.pop())
+            posix.close(_pipe.pop())  # the write end
             if not is_child:
                 posix.read(_pipe[0], 1)  # Wait for the child, since the test may crash its server right away.
             posix.close(_pipe.pop())

@@ -27,7 +27,8 @@ def hide_config(opcode: int, request: bytes, reply: bytes) -> bytes:
     with suppress(ProtocolError, RequestError):  # The reply to a failed request has no body.
         for path, response in _responses(opcode, Reader(request), Reader(reply)):
             if response is not None and (emptied := _emptied(path, response)) != response:
-                # Encoding a whole multiRead again would lose the form in which Keeper reports a failed read.
+                # Replace only this response's bytes. ClickHouse Keeper has its own form for a failed read in a
+                # multiRead, which encoding the whole reply again would lose.
                 reply = reply.replace(response.encode(), emptied.encode())
     return reply
 

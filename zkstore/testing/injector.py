@@ -2,7 +2,8 @@
 
 The proxy only simulates an outage. Meanwhile it keeps the sessions alive, because a stopped server expires none either.
 It also enforces the shortened session timeouts itself. So lasting faults work with any server, and do not affect a
-test's direct connections.
+test's direct connections. A lasting fault is one that takes at least a session timeout, such as an outage. A fault is
+healed once it is over, and each session that it cut off is back, has ended or has timed out.
 """
 
 from __future__ import annotations
@@ -43,7 +44,11 @@ class _ClosedError(Exception):
 
 
 class _Blockade(NamedTuple):
-    """Keeps one session from connecting, or all if `session_id` is 0. It keeps new sessions out in both cases."""
+    """Keeps one session from connecting, or all if `session_id` is 0. It keeps new sessions out in both cases.
+
+    With 0, which is an outage, new sessions are refused, and so are reconnects before `refuses_until_s`. All other
+    connections that it affects are kept waiting.
+    """
 
     session_id: int
     refuses_until_s: float = 0.0
@@ -72,7 +77,7 @@ class Injector:
 
     def admit(self, relay: Relay) -> None:
         """Make a new connection wait while a fault lasts, or raise OSError to refuse it."""
-        session_id = relay.asked.session_id
+        session_id = relay.asked.session_id  # 0 for a new session
         has_waited = False
         while found := [each for each in self._blockades if not session_id or each.session_id in (0, session_id)]:
             outages = [each for each in found if not each.session_id]
@@ -140,6 +145,7 @@ class Injector:
                 _reply(relay)
             relay.cut()
             while (left_s := end_s - clock_s()) > 0:
+                # Renew the sessions every quarter of the shortest timeout.
                 self._sleep(min(left_s, *(each.granted.timeout_ms / 4000 for each in absent)))
                 for each in absent:
                     if not each.has_ended:
@@ -170,6 +176,7 @@ class Injector:
         with self.program.paused(*relay.ports):
             self._sessions.note(Note(session.client, f"its process is paused for {length_s:g} s"))
             relay.pass_withheld()  # The paused client will read this reply only when it is long out of date.
+            # Expire the session halfway between its timeout and the end of the pause.
             self._sleep((length_s + session.timeout_s) / 2)
             with self.lock:
                 for each in self._sessions:  # The process may have other sessions.

@@ -21,7 +21,7 @@ _FROM, _TO = 10_000, 32_768
 _RANDOM: Final = random.SystemRandom()  # Parallel tests may have seeded the global generator identically.
 
 _CLAIMS_MAX: Final = 128  # Each claim uses a file descriptor.
-_claims: Final[deque[Callable[[], object]]] = deque()
+_claims: Final[deque[Callable[[], object]]] = deque()  # the function that releases each port's lock, oldest first
 
 
 def free_ports(count: int) -> list[int]:

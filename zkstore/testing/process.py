@@ -49,7 +49,10 @@ class ChildServer:
         self._started_at_bytes = 0
 
     def start(self, armed: str = "", flags: Sequence[str] = ()) -> None:
-        """Start without waiting. `armed` names failpoints (`name=crash@N`); `flags` override arguments."""
+        """Start without waiting. `flags` override arguments.
+
+        `armed` enables failpoints: with `name=crash@N`, the server crashes the Nth time that it reaches that place.
+        """
         environ = self.environ()
         if armed:
             environ[VARIABLE] = armed

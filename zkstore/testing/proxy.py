@@ -49,6 +49,8 @@ if TYPE_CHECKING:
 _HOST: Final = "127.0.0.1"
 _POLL_S: Final = 0.005
 _REQUESTS_SHOWN: Final = 10
+# A fault such as an outage lasts longer than the session timeout. To save time, a timeout above _KEPT_MS_MAX then
+# becomes _SHORT_MS.
 _SHORT_MS: Final = 2000
 _KEPT_MS_MAX: Final = 5000
 _EVENTS: Final = {int(each): each.name.lower().replace("_", " ") for each in EventType}
@@ -175,6 +177,7 @@ class Proxy:
 
         With `is_required=False`, the fault need not fire, and does not count as pending.
         """
+        # A point names a request: "set /visits #1" is the first set of that path. RANDOM in it matches any znode name.
         pattern = ""
         nth = 1
         if RANDOM in point:
@@ -295,7 +298,7 @@ class Proxy:
     def _accept(self, selector: selectors.BaseSelector) -> None:
         while True:
             for key, _ in selector.select():
-                if key.data is None:
+                if key.data is None:  # `close` has written to the waker.
                     return
                 listener, upstream = key.data
                 with suppress(OSError):

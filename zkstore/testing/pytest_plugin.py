@@ -5,6 +5,8 @@
     def test_locks(zk_server):
         client = KazooClient(zk_server.address)
 
+The marker `zk_sweep` "sweeps" a test: it runs the test once for each fault at each of its requests.
+
 The server's code is imported only when a test uses a fixture, so other tests do not start more slowly.
 pytest loads this module wherever zkstore is installed, so it must work with pytest 6.2 and pluggy 0.13. Only the sweep
 may need newer versions.
@@ -30,7 +32,10 @@ _proxies: dict[pytest.Item, Proxy] = {}
 
 
 def _refuse_patches() -> None:
-    """Call this before importing the server, since even that can fail under a patch."""
+    """Fail the test if pyfakefs, gevent or eventlet has patched what a server needs.
+
+    Call this before importing the server, since even that can fail under a patch.
+    """
     from zkstore.testing.environment import harmful_patch
 
     if reason := harmful_patch():

@@ -119,6 +119,7 @@ class Relay:
 
     def pass_requests(self) -> tuple[Request, Callable[[], None]]:
         """Forward requests until one gets a fault. Return it, and a function that sends it. Raises OSError."""
+        # A handshake begins with its length, whose first byte is 0.
         if self._requests.peek(1) != b"\0":  # a four-letter word, or TLS
             self._is_opaque = True
             self._hooks.on_handshake(self, b"")
@@ -138,7 +139,9 @@ class Relay:
             self._longest_silence_s = self.longest_silence_s
             self.heard_s = clock_s()
             opcode, body = self._split(frame)
-            if opcode == Opcode.PING or (opcode == Opcode.MULTI and body == PROBE_BODY):  # Timers send these.
+            # Timers send pings, and the no-op multis by which zkstore's client confirms its session. Their number
+            # differs between runs, so they are not recorded, and get no faults.
+            if opcode == Opcode.PING or (opcode == Opcode.MULTI and body == PROBE_BODY):
                 self._server.sendall(frame)
                 continue
             request, operations = self._hooks.on_request(self, opcode, body)
@@ -150,6 +153,7 @@ class Relay:
                 self._requests.copy_to(self._server)
 
     def _split(self, frame: bytes) -> tuple[int, bytes]:
+        """Return a request's opcode and body."""
         end = self._xid_end
         return int.from_bytes(frame[end : end + 4], signed=True), frame[end + 4 :]
 
@@ -276,6 +280,7 @@ def end_session(address: tuple[str, int], session: ConnectResponse) -> bool:
         if not _resume(server, session):
             return True
         server.sendall(jute.buffer(RequestHeader(XID_EXPIRY, Opcode.CLOSE_SESSION).encode()))
+        # The error code follows the reply's length, xid and zxid.
         return Reader(_Input(server).frame()[16:]).int32() != AuthRequiredError.code
 
 

@@ -1,4 +1,8 @@
-"""What the proxy knows of a request, and the names by which a test or a sweep chooses one."""
+"""What the proxy knows of a request, and the names by which a test or a sweep chooses one.
+
+A pattern is a request's kind and path, such as `create /jobs/job-*`. A point adds which request with that pattern it
+is: `create /jobs/job-* #2`. A sweep runs a test once for each case, which is a list of faults, each at a point.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,7 @@ _SPELLINGS: Final = {
 }
 _WITHOUT_PATH: Final = WITHOUT_PATH | {MIRROR, HISTORY}
 _GENERATED: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8,}|[0-9]{4,}|;", re.IGNORECASE)
-"""The parts of a path that a point has `*` for.
+"""The parts of a path that a point has `*` for: a GUID, 8 or more hex digits, 4 or more digits, or a semicolon.
 
 GUIDs, sequence numbers, pids and ports differ between runs. A semicolon would be mistaken for the separator between the
 faults of a case.
@@ -150,7 +154,7 @@ class Operations:
     def __init__(self, opcode: int, body: bytes, chroot: str = "") -> None:
         self.body = body
         self._chroot = chroot
-        self._steps: list[tuple[str, bytes | None, object]] = []
+        self._steps: list[tuple[str, bytes | None, object]] = []  # each operation's kind, path and decoded request
         self._sets_watch = opcode in (Opcode.ADD_WATCH, Opcode.SET_WATCHES, Opcode.SET_WATCHES2, MIRROR)
         kind = kind_of(opcode)
         reader = Reader(body)

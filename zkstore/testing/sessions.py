@@ -58,14 +58,15 @@ class Session:
     def is_rushed(self) -> bool:
         """Whether it has a shortened timeout, and its client or server was too slow for that."""
         is_short = self.timeout_s < self.granted.timeout_ms / 1000
-        was_dropped = bool(self.relay.asked.session_id)
+        was_dropped = bool(self.relay.asked.session_id)  # Only a reconnect has a session id in its handshake.
         return is_short and (was_dropped or self.relay.longest_silence_s > self.timeout_s / 2)
 
     def on_request(self, request: Request) -> None:
-        if self._last is not None:
+        if self._last is not None:  # Only a reply shows what a request has created, so look at the previous one.
             self._parents.update(parent_of(each.path) for each in self._last.created if each.is_ephemeral)
         self._last = request
         request.client = self.client
+        # A lock lists the siblings of its ephemeral to learn that it is held.
         request.relies_on_session = request.kind == "children" and not self._parents.isdisjoint(request.paths)
         if request.kind == "close":
             self.has_ended = True
@@ -139,6 +140,7 @@ class Sessions:
         self.has_expired = session.is_cut_off = True
         if not session.has_ended:
             self.note(Note(session.client, "its session expires"))
+        # Try the session's own connection, and then a new one, which fails if the server demands a login.
         if not session.relay.close_session() and not end_session(session.upstream.address, session.granted):
             if session.upstream.expire is None:
                 session.is_barred = True

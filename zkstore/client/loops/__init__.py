@@ -73,7 +73,8 @@ class Loop(Protocol):
 
     async def open_tcp(self, host: str, port: int) -> ByteStream: ...
 
-    async def adopt(self, connected: socket.socket) -> ByteStream: ...
+    async def adopt(self, connected: socket.socket) -> ByteStream:
+        """Wrap a socket that is connected already."""
 
     async def start_tls(self, stream: Any, context: ssl.SSLContext, host: str) -> ByteStream:
         """Do the TLS handshake on a stream from `open_tcp`. The stream is closed if that fails."""

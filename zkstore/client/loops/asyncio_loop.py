@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, cast
 
+_TIMER_S_MAX: Final = 24 * 60 * 60  # A longer or infinite timeout is cut to one day.
 _UNREAD_BYTES_MAX: Final = 1 << 20
 
 _tasks: set[asyncio.Task[None]] = set()  # asyncio keeps only weak references to its tasks.
@@ -105,7 +106,7 @@ class AsyncioLoop:
         task.add_done_callback(forget)
 
     async def wait(self, latch: asyncio.Future[None], timeout_s: float) -> None:
-        timer = self._loop.call_later(min(timeout_s, 86_400), _release, latch)
+        timer = self._loop.call_later(min(timeout_s, _TIMER_S_MAX), _release, latch)
         try:
             await latch
         finally:
@@ -117,7 +118,7 @@ class AsyncioLoop:
             found = _socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
         except socket.gaierror:
             found = await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        return [str(place[0]) for *_, place in found]
+        return [str(sockaddr[0]) for *_, sockaddr in found]
 
     async def open_tcp(self, host: str, port: int) -> _TransportStream:
         _, stream = await self._loop.create_connection(_TransportStream, host, port)
@@ -134,6 +135,7 @@ class AsyncioLoop:
         except BaseException as error:
             plain.abort()
             if isinstance(error, ConnectionResetError):
+                # asyncio reports it as a reset when the server closes the connection during the handshake.
                 raise ssl.SSLEOFError from error
             raise
         stream.transport = cast(asyncio.Transport, secured)

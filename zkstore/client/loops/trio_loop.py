@@ -52,6 +52,7 @@ class TrioLoop:
     def __init__(self, clock_s: Callable[[], float]) -> None:
         self._token = current_trio_token()
         clock = trio.lowlevel.current_clock()
+        # Keep a test's mock clock. trio does not export the class of its real one, so compare the name.
         self.now = clock_s if type(clock).__name__ == "SystemClock" else clock.current_time
 
     def is_current(self) -> bool:
@@ -78,7 +79,7 @@ class TrioLoop:
             await latch
 
     async def addresses_of(self, host: str, port: int) -> list[str]:
-        return [str(place[0]) for *_, place in await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
+        return [str(sockaddr[0]) for *_, sockaddr in await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
 
     async def open_tcp(self, host: str, port: int) -> trio.abc.Stream:
         return await trio.open_tcp_stream(host, port)

@@ -1,5 +1,7 @@
 """The `Body` for asyncio. Like `asyncio.timeout`, it cancels the task once, so that clean-up code can await.
 
+A body is the user's code in the block of a lock or a similar recipe, which has to stop if the lock is lost; see `body`.
+
 Code may swallow a cancellation, as Python 3.11's `wait_for` does if its work ends at the same moment. That cannot be
 told from a slow clean-up, so a body that is still open after a grace period is cancelled again, until it ends.
 
@@ -42,19 +44,19 @@ class AsyncioBody:
         self.cancel_called = False
         self._name = name
         self._grace_s = grace_s
-        self._is_handover = is_handover
+        self._is_handover = is_handover  # whether it keeps its lock while it stops, as when a partition is reassigned
         self._sees_shields = True
         self._task: Task | None = None  # set while the block is open
         self._cancels_before = 0  # `task.cancelling()` when the block was entered
         self._scopes_before: list[anyio.CancelScope] = []
-        self._cancels = 0
+        self._cancels = 0  # how often this body has cancelled its own task
         self._timer: asyncio.TimerHandle | None = None
         self._awaited: set[Task] = set()  # the tasks to which a cancellation was passed on
         self._postponed: set[Task] = set()  # the tasks whose cancellation waits for a shield
         self._is_unwinding = False  # An error or a cancellation is propagating, and clean-up may be running.
-        self._ends_outer = False
+        self._ends_outer = False  # whether the cancellation belongs to an enclosing body, and must propagate to it
         self._is_overdue = False  # The first cancellation has not ended the body within the grace period.
-        self._errors = 0
+        self._errors = 0  # how many errors `note_error` has counted
 
     def __enter__(self) -> None:
         self._task = task = asyncio.current_task()
@@ -239,7 +241,10 @@ class AsyncioBody:
         return any(map(self._is_shielded, tasks))
 
     def _is_shielded(self, task: Task) -> bool:
-        """Return whether anyio is shielding or cancelling the task. Its scope would swallow both cancellations."""
+        """Return whether anyio is shielding or cancelling the task. A shield around the whole body does not count.
+
+        A scope that is being cancelled counts, because it would swallow our cancellation along with its own.
+        """
         for scope in scopes_of(task):
             if scope.cancel_called:
                 return True

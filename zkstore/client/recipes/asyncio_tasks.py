@@ -37,13 +37,14 @@ def children_of(task: Task) -> set[Task]:
     """Return the tasks that `task` waits for with `await`, `gather` or `wait_for`, or at the end of a `TaskGroup`."""
     futures: list[object] = [_waiter_of(task)]
     for variables in _variables_in_asyncio(task):
-        futures.append(variables.get("fut"))
-        futures.extend(getattr(variables.get("self"), "_tasks", ()))
+        futures.append(variables.get("fut"))  # the argument of `wait_for`
+        futures.extend(getattr(variables.get("self"), "_tasks", ()))  # the tasks of a `TaskGroup`
     return {each for each in _ungathered(futures) if isinstance(each, asyncio.Task)}
 
 
 def watched_by(task: Task) -> set[Task]:
     """Return the tasks that `task` waits for with `asyncio.wait`, which passes no cancellation on."""
+    # `fs` is the name of the first parameter of `asyncio.wait`.
     futures = [each for variables in _variables_in_asyncio(task) for each in variables.get("fs", ())]
     return {each for each in _ungathered(futures) if isinstance(each, asyncio.Task)}
 
@@ -62,6 +63,7 @@ def with_descendants(tasks: Iterable[Task]) -> set[Task]:
 
 def awaits_unstoppable_work(task: Task) -> bool:
     """Return whether the task waits for a thread or for `asyncio.shield`. Both run on if the task is cancelled."""
+    # Each adds a local function to the future's callbacks. `_chain_future` ties it to the future of a thread.
     return any(
         getattr(callback, "__qualname__", "").startswith(("shield.<locals>", "_chain_future.<locals>"))
         for future in _ungathered([_waiter_of(task)])

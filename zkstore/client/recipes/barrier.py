@@ -29,7 +29,9 @@ from zkstore.errors import (
 )
 from zkstore.model.acl import OPEN_ACL, Acl
 
+# The name of a double barrier's member: "<guid>__of3__0000000007", where 3 is its `count`.
 _MEMBER: Final = re.compile(f"[0-9a-f]{{32}}__of[0-9]+__(?P<number>{NUMBER})")
+# A member's data: the first and the last sequence number of its round, as in b"0000000007 0000000009".
 _ROUND: Final = re.compile(f"({NUMBER}) ({NUMBER})".encode())
 _WAITING, _ENTERED, _DONE, _RELEASED = range(4)
 """A member's state is its znode's version. One txn moves a whole round to _ENTERED, and another to _RELEASED."""
@@ -111,6 +113,7 @@ class Barrier(RecipeBase):
                 if watches.is_watching:
                     await clean_up(self._client, watches.end)
 
+        # A single check still needs a reply. Without a server, it gives up after the session timeout.
         with anyio.move_on_after(limit_s or self._client.timeout_ms / 1000):
             if await in_any_session(self._client, is_lifted, is_patient=True):
                 return
@@ -260,7 +263,7 @@ class _RoundMember:
     async def enter(self) -> None:
         try:
             await self._znode.create()
-            others: set[str] = set()
+            others: set[str] = set()  # the members that were last seen waiting, to warn if one goes
             while True:
                 numbers, state = await self._read_members()
                 if state != _WAITING:

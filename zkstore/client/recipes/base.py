@@ -47,7 +47,7 @@ class RecipeBase:
     """The base class of a recipe at one path."""
 
     def __init__(self, client: RecipeClient, path: str, acl: tuple[Acl, ...]) -> None:
-        Chroot("").to_server(path)
+        Chroot("").to_server(path)  # This raises if the path is invalid.
         arguments.check_acl(acl)
         self.path = path
         self._client = client
@@ -103,7 +103,8 @@ class CommitMarker:
 
     Somebody else may delete the marker too, so `commit` also checks other znodes before it trusts the marker's absence.
     If no other znode can confirm the commit, pass the marker's data as `kept_with`. The transaction then raises the
-    marker's version by two instead of deleting it, and you delete the marker afterwards.
+    marker's version by two instead of deleting it, and you delete the marker afterwards. The step is two because the
+    check after a lost reply raises the version by one.
     """
 
     def __init__(self, ops: Operations, path: str, czxid: int = 0, *, kept_with: bytes | None = None) -> None:
@@ -132,7 +133,7 @@ class CommitMarker:
         try:
             await delete_if_exists(self.ops, self.path)
         except NoAuthError:
-            if not self._version:
+            if not self._version:  # Its next user expects version 0.
                 _undeletable.setdefault(self.ops, {})[parent] = self.path
 
     async def commit(
@@ -150,6 +151,7 @@ class CommitMarker:
         refusal = None
 
         async def attempt() -> bool | None:
+            """Return True if it is committed, False if no sends are left, and None if the outcome is unknown."""
             nonlocal sends, refusal
             if self.is_in_doubt:
                 outcome = await self._outcome(witness, agrees)
@@ -203,7 +205,7 @@ class CommitMarker:
                 stat = await self.ops.set(self.path, self.kept_with or b"", version=version)
         except BadVersionError:
             stat = await self.ops.exists(self.path)
-        if stat is not None and self.czxid in (0, stat.czxid):  # A recreated queue uses its claims' names again.
+        if stat is not None and self.czxid in (0, stat.czxid):  # With another czxid, it only has the same name.
             is_committed = self.kept_with is not None and stat.version == self._version + 2
             self._version = stat.version
             return is_committed
@@ -211,7 +213,7 @@ class CommitMarker:
             return None
 
         # The marker is gone. Check that the transaction has deleted it, and not, say, a recursive delete of its parent.
-        with suppress(NoAuthError):  # A producer need not be allowed to read.
+        with suppress(NoAuthError):  # A writer, such as a queue's producer, may lack the right to read.
             parent = await self.ops.exists(parent_of(self.path))
             if parent is None or parent.czxid > self.czxid:
                 return None

@@ -10,7 +10,10 @@ import anyio
 from zkstore.client import loops
 
 GRACE_S = 2.0
-"""The time for clean-up after a loss, under asyncio. The next holder may be at work already."""
+"""How long a body may clean up after it has lost its lock, before asyncio cancels it again.
+
+It is short, because the next holder may be at work already.
+"""
 
 
 class Body(Protocol):
@@ -28,7 +31,10 @@ class Body(Protocol):
         """Cancel the block now, or as soon as it is entered. This does nothing once the block has ended."""
 
     def note_error(self) -> None:
-        """Record that the caller is about to raise the error that the cancellation stands for. It is thread-safe."""
+        """Record that the block is about to get LockLostError, which can end it in place of a cancellation.
+
+        Any thread may call this.
+        """
 
     async def wait_for_tasks(self, *, is_lost: bool) -> None:
         """After the block, wait for the tasks that were cancelled with it. `gather` waits only for the first of them.
@@ -66,7 +72,8 @@ class _ScopeBody:
 def new_body(name: str = "a body", grace_s: float | None = None, *, is_handover: bool = False) -> Body:
     """Return a `Body` for the running loop. `name` is for the log.
 
-    With `is_handover`, the body keeps its lock while it stops, so it can also wait for a clean-up in a thread.
+    The other arguments matter only under asyncio. `grace_s` replaces `GRACE_S`. `is_handover` means that the lock is
+    being passed on, and is not lost. It stays held while the body stops, so a clean-up in a thread may finish.
     """
     if loops.running() != "asyncio":
         return _ScopeBody()

@@ -197,7 +197,7 @@ class Claim:
         return None
 
     def _check_same_leases(self, own: ContenderName, first: ContenderName) -> None:
-        """Raise ConfigError if `leases` differs from the first contender's. Until then, we block those behind us."""
+        """Raise ConfigError if `leases` differs from the first contender's. A semaphore's users must agree on it."""
         if own.leases != first.leases:
             theirs, ours = (
                 f"a semaphore with leases={each.leases}" if each.leases else "a lock" for each in (first, own)
@@ -224,16 +224,16 @@ class Claim:
             if len(ahead) == own.leases:
                 target = self._path  # Any holder may leave, so the first waiter watches them all.
             if self._is_watched(target):
-                return _TurnProof()
+                return _TurnProof()  # An empty proof: wait for the watch, and then list again.
             await self._watch(target)
             return None  # The change may have happened before the watch was set.
 
-        is_only = blocker_of(own, [place for place in ahead if place is not blocker]) is None
-        wants_mark = not is_only and _leaves_mark(blocker, ahead.index(blocker))
+        is_only_blocker = blocker_of(own, [place for place in ahead if place is not blocker]) is None
+        wants_mark = not is_only_blocker and _leaves_mark(blocker, ahead.index(blocker))
         mark = await self._watch_mark(mark_of(target) if wants_mark else None)
         if not await self._watch(target):
             return None
-        if is_only:
+        if is_only_blocker:
             return _TurnProof(self._one_shots[target], EventType.NODE_DELETED)
         return _TurnProof(mark, EventType.NODE_CREATED)
 

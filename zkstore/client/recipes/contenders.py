@@ -64,7 +64,9 @@ async def in_order(ops: Operations, path: str, names: Iterable[str], czxids: dic
     if len(places) < 2:
         return places
     lowest, highest = places[0].sequence, places[-1].sequence
-    if lowest >= 0 and highest < _SEQUENCE_MAX and highest - lowest < _SEQUENCE_MAX // 2:
+    # A gap of half the range is taken as a sign that the counter has wrapped around between the two.
+    are_numbers_in_order = lowest >= 0 and highest < _SEQUENCE_MAX and highest - lowest < _SEQUENCE_MAX // 2
+    if are_numbers_in_order:
         return places
     for place in places:
         if place.znode not in czxids:

@@ -16,6 +16,7 @@ from zkstore.client.recipes.base import CommitMarker, RecipeBase
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.client.transaction import Transaction
 from zkstore.errors import BadVersionError, ConfigError, ConnectionLossError, NoAuthError, NoNodeError, SessionLostError
+from zkstore.model.stat import Stat
 
 _PAUSE_S_MIN: Final = 0.002
 _PAUSE_S_MAX: Final = 0.1
@@ -60,10 +61,15 @@ class Counter(RecipeBase):
         if not isinstance(amount, int) or isinstance(amount, bool):
             raise TypeError(f"amount is a whole number, not {amount!r}")
 
+        # The marker is a child of the counter that the write deletes, which shows the outcome after a lost reply.
         async def with_marker(marker: CommitMarker) -> int:
             async def swap(data: bytes, version: int) -> None:
+                def has_changed(stat: Stat | None) -> bool:
+                    """After a lost reply, the write can only have been committed if the counter has a new version."""
+                    return stat is not None and stat.version != version
+
                 fill = partial(Transaction.set, path=self.path, data=data, version=version)
-                await marker.commit(fill, self.path, lambda stat: stat and stat.version != version)
+                await marker.commit(fill, witness=self.path, agrees=has_changed)
 
             return await self._add(marker.ops, amount, swap)
 
@@ -77,6 +83,7 @@ class Counter(RecipeBase):
             return await in_any_session(self._client, without_marker)
 
     async def _add(self, ops: Operations, amount: int, swap: Callable[[bytes, int], Awaitable[None]]) -> int:
+        """Read, add and write until no other client interferes. `swap(data, version)` is the conditional write."""
         pause_s = _PAUSE_S_MIN
         while True:
             value, version = await self._read(ops)

@@ -53,7 +53,7 @@ _SCHEMES: Final = (
     NamingScheme("__WRIT__", "exclusive", _READ_WRITE, "Curator"),
     NamingScheme("__READ__", "read", _READ_WRITE, "Curator"),
     NamingScheme("-latch-", "exclusive", _ELECTION, "Curator"),
-    NamingScheme("^x--?[0-9]+-", "exclusive", "lock", "ZooKeeper", is_common=True),
+    NamingScheme("^x--?[0-9]+-", "exclusive", "lock", "ZooKeeper", is_common=True),  # x-<signed session id>-
     NamingScheme("^lock-", "exclusive", "lock", "ZooKeeper", is_common=True),
     NamingScheme("(?:^|-)write-", "exclusive", _READ_WRITE, "ZooKeeper", is_common=True),
     NamingScheme("(?:^|-)read-", "read", _READ_WRITE, "ZooKeeper", is_common=True),
@@ -78,11 +78,15 @@ _SEMAPHORE_LAYOUTS: Final = (
     SemaphoreLayout("/leases", f".*lease-{NUMBER}", "/locks", "Curator"),
 )
 
+# A look-ahead for the sequence number that ends a name.
 _SEQUENCE: Final = rf"(?={NUMBER}\Z)"
+# How the names of service instances usually begin: with "member_", "instance_" or a UUID.
 _INSTANCE_NAME: Final = r"(?:member|instance)_|[0-9a-f]{8}-[0-9a-f]{4}-"
-_LAST_NAME: Final = r"[_-][0-9]{9,10}\Z|/[0-9a-f]{32}\Z"
-_PROBES: Final = 4
-_SAMPLE: Final = 1000
+# How the path of a contender or a lease ends: in a sequence number, or in a name of 32 hex digits.
+_PATH_END: Final = r"[_-][0-9]{9,10}\Z|/[0-9a-f]{32}\Z"
+_PATH_END_CHARS_MAX: Final = 33
+_PROBES: Final = 4  # how many of the first, of the last and of the typically named children `_probes_of` picks
+_SAMPLE: Final = 1000  # how many names at an end of a long listing get a first check
 DATA_BYTES_MAX: Final = 64 << 10
 """A znode with more data than this is not treated as a service instance."""
 _NAME_BYTES_MAX: Final = 200
@@ -128,6 +132,7 @@ def holder_count(line: Sequence[ContenderName]) -> int:
     for count, place in enumerate(line):
         first = line[0]
         shares = place.kind != "exclusive" and (place.kind, place.leases) == (first.kind, first.leases)
+        # The first always holds. Others join it while they can share, until a semaphore's leases are used up.
         if count and (not shares or count == place.leases):
             return count
     return len(line)
@@ -211,7 +216,7 @@ def _owners_of(path: str) -> list[str]:
 
 def may_be_participant(path: str, data: bytes) -> bool:
     """A cheap filter for searches. False means that the znode is not a contender, a lease or an instance."""
-    return b'"host"' in data or b'"address"' in data or re.search(_LAST_NAME, path[-33:]) is not None
+    return b'"host"' in data or b'"address"' in data or re.search(_PATH_END, path[-_PATH_END_CHARS_MAX:]) is not None
 
 
 def detect(path: str, source: VisibleZnodes) -> DetectedRecipe | None:
@@ -249,7 +254,8 @@ def _contender(path: str, state: str, znode: tuple[bytes | None, Stat] | None) -
 
 def _contenders_at(path: str, source: VisibleZnodes) -> list[tuple[ContenderName, Participant]]:
     names = source.names(path) or ()
-    if not parse_contenders([*names[:_SAMPLE], *names[_SAMPLE:][-_SAMPLE:]], of_any_client=True):
+    first_and_last = [*names[:_SAMPLE], *names[_SAMPLE:][-_SAMPLE:]]
+    if not parse_contenders(first_and_last, of_any_client=True):
         return []  # Checking a sample avoids matching a million unrelated names.
     places = {child_of(path, place.znode): place for place in parse_contenders(names, of_any_client=True)}
     znodes = source.read(list(places))

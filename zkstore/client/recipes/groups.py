@@ -78,6 +78,7 @@ class Members(AsyncOnly, LiveMapping[T]):
         """Return the value for a child znode, or None if it is not a member."""
 
     def _member(self, path: str, znode: Znode) -> tuple[str, T | None]:
+        """Return the name and the value of a mirrored znode. The value is None if the znode is not a member."""
         if path == self.path or parent_of(path) != self.path:
             return "", None
         name = path.rpartition("/")[2]
@@ -140,6 +141,7 @@ class Members(AsyncOnly, LiveMapping[T]):
         """
         changes = self.changes()
         try:
+            # The iterator's count is cheap but may lag. `len(self)` confirms it, and rebuilds the mapping to do so.
             while len(changes._known) < count or len(self) < count:
                 if await anext(changes, None) is None:
                     raise ClientError(f"{self!r} was closed before it had {count} members")
@@ -258,7 +260,7 @@ class LiveService(Members[Instance]):
     def _read(self, name: str, znode: Znode) -> Instance | None:
         key = name, znode.data  # Not the zxid, which may repeat after the servers' data is wiped.
         if key not in self._versions:
-            if len(self._versions) > 2 * len(self._mirror):
+            if len(self._versions) > 2 * len(self._mirror):  # Over half of the cache is outdated, so prune it.
                 present = {(path.rpartition("/")[2], each.data) for path, each in self._mirror.items()}
                 self._versions = {each: value for each, value in self._versions.items() if each in present}
             try:
@@ -318,7 +320,7 @@ class Announcement(AsyncOnly):
         timeout_ms: float | None,
         acl: tuple[Acl, ...],
     ) -> None:
-        Chroot("").to_server(path)
+        Chroot("").to_server(path)  # This raises if the path is invalid.
         if format not in FORMATS:
             raise ConfigError(f"format={format!r}: give one of {', '.join(FORMATS)}")
         prefix = FORMATS[format].prefix

@@ -68,6 +68,7 @@ class GuardedCommits:
                 guard_op, _ = head._ops
                 return await head._send((guard_op, *writes))
             if marked.code and not guard.code:
+                # Report the marker's error in the guard's place, since the caller does not know of the marker.
                 return [marked, *results]
             return [guard, *results]
         raise ConnectionLossError(
@@ -81,6 +82,7 @@ class GuardedCommits:
             await delete_if_exists(self._ops, self._markers.pop())
 
     def _marking(self, marker: str, data: bytes) -> Transaction:
+        """Return a transaction of two operations: the guard, and the create of the marker."""
         return self._ops.transaction().check(self._znode).create(marker, data, acl=self._acl, ephemeral=True)
 
     async def _committed_at(self, marker: str) -> int | None:
@@ -128,6 +130,7 @@ class GuardedCommits:
         parent, _, prefix = path.rpartition("/")
         names = await children_or_empty(self._ops, parent or "/")
         found = []
+        # A sequence number has ten digits. Go from the newest child back to the first that is older than the txn.
         for suffix in sorted((name[-10:] for name in names if name[:-10] == prefix), reverse=True):
             if suffix.isdecimal() and (stat := await retry(partial(self._ops.exists, path + suffix))):
                 if stat.czxid < zxid:

@@ -44,7 +44,7 @@ class Held:
         self._lease = term
         self._body = new_body(f"the former holder of {path}")
         self._over = anyio.Event()
-        self._loss = ""
+        self._loss = ""  # why the lock was lost; empty until then
         self._is_loss_known = False  # Whether the loop has handled the loss. Any thread may set `_loss`.
         self._is_released = False
         self._uncommitted: dict[GuardedTransaction, None] = {}  # an ordered set
@@ -198,6 +198,7 @@ class GuardedTransaction(Transaction):
         ops, paths = tuple(self._ops), tuple(self._paths)
         held._commits_in_doubt += 1
         try:
+            # The guard is the transaction's first operation, which checks that the holder's znode exists.
             guard, *results = await held._commits.send(ops, paths)
         except (SessionLostError, SessionExpiredError, NoNodeError) as error:
             if not isinstance(error, NoNodeError):
@@ -215,5 +216,6 @@ class GuardedTransaction(Transaction):
         if guard.code != 0:
             raise error_for(guard.code, held.znode)
         values = self._values(results, paths)
+        # Keep any writes that another task has added during the commit.
         del self._ops[: len(ops)], self._paths[: len(ops)]
         return values

@@ -223,6 +223,10 @@ class Lock(AsyncOnly, RecipeBase):
     async def _turn(
         self, owner: Hashable, timeout_ms: float | None, *, cancels: bool, commits: bool
     ) -> AsyncIterator[Held]:
+        """Acquire the lock, hold it during the block, and release it.
+
+        With `cancels`, a loss cancels the block. With `commits`, its end commits the holder's pending transactions.
+        """
         key = (self._client, self.path, owner)
         claim, held = await self._acquire(_holdings.get(key, []), timeout_ms)
         _holdings.setdefault(key, []).append(self)
@@ -262,7 +266,9 @@ class Lock(AsyncOnly, RecipeBase):
             del paths[next(iter(paths))]
 
     async def _acquire(self, own: list[Lock], timeout_ms: float | None) -> tuple[Claim, Held]:
+        """Contend until the lock is held, across sessions. `own` has the locks that this owner holds at the path."""
         tries_once = timeout_ms == 0
+        # A single try through another object cannot hang, so it just finds the lock taken.
         if self._waits_for_itself(own) and (self in own or not tries_once):
             raise self._reentry_error()
         # An owner's second read lock must not wait: a writer in between may be waiting for the first one.

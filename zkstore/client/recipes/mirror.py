@@ -71,7 +71,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
                 print(change.kind, change.path)
     """
 
-    _noun = "mirror"
+    _noun = "mirror"  # what errors and the log call this object
 
     def __init__(self, client: RecipeClient, session: Session, chroot: Chroot, path: str) -> None:
         self.path = path
@@ -202,6 +202,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
             self._check_open()
             lease = await self._client.session_lease(is_patient=False)
             with suppress(*_TRANSIENT, ThrottledOpError):
+                # The callback records the zxid as this reply arrives, before later replies can raise it.
                 reply = await session.request(Opcode.SYNC, body, lambda _: zxids.append(session.last_zxid))
                 mirror_sources.check(reply, self.path)
                 if await self._reach(lease, zxids[-1]):
@@ -356,6 +357,7 @@ class Changes:
                 changes, size = self._batches.popleft()
                 self._batch = iter(changes)
                 self._unread_bytes -= size
+                # If this batch has brought the backlog down to the limit, the mirror may request changes again.
                 if self._unread_bytes <= HOLD_BYTES < self._unread_bytes + size:
                     mirror._updater.notifier.notify()
             elif self._has_overflowed:

@@ -1,4 +1,7 @@
-"""A mirror's znodes. They are updated either by applying a stream's entries, or by comparing with fresh reads."""
+"""A mirror's znodes. They are updated either by applying a stream's entries, or by comparing with fresh reads.
+
+The stream is the sequence of changes that a zkstore server sends to a mirror. `protocol.mirror` defines its entries.
+"""
 
 from __future__ import annotations
 
@@ -98,7 +101,7 @@ _DELETED: Final = ChangeKind.DELETED
 
 
 def znode_of(image: bytes) -> Znode:
-    """Decode the body of a getData reply."""
+    """Decode the body of a getData reply: the data's length in four bytes, the data, and the Stat."""
     stat_start = len(image) - STAT_BYTES
     is_null = image[0] > 0x7F  # The data's length is negative.
     data = None if is_null else image[4:stat_start]
@@ -121,7 +124,7 @@ class MirrorCopy:
 
     Attributes:
         zxid: the zxid that the copy reflects; -1 before the first copy.
-        ticket: the mirror ticket with which a server resumes after `zxid`; empty if the copy is not from a stream.
+        ticket: the server's opaque token for resuming the stream after `zxid`; empty if the copy is not from a stream.
         is_exact: whether no change can have been missed so far.
         edits: a seqlock. It grows before and after each update of `znodes`, so other threads can detect a torn read.
     """
@@ -136,7 +139,7 @@ class MirrorCopy:
         self._prefix_bytes = len(chroot.prefix.encode())
 
     def rows(self, paths: Iterable[bytes], images: Iterable[bytes]) -> dict[str, Znode]:
-        """Decode a ROWS entry."""
+        """Decode a ROWS entry: server paths, and for each the body of a getData reply."""
         at = self._prefix_bytes
         return dict(zip([path[at:].decode() or "/" for path in paths], map(znode_of, images), strict=True))
 
@@ -198,6 +201,7 @@ class MirrorCopy:
             self.znodes.update(rows)
             return []
         prefix = top.rstrip("/") + "/"
+        # Mark the whole old subtree as deleted (None). `rows` then overrides that for the znodes that still exist.
         gone = dict.fromkeys([top])
         if top in self.znodes and self.znodes[top].stat.num_children:
             gone |= dict.fromkeys(path for path in self.znodes if path.startswith(prefix))
@@ -221,6 +225,7 @@ class MirrorCopy:
         news: list[tuple[int, str, ChangeKind, Znode]] = []
         for path, new in found.items():
             old = znodes.get(path)
+            # The znode was deleted, or replaced by another. After a wipe, czxids repeat, so compare the ctime too.
             if old is not None and (
                 new is None or new.stat.czxid != old.stat.czxid or new.stat.ctime_ms != old.stat.ctime_ms
             ):

@@ -45,8 +45,8 @@ from zkstore.protocol.responses import ChildrenResponse, DataResponse
 
 _POLL_INTERVAL_S: Final = 0.25
 _READS_IN_FLIGHT_MAX: Final = 250
-_PASSES_MAX: Final = 4
-_DUE_MANY: Final = 100
+_PASSES_MAX: Final = 4  # After this many passes of reads, a `_WatchSource` publishes even an inconsistent view.
+_DUE_MANY: Final = 100  # It gives up earlier only if more paths than this have to be read again.
 _ABSENT: Final = (NoNodeError.code, NoAuthError.code)
 _NO_PERSISTENT_WATCH: Final = (
     UnimplementedError.code,
@@ -96,6 +96,7 @@ class MirrorUpdater:
     """Updates a mirror's copy, with one source per connection. `publish` gets the changes after each update.
 
     Attributes:
+        is_held: returns whether the mirror must pause, because a reader has too many unread changes.
         notifier: wakes the current source.
         lease: the session in which the copy is being updated. Zxids are surely comparable only within one session.
     """
@@ -143,6 +144,7 @@ class MirrorUpdater:
         """Keep the copy up to date until the connection is lost, or the source has to restart."""
         session = self.session
         connections = []  # gets the number of the connection on which the reply arrives
+        # Only a server that offers the stream says that this path exists.
         probe = PathWatchRequest(wire.PROBE, False).encode()
         reply = await session.request(Opcode.EXISTS, probe, lambda _: connections.append(session.connections))
         if reply.code not in (0, BadArgumentsError.code, *_ABSENT):
@@ -171,7 +173,7 @@ class _Source:
     """
 
     def __init__(self, updater: MirrorUpdater, connection: int) -> None:
-        self.number = next(_numbers) & 0x7FFFFFFF
+        self.number = next(_numbers) & 0x7FFFFFFF  # the stream's id, which must fit into a signed 32-bit int
         self.connection = connection
         self.closed = self.needs_undoing = False
         self._updater = updater
@@ -247,6 +249,7 @@ class _StreamSource(_Source):
         self.needs_undoing = True
         await self._send_verb(MirrorRequest(Verb.OPEN, self.number, copy.zxid, 0, updater.top, copy.ticket))
         while not self.closed:
+            # The server sends one window of bytes ahead. Acknowledge them, with MORE, once half of it has arrived.
             is_due = self._taken_bytes >= wire.WINDOW_BYTES // 2
             if is_due and not updater.is_held():
                 taken_bytes, self._taken_bytes = self._taken_bytes, 0
@@ -292,7 +295,7 @@ class _StreamSource(_Source):
         copy = self._copy
         entries = self._entries
         _, status, ticket = HEAD.unpack_from(frame)
-        if status >= Status.OVERRUN:
+        if status >= Status.OVERRUN:  # This status and all higher ones end the stream.
             self._end = Status(status)
             self.needs_undoing = False
             self.lose()
@@ -472,6 +475,7 @@ class _WatchSource(_Source):
         top = self._updater.top
 
         def note(code: int) -> None:
+            # `exists` sets its watch on a missing znode too, so NoNode counts as a success.
             self._note_read(PathWatch.EXIST, top, 0 if code == NoNodeError.code else code)
 
         reply = await self._request(Opcode.EXISTS, PathWatchRequest(top, True).encode(), note)
@@ -506,6 +510,7 @@ class _WatchSource(_Source):
         self._found[path] = znode
 
         if listing is None:
+            # List a new znode if it has children, or if it needs a one-shot watch for them.
             return {path: True} if is_new and (znode.stat.num_children or not self._is_persistent) else {}
         if listing.code:
             return {path: True}

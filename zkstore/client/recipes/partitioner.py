@@ -38,8 +38,9 @@ from zkstore.model.acl import OPEN_ACL, Acl
 
 Work = Callable[[Any, Held], Awaitable[object]]
 
+# <guid>__<digest>__0000000007
 _MEMBER: Final = re.compile(f"[0-9a-f]{{32}}__[0-9a-f]{{16}}__(?P<number>{NUMBER})")
-_DIGEST: Final = slice(34, 50)
+_DIGEST: Final = slice(34, 50)  # where <digest> is in a member's name: after the GUID's 32 digits and "__"
 _PARTITIONS_MAX: Final = 50_000
 """The plan must fit into one znode."""
 HANDOVER_S = 10.0
@@ -88,7 +89,7 @@ class Partitioner(RecipeBase):
         super().__init__(client, path, acl)
         if isinstance(partitions, int):
             arguments.check_count("partitions", partitions)
-            partitions = range(min(partitions, _PARTITIONS_MAX + 1))
+            partitions = range(min(partitions, _PARTITIONS_MAX + 1))  # One too many is enough for the error below.
         if isinstance(partitions, str | bytes) or not isinstance(partitions, Iterable):
             raise TypeError(f"partitions is a number, or a list of strings or whole numbers, not {partitions!r}")
         given = list(partitions)
@@ -99,12 +100,13 @@ class Partitioner(RecipeBase):
             raise ConfigError(f"give {path} 1 to {_PARTITIONS_MAX:,} partitions")
         if twice := [text for text, count in Counter(map(str, given)).items() if count > 1]:
             raise ConfigError(f"the partition {twice[0]!r} of {path} is given twice")
+        # All members need the same order. Sorting by length first puts 9 before 10.
         self.partitions = tuple(sorted(given, key=lambda each: (len(str(each)), str(each))))
         self.name = name
         self._digest = hashlib.sha256(json.dumps(list(map(str, self.partitions))).encode()).hexdigest()[:16]
         self._members = child_of(path, "members")
         self._plan = child_of(path, "plan")
-        self._data = self._election(self.partitions[0])._data
+        self._data = self._election(self.partitions[0])._data  # `name`, validated and encoded as for a lock
 
     def _election(self, partition: str | int) -> Election:
         path = child_of(self.path, f"locks/partition-{quote(str(partition), safe='')}")

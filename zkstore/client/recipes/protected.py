@@ -68,7 +68,10 @@ class RecipeClient(Protocol):
 
 
 async def retry(request: Callable[[], Awaitable[T]], *, waits_for_room: bool = True) -> T:
-    """Repeat `request` until it succeeds or fails with a permanent error. It must be safe to send twice."""
+    """Repeat `request` until it succeeds or fails with a permanent error. It must be safe to send twice.
+
+    Without `waits_for_room`, the SystemFailureError of a server that is out of memory or disk space is raised at once.
+    """
     refusals = 0
     while True:
         try:
@@ -121,7 +124,10 @@ async def read_children_or_empty(
 
 
 def mark_of(path: str) -> str:
-    """Return the release marker's path. It exists only inside the txn that deletes `path`, so only watches see it."""
+    """Return the path of the marker by which a lock's holder tells the next waiter that it is its turn; see `claim`.
+
+    The marker exists only inside the txn that deletes `path`, so only watches see it.
+    """
     return f"{path}-released"
 
 
@@ -256,7 +262,7 @@ class ProtectedZnode:
         try:
             await retry(attempt)
         except NoNodeError:
-            return tries > 1
+            return tries > 1  # An earlier try may have deleted it, and lost its reply.
         return True
 
 

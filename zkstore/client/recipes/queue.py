@@ -41,11 +41,13 @@ from zkstore.errors import (
     SessionLostError,
 )
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.stat import Stat
 
 _DATA_BYTES_MAX: Final = 1_000_000
 _ERROR_CHARS_MAX: Final = 2000
 _WATCH_CLAIM_AFTER_S: Final = 0.5
 _UNSEEN_MAX: Final = 100
+"""An item gets a child `unseen-N` for each claim that does not count as a try. This many are merged into one."""
 _RELIST_NAMES_MAX: Final = 500
 """Up to this many names, the queue is listed again for each returned item. In a long queue that is quadratic."""
 
@@ -187,6 +189,7 @@ class Queue(QueueBase):
         self.retry_delay_ms_max = retry_delay_ms_max
 
     def _delay_ms_after(self, tries: int) -> float:
+        # The exponent is capped so that the float cannot overflow.
         return min(self.retry_delay_ms * 2.0 ** min(tries - 1, 64), self.retry_delay_ms_max)
 
     async def put(self, data: bytes) -> None:
@@ -212,9 +215,13 @@ class Queue(QueueBase):
                 transaction.delete(instead_of)
             transaction.create(prefix, data, acl=self._acl, sequential=True)
 
+        def have_items_changed(stat: Stat | None) -> bool:
+            """After a lost reply, the item can only have been added if `items` changed after the marker's create."""
+            return stat is not None and stat.pzxid > max(stat.czxid, marker.czxid)
+
         items = self._queue_paths.items
         prefix = child_of(items, "item-")
-        commit = partial(marker.commit, fill, items, lambda stat: stat and stat.pzxid > max(stat.czxid, marker.czxid))
+        commit = partial(marker.commit, fill, witness=items, agrees=have_items_changed)
         try:
             await commit()
         except NoNodeError as error:
@@ -311,6 +318,7 @@ class Queue(QueueBase):
             errors = await read_children_or_empty(ops, folders.errors, items_among)
             items = await read_children_or_empty(ops, folders.dead, items_among)
             orphans = errors.keys() - items.keys()  # Somebody has deleted the item, but not its error.
+            # One txn creates a dead item and its error, so this looks for items whose error is missing.
             if {stat.czxid for _, stat in items.values()} - {stat.czxid for _, stat in errors.values()}:
                 # An item may have used up its tries between the two reads.
                 errors |= await read_children_or_empty(ops, folders.errors, items_among)
@@ -420,6 +428,7 @@ class _TakeAttempt:
         assert found is not None
 
         def fill(transaction: Transaction) -> None:
+            # `found` was read before the claim, which has raised the item's version by one.
             self._search.remove(transaction, found, found.stat.version + 1)
             for writes in item._uncommitted:
                 transaction._ops += writes._ops
@@ -462,6 +471,7 @@ class _TakeAttempt:
         found = search.found
         if item is None:
             try:
+                # The search may have ended with a claim in flight. Sending it again shows whether we own the item.
                 if found is None or await search.send_claim() is None:
                     return
             finally:
@@ -510,6 +520,7 @@ class _TakeAttempt:
                 for name in found.unseen:
                     transaction.delete(child_of(path, name))
             transaction.create(child_of(path, unseen), acl=acl)
+        # Clear the shared index of free items (`Cursor`), so that consumers list the queue and find this one again.
         if self._search.claim_data and (cursor is None or cursor.size <= _RELIST_NAMES_MAX):
             transaction.set(folders.waiting, b"")
         with suppress(NoNodeError):

@@ -36,7 +36,9 @@ CURSOR_MS = 2000
 
 _MS_PER_NAME: Final = 0.2  # Long queues are listed less often, so that listing takes a small share of the time.
 _RANGES_MAX: Final = 200
+# The name of a child of `delays`, as shown above.
 _DELAY: Final = re.compile(rf"(?P<item>item-{NUMBER})\.-?[0-9]+\.(?P<since_ms>[0-9]+)\.(?P<delay_ms>[0-9]+)")
+# "unseen-120.101" stands for 101 claims that do not count as tries, of which claim 120 was the last.
 _UNSEEN_SUM: Final = re.compile(r"unseen-[0-9]+\.(?P<count>[0-9]+)")
 
 
@@ -115,6 +117,7 @@ class Cursor:
         next: the sequence number of the next item to be put; None if more items are free than `free` lists.
         size: how many names the listing had.
         claims_zxid: the pzxid of `claims` at the time of the listing.
+        since_ms, length_ms: from when, by the wall clock, and for how long the cursor may be trusted.
         waiter: the name of the first waiter, if that one stored the cursor.
     """
 
@@ -142,8 +145,10 @@ class Cursor:
 
         created = (stat.cversion + stat.num_children) // 2  # `cversion` counts creates and deletes.
         newest = next(reversed(numbers.values()), 0)
+        # `created` is right only modulo 2^31, so count on from the newest item to get the next sequence number.
         following = wrap32(newest + steps(newest, created)) if len(free) <= _RANGES_MAX else None
         size = len(names) + len(delays)
+        # The cursor expires early if a delay ends, but a long queue is not listed again sooner than its size allows.
         length_ms = max(min([CURSOR_MS, *delays.values()]), int(size * _MS_PER_NAME))
         return cls(free[:_RANGES_MAX], following, size, claims_zxid, now_ms, length_ms)
 

@@ -1,5 +1,8 @@
 """Finds the oldest free item of a queue and claims it. `queue_layout` describes the znodes.
 
+The cursor is an index of the free items, which all consumers share. A claim is an ephemeral znode that reserves an
+item, and its czxid is the consumer's fencing token, or fence.
+
 A consumer reads the cursor and claims the item that it points at. If there is none, or another consumer was faster, it
 joins the waiters, of which only the first one tries. So an item costs a few requests, however many consumers and items
 there are. A consumer that finds the cursor stale lists the queue, and its claim stores the new cursor for all.
@@ -128,11 +131,11 @@ class ItemSearch:
         # Identifies our znodes. The session id cannot, since tasks share a session.
         self._token = uuid.uuid4().hex.encode()
         self.claim_data = self._token
-        self._receipt = ""
+        self._receipt = ""  # the path of a znode whose name has our token, if a full quota forbids data in the claim
         self._waiter = Waiter(ops, self._queue_paths.waiting, self._token, queue._acl)
         self._watches = WatchGroup(ops)
         self._is_first = False
-        self._direct_check_at_s = math.inf
+        self._direct_check_at_s = math.inf  # when to look for an item without waiting for our turn
         self._awaited = ""  # the path of the future item that is being watched
         self._sends = 0
 
@@ -233,6 +236,7 @@ class ItemSearch:
 
             self.cursor, stat, stored_by = await self._read_cursor(is_watching=waits)
             consumer.line_length = max(1, stat.num_children if stat else 0)
+            # A predecessor that stored the cursor was the first waiter, and has left. Then no listing is needed.
             ahead = [] if stored_by == predecessor or consumer.line_length == 1 else await waiter.ahead()
             if ahead == []:
                 self._is_first = True
@@ -433,7 +437,7 @@ class ItemSearch:
 
     async def _if_free(self, found: FreeItem, cursor: Cursor) -> FreeItem | None:
         """Return the item with its children, or None if it is claimed or delayed."""
-        if not found.stat.version:
+        if not found.stat.version:  # It has never been claimed.
             return found
         last_claim = child_of(self._queue_paths.claims, f"{found.name}.{found.stat.version}")
         if await retry(partial(self._ops.exists, last_claim)):

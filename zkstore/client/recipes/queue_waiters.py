@@ -26,6 +26,8 @@ _WAITER: Final = re.compile(f"{_PREFIX}(?P<number>{NUMBER})")
 class Waiter:
     """One waiting consumer below `parent`. Its name has no GUID, so its successor can derive it without a listing.
 
+    `token` is unique, and is the znode's data. It shows which znode is ours after a lost reply.
+
     Attributes:
         name: the name of its znode; empty while it is not waiting.
     """

@@ -46,7 +46,7 @@ from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
 
 _DATA_BYTES_MAX: Final = 1_000_000  # By default, a server closes the connection on a longer request.
-_DATA_BYTES_SAFE: Final = 1024
+_DATA_BYTES_SAFE: Final = 1024  # Data up to this size is never blamed for a lost connection.
 # After this many lost connections in a row with the same large data, assume that the server's limit is lower.
 _WRITES_MAX: Final = 5
 _LEAVE_S_MAX: Final = 2.0
@@ -99,8 +99,8 @@ class Registration(AsyncOnly):
             await registration.update(b"busy")
     """
 
-    _owns_parent = False
-    _is_replaced_on_update = False
+    _owns_parent = False  # whether a missing parent gets the znode's own ACL
+    _is_replaced_on_update = False  # whether new data needs a new sequential znode
 
     def __init__(
         self,
@@ -114,6 +114,7 @@ class Registration(AsyncOnly):
         cleanup: bool = False,
     ) -> None:
         arguments.check_path(path)
+        # This raises if the path is invalid. The 0 stands for the sequence number, which may follow a slash.
         Chroot("").to_server(f"{path}0" if sequential else path)
         if path == "/" and not sequential:
             raise ConfigError("the root cannot be registered; give a path such as /workers/w1")
@@ -228,6 +229,7 @@ class Registration(AsyncOnly):
         self._client.in_background(self._run)
 
     async def _until_decided(self) -> None:
+        """Wait until the znode has our data. With `timeout_ms=0`, also return if another session holds the name."""
         while not (self._timeout_ms == 0 and self._other_owner):
             self._check_open()
             if self.is_registered and self._written is not None:
@@ -249,6 +251,7 @@ class Registration(AsyncOnly):
 
     def _name_taken_error(self) -> NodeExistsError:
         error = NodeExistsError(self._path)
+        # `% 2**64` shows the signed session id as unsigned, as servers print it.
         holder = (
             f"the session {self._other_owner % 2**64:#x} holds it" if self._other_owner else "it is a persistent znode"
         )

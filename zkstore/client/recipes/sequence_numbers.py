@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
+# A server formats the number with %010d: "0000000007", "-000000007" or "-2147483648".
 NUMBER: Final = r"(?:[0-9]{10}|-[0-9]{9,10})"
 _MODULUS: Final = 1 << 31
 
@@ -21,5 +22,6 @@ def steps(earlier: int, later: int) -> int:
 def oldest_first(names: Iterable[str], pattern: re.Pattern[str]) -> dict[str, int]:
     """Map the names that match `pattern` to its group `number`, oldest first. They must be within 2^30 creates."""
     numbers = {match[0]: int(match["number"]) for match in map(pattern.fullmatch, names) if match}
+    # Half the range before any one of the numbers lies before all of them, even if they have wrapped around.
     start = min(numbers.values(), default=0) - _MODULUS // 2
     return dict(sorted(numbers.items(), key=lambda item: steps(start, item[1])))

@@ -16,6 +16,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 _JAVA_MAP: Final = "java.util.LinkedHashMap"
 _SPRING_CLASS: Final = "org.springframework.cloud.zookeeper.discovery.ZookeeperInstance"
 _SPRING_FIELDS: Final = ("@class", "id", "name", "metadata")
+# The parts of the template {scheme}://{address}:{port}. The words are its variables.
 _SPRING_URI: Final = ("scheme", "://", "address", ":", "port")
 _INT_MAX: Final = 2**31 - 1
 _UNUSED_PORTS: Final = (None, -1, 0, "-1", "0", "")
@@ -76,6 +77,7 @@ class Instance:
 
 def endpoint_of(host: object, port: object, what: str) -> Endpoint:
     """Validate a host and a port, and return the endpoint. Raises a ValueError that names `what`."""
+    # The split rejects a host that is empty or has whitespace.
     if not isinstance(host, str) or host.split() != [host] or not host.isprintable():
         raise ValueError(f"{what} needs a host name or an IP address, not {host!r:.60}")
     if not isinstance(port, int) or isinstance(port, bool) or not 0 < port < 65536:
@@ -170,7 +172,8 @@ def _spring_metadata(payload: Mapping[str, Any]) -> Mapping[str, Any] | None:
 def payload_of(metadata: Mapping[str, Any], before: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return what to store for metadata that may be an edited copy of `before`.
 
-    Spring's entries are read into two places, and an edit of either counts.
+    `_read_curator` shows each entry of Spring's metadata twice: at the top level, and under the key `metadata`. The
+    user may have edited either copy.
     """
     own = _spring_metadata(metadata)
     if own is None:

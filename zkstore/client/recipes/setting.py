@@ -57,7 +57,10 @@ _log = logging.getLogger(__name__)
 
 
 class _Basis(NamedTuple):
-    """The state that a write is based on. `successor` gets the next version that the setting sees."""
+    """The state that a write is based on. `znode` is None if it is missing.
+
+    `successor` is empty until the setting sees the znode's next version, and then holds it (None for a deletion).
+    """
 
     znode: Znode | None
     zxid: int
@@ -180,6 +183,8 @@ class LiveSetting(AsyncOnly, Generic[T]):
             raise RuntimeError("this setting is not open; write `async with client.setting(...) as setting:`")
 
     def _take(self, znode: Znode | None) -> None:
+        """Adopt a new version of the znode, or the default if it is gone."""
+        # Each `_Basis` of the previous version shares this list, and so learns that it is outdated.
         self._successor.append(znode)
         self._successor = []
         data = self._stored(znode)
@@ -198,7 +203,10 @@ class LiveSetting(AsyncOnly, Generic[T]):
             reader._add(value, len(data))
 
     def _stored(self, znode: Znode | None) -> bytes:
-        """Return the data to decode. A znode created empty, such as a parent, has the default, except for str/bytes."""
+        """Return the data to decode. A missing znode has the default.
+
+        So has one that was created empty and never set, such as a parent, unless the type is str or bytes.
+        """
         if znode is None or not (znode.data or znode.stat.version or self._kind in (str, bytes)):
             return self._default
         return znode.data or b""
@@ -423,7 +431,7 @@ class _TopMirror(Mirror):
 
     def _publish(self, changes: list[Change]) -> None:
         own = [change for change in changes if change.path == self.path]
-        if self._lease is None:
+        if self._lease is None:  # This is the first copy, which comes without changes.
             if (znode := self._znodes.get(self.path)) is not None:
                 self._take(znode)
         else:

@@ -1,4 +1,8 @@
-"""Encodes a setting's value as text that people can edit, and decodes it. Scalars are bare, and the rest is JSON."""
+"""Encodes a setting's value as text that people can edit, and decodes it. Scalars are bare, and the rest is JSON.
+
+Here, `kind` is the setting's type, `plain` is parsed JSON, and `read_back` is a value after encoding and decoding.
+pydantic cannot read all of its own dumps: it masks secrets with asterisks, for example. `Mend` says what to correct.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +51,7 @@ _BOM: Final = "\ufeff"
 
 
 def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
-    """Raise TypeError unless values of this type can be stored."""
+    """Raise TypeError unless values of this type can be stored. `within` has the types that contain it."""
     origin, parts = get_origin(kind) or kind, get_args(kind)
     if kind in within or origin is Literal or kind is Any or _is_enum(kind) or (kind is bytes and not within):
         return
@@ -55,9 +59,9 @@ def check_type(kind: Any, *, within: tuple[Any, ...] = ()) -> None:
         return
     if is_dataclass(kind):
         parts = tuple(_fields(kind).values())
-    elif origin is dict and parts[:1] in ((), (str,)):
+    elif origin is dict and parts[:1] in ((), (str,)):  # a bare dict, or dict[str, X]
         pass
-    elif origin is tuple and parts[1:] == (...,):
+    elif origin is tuple and parts[1:] == (...,):  # tuple[X, ...]
         parts = parts[:1]
     elif origin not in (bool, int, float, str, list, NoneType, Union, UnionType):
         raise TypeError(
@@ -94,32 +98,32 @@ def round_trip(kind: Any, value: Any, *, prefers_aliases: bool = False) -> Encod
 def _if_read_back(kind: Any, value: Any, mend: Mend | None) -> Encoded | None:
     with suppress(Exception):  # A user's validator may raise anything.
         data = _encode(kind, value, mend)
-        same = decode(kind, data)
-        if same == value and not _loses_secret(data, value, same):
-            return Encoded(_encode(kind, same, mend), same, mend)
+        read_back = decode(kind, data)
+        if read_back == value and not _loses_secret(data, value, read_back):
+            return Encoded(_encode(kind, read_back, mend), read_back, mend)
     return None
 
 
 def _fully_mended(kind: Any, value: Any) -> Encoded:
-    same = decode(kind, _encode(kind, value, Mend.ALL))
-    encoded = Encoded(_encode(kind, same, Mend.ALL), same, Mend.ALL)
-    if _loses_secret(encoded.data, value, same):
+    read_back = decode(kind, _encode(kind, value, Mend.ALL))
+    encoded = Encoded(_encode(kind, read_back, Mend.ALL), read_back, Mend.ALL)
+    if _loses_secret(encoded.data, value, read_back):
         raise ValueError("a secret would be stored masked; make it a plain SecretStr field of a model")
-    if same == value:
+    if read_back == value:
         return encoded
-    _check_same(value, same, is_in_model=False)
+    _check_same(value, read_back, is_in_model=False)
     # A dict that has become a model is dumped by that model's rules only now.
-    _check_same(same, decode(kind, encoded.data), is_in_model=False)
-    return _if_read_back(kind, same, None) or encoded
+    _check_same(read_back, decode(kind, encoded.data), is_in_model=False)
+    return _if_read_back(kind, read_back, None) or encoded
 
 
-def _loses_secret(data: bytes, value: Any, same: Any) -> bool:
+def _loses_secret(data: bytes, value: Any, read_back: Any) -> bool:
     """Return whether a secret is read back as its mask. `==` misses that in a field that it does not compare."""
     if b"**" not in data:
         return False
     secrets = secrets_in(value)
     masks = {MASK, *map(str, secrets)} - {str(revealed(each)) for each in secrets}
-    return any(str(revealed(each)) in masks for each in secrets_in(same))
+    return any(str(revealed(each)) in masks for each in secrets_in(read_back))
 
 
 def shows_secret(data: bytes, value: Any) -> bool:
@@ -150,25 +154,27 @@ def _bad_default(value: Any) -> str | None:
     return None
 
 
-def _check_same(value: Any, same: Any, *, is_in_model: bool) -> None:
+def _check_same(value: Any, read_back: Any, *, is_in_model: bool) -> None:
     """Raise ValueError unless both are equal, but for what pydantic converts, such as a default "data" to a Path."""
-    same = same if model_fields(value) else without_root(same)
-    if same == value:
+    read_back = read_back if model_fields(value) else without_root(read_back)
+    if read_back == value:
         return
     is_in_model |= bool(model_fields(value))
-    parts, others = parts_of(value), parts_of(same)
-    if (
-        not is_in_model
-        or type(value) not in (*_SCALARS, list, tuple, dict)
-        or type(same) in (type(value), str, NoneType)
-    ):
-        is_alike = type(same) is type(value) and bool(parts) and parts.keys() == others.keys()
-    elif isinstance(same, set | frozenset):
+    parts, others = parts_of(value), parts_of(read_back)
+    # A model may convert a built-in value to another type. A result of text or None does not count as a conversion.
+    may_be_converted = (
+        is_in_model
+        and type(value) in (*_SCALARS, list, tuple, dict)
+        and type(read_back) not in (type(value), str, NoneType)
+    )
+    if not may_be_converted:
+        is_alike = type(read_back) is type(value) and bool(parts) and parts.keys() == others.keys()
+    elif isinstance(read_back, set | frozenset):
         is_alike = all(isinstance(part, _SCALARS) for part in parts.values())
     else:
         is_alike = parts.keys() <= others.keys()
     if not is_alike:
-        raise _changed(value, same, is_in_model=is_in_model)
+        raise _changed(value, read_back, is_in_model=is_in_model)
     for key in filter(others.__contains__, parts):
         try:
             _check_same(parts[key], others[key], is_in_model=is_in_model)
@@ -183,9 +189,9 @@ def _is_left_out(model: Any, name: str) -> bool:
     return bool(model_fields(model)[name].exclude) or not keys_read(type(model), name)
 
 
-def _changed(value: Any, same: Any, *, is_in_model: bool) -> ValueError:
+def _changed(value: Any, read_back: Any, *, is_in_model: bool) -> ValueError:
     cure = "; give the field its exact type, and let the model dump what it reads" if is_in_model else ""
-    return ValueError(f"{reprlib.repr(value)} would be read back as {reprlib.repr(same)}{cure}")
+    return ValueError(f"{reprlib.repr(value)} would be read back as {reprlib.repr(read_back)}{cure}")
 
 
 def _encode(kind: Any, value: Any, mend: Mend | None) -> bytes:
@@ -193,7 +199,7 @@ def _encode(kind: Any, value: Any, mend: Mend | None) -> bytes:
         if not isinstance(value, bytes | bytearray):
             raise ValueError(f"expected bytes, got {reprlib.repr(value)}")
         return bytes(value)
-    if kind is str and isinstance(value, str):  # `decode` drops one BOM and one newline.
+    if kind is str and isinstance(value, str):  # `decode` drops one BOM and one newline, so double those.
         return (_BOM * value.startswith(_BOM) + value + "\n" * value.endswith("\n")).encode()
     if kind is str:
         raise _unexpected(str, value)
@@ -257,6 +263,8 @@ def _typed(kind: Any, plain: Any, is_exact: bool = False) -> Any:
         return plain
     origin, parts = get_origin(kind) or kind, get_args(kind)
     if origin in (Union, UnionType):
+        # Prefer a member that uses every key, and only then, unless `is_exact`, accept one that ignores some.
+        # In each round, the JSON value's own type is tried first.
         for is_exact_now in dict.fromkeys((True, is_exact)):
             reasons = []
             for part in sorted(parts, key=lambda part: part is not type(plain)):

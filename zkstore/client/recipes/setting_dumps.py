@@ -11,7 +11,7 @@ from enum import Enum, auto
 from functools import lru_cache
 from typing import Any, Final, NamedTuple, TypeVar
 
-MASK: Final = "**********"
+MASK: Final = "**********"  # what pydantic dumps in place of a secret
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 
@@ -27,7 +27,7 @@ class Mend(Enum):
     """What to mend in a model's dump."""
 
     NOTHING = auto()
-    ALIASES = auto()  # A field with a one-way alias gets a key that the model reads.
+    ALIASES = auto()  # A key that the model writes but does not read is replaced by one that it reads.
     ALL = auto()  # Secrets and infinities are spelt out too.
 
 
@@ -104,7 +104,7 @@ def plain_of(value: Any, mend: Mend | None = None) -> Any:
     return value
 
 
-_DECODER: Final = json.JSONDecoder(parse_constant=lambda _: None)
+_DECODER: Final = json.JSONDecoder(parse_constant=lambda _: None)  # It reads NaN and the infinities as None.
 
 
 def _dump(source: Any, items: dict[str, Any]) -> Dump:
@@ -151,6 +151,7 @@ def _items_behind(dumped: list[Any], value: Any) -> list[Any]:
     if not isinstance(value, _COLLECTIONS) or len(value) != len(dumped):
         return [None] * len(dumped)
     if all(isinstance(item, dict) for item in dumped):  # A serializer may have sorted the objects.
+        # Match them by the value of their first field, if that tells them all apart.
         parts = {_first_value(getattr(part, "__dict__", {})): part for part in value}
         order = [_first_value(item) for item in dumped]
         if len(parts) == len(order) and parts.keys() == set(order):
@@ -168,7 +169,7 @@ def objects_in(top: Any) -> list[Any]:
     found = [top]
     seen = {id(top)}
     for value in found:
-        if layout_of(type(value)).names:
+        if layout_of(type(value)).names:  # a pydantic model
             parts = vars(value).values()
         elif isinstance(value, dict):
             parts = [*value, *value.values()]
@@ -190,7 +191,7 @@ def secrets_in(value: Any) -> list[Any]:
 
 @per_class
 def _is_secret(kind: Any) -> bool:
-    # Another library's method of that name may ask a vault.
+    # Accept only pydantic's method. Calling another library's might fetch the secret over the network.
     return getattr(getattr(kind, "get_secret_value", None), "__module__", None) == "pydantic.types"
 
 

@@ -1,6 +1,8 @@
 """Pairs the objects of a JSON value with those that a setting's type has read from it.
 
-Mostly both have the same shape. But a type may know a key by an alias, convert a dict's keys, or reorder a list.
+`raw` is the JSON as it was stored. `dump` is what the type has read from it, turned back into JSON. A key of `raw` is
+unknown if the type does not declare it. Mostly both have the same shape. But a type may know a key by an alias,
+convert a dict's keys, or reorder a list.
 """
 
 from __future__ import annotations
@@ -57,6 +59,7 @@ def pairs(raw: Any, dump: Any) -> Iterator[Pair]:
 
 
 def _unpaired(raw: Any, dump: Any) -> list[Pair]:
+    """Return pairs without a dump for the objects of `raw`. A key counts as unknown if no object of `dump` has it."""
     if not (objects := objects_of(raw)):
         return []
     known = {key for each in objects_of(dump) for key in each}
@@ -96,6 +99,7 @@ def _in_stored_order(raws: list[Any], dumps: list[Any]) -> list[Any]:
     waiting = defaultdict[frozenset[str], deque[Any]](deque)
     for fields, dump in zip(after, dumps, strict=True):
         waiting[fields & intact].append(dump)
+    # An item's label is its intact fields. Items with one label are paired in order, if both sides have equally many.
     labels = [fields & intact for fields in before]
     complete = {label for label, count in Counter(labels).items() if count == len(waiting[label])}
     return [waiting[label].popleft() if label in complete else None for label in labels]
@@ -118,6 +122,7 @@ def _normalised(model: Any, raw: Any) -> Any:
 
 
 def _fields(item: Any) -> frozenset[str]:
+    """Return an object's (key, value) pairs as text, which is hashable. Any other item counts as one field."""
     return frozenset(map(repr, item.items() if isinstance(item, dict) else [item]))
 
 

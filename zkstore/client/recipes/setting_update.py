@@ -1,4 +1,9 @@
-"""One update of a setting: notes the stored value's unknown keys, and stores them again with the new value."""
+"""One update of a setting: notes the stored value's unknown keys, and stores them again with the new value.
+
+A key is unknown if the setting's type does not declare it; a newer program may have written it. `unknown_keys` decides
+which object of the new value, the heir, gets each key. A key "undoes" the update if a validator reads it anyway, so
+that the stored JSON no longer decodes to the new value.
+"""
 
 from __future__ import annotations
 
@@ -10,15 +15,17 @@ from zkstore.client.recipes.setting_dumps import Dump, Mend, layout_of, plain_of
 from zkstore.client.recipes.setting_pairs import has_other_keys, pairs
 
 _SUSPECTS_MAX: Final = 20
-"""If an unknown key would undo an update, the whole value is read once for each key's name."""
+"""The most keys to test for undoing an update. Each test decodes the whole value."""
 
 
 class Update:
-    """Create it before the user's function gets `value`, because that function may change the value in place.
+    """The unknown keys of one update. `value` is what `stored` decodes to.
+
+    Create this before the user's function gets `value`, because that function may change the value in place.
 
     Attributes:
-        dropped: after `encode`, the unknown keys that are lost, other than with their objects.
-        passed_on: after `encode`, the unknown keys that an object with another name has inherited.
+        dropped: after `encode`, the unknown keys that are lost, except those whose object was simply removed.
+        passed_on: after `encode`, the unknown keys that an object with another `id`, `name` or the like has inherited.
     """
 
     def __init__(self, kind: Any, stored: bytes, value: Any) -> None:
@@ -44,7 +51,7 @@ class Update:
         encoded = setting_codec.round_trip(self._kind, value, prefers_aliases=self._has_aliases)
         if not any(self._unknown.values()):
             return encoded
-        # What is stored is the value as it reads back, but the objects that count are the user's own.
+        # `new` is dumped from a decoded copy. Keys follow object identity, so point its dumps at the user's objects.
         mend = encoded.mend or Mend.NOTHING
         new = plain_of(encoded.value, mend)
         for given, dump, _ in pairs(plain_of(value, mend), new):

@@ -139,7 +139,8 @@ def _by_first_fields(olds: list[Any], news: list[Any]) -> Iterator[tuple[Any, An
 
 def _items(values: list[Any]) -> list[_Item]:
     objects = [_Item(each, iter(each.items())) for each in values if isinstance(each, dict)]
-    # An inner list has no first field, so it is compared only with its rivals.
+    # Inner lists all start with the same dummy field, `list`. So they match only other lists, and their items decide
+    # only if there are several.
     return objects + [_Item(each, iter([list, *each])) for each in values if isinstance(each, list)]
 
 

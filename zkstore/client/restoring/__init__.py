@@ -7,6 +7,9 @@ Other programs use the server meanwhile, so four laws hold:
     values      A placeholder, such as a hidden digest or a forgotten value, is never stored.
     truth       The outcome names everything that was left out.
 
+A server hides an ACL's digests from a client without the admin permission. A forgotten value is an old one that a user
+has had erased from the history.
+
 `subtrees` reads the current state, `planner` computes the writes, `preview` says whom they affect, and `executor`
 performs them. `recursive` applies one change to a whole subtree. The other modules serve these five.
 """

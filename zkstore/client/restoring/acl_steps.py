@@ -3,6 +3,9 @@
 While a znode is written, it grants only what both its old and its new ACL grant. So neither value is ever shown to the
 readers of the other one, even if the run is interrupted. If that ACL would refuse the writes, it gets a temporary entry
 for the writer. The writer gains nothing by that: it creates the znode, or may change its ACL anyway.
+
+To "open" a znode is to give it that interim ACL, and to "close" it is to set its final one. In a change, `now` is the
+current record and `then` is the desired one. `counters` explains goals and unfinished queues.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
 from zkstore.model.stat import children_created
 
+# Advancing a sequence counter reads the znode's Stat, and creates and deletes children.
 _NEEDED_TO_ADVANCE: Final = acls.READ | acls.CREATE | acls.DELETE
 
 

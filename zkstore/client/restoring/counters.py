@@ -23,7 +23,7 @@ from zkstore.model.stat import children_created
 ADVANCE_MAX: Final = 10_000_000
 """How far a sequence counter is advanced by default. Each number costs a create and a delete."""
 
-# A number in a name that is further ahead of the parent's counter is taken for a timestamp.
+# If the number in a child's name is more than this ahead of the parent's counter, it is taken for a timestamp.
 _BY_NAME_MAX: Final = 100_000
 _WITH_THE_WRITES_MAX: Final = 5_000  # About as many skipped numbers fit into one request.
 
@@ -82,6 +82,7 @@ def with_small_gaps(steps: list[SubtreeWrite], goals: Mapping[str, Goal], advanc
     children and has none now.
     """
     gap_max = min(advance_max, _WITH_THE_WRITES_MAX)
+    # The 1 is the create of the znode itself.
     creates_left = {path: 1 + goal.children for path, goal in goals.items() if goal.is_new and 0 < goal.gap <= gap_max}
     if not creates_left:
         return steps
@@ -132,6 +133,7 @@ async def advance(
     done = 0
     while left:
         try:
+            # Each skipped number takes two writes, a create and a delete.
             steps = await sender.commit(list(islice(_skips(left), sending.STEPS_MAX // 2)))
         except errors.RequestError as error:
             if error.path is None:

@@ -67,7 +67,7 @@ class Outcome(NamedTuple):
 
     @property
     def messages(self) -> list[str]:
-        """The omissions and warnings, cut to the length of an HTTP response."""
+        """The omissions and warnings, shortened to a number that suits an HTTP response."""
         messages = [*map(str, self.omissions), *self.warnings]
         if len(messages) > _LISTED_MAX:
             messages[_LISTED_MAX:] = [f"and {len(messages) - _LISTED_MAX:,} more"]
@@ -98,6 +98,7 @@ def _writes_of(plan: Plan, goals: Mapping[str, Goal], bytes_max: int) -> Iterato
     open_parents -= {path for path, goal in goals.items() if goal.is_new_queue}
     for step in plan.steps:
         if step.verb is StepVerb.CREATE and step.acl == acls.OPEN_ACL and parent_of(step.path) not in open_parents:
+            # The plain open ACL could be replaced by the parent's. This longer spelling of it is not.
             explicit = step._replace(acl=acls.EXPLICIT_OPEN_ACL)
             yield explicit if sending.request_bytes(explicit) <= bytes_max else step
         elif step.verb in (StepVerb.CREATE, StepVerb.SET, StepVerb.DELETE):

@@ -1,8 +1,10 @@
 """Removes interim ACL entries from the znodes that have inherited them.
 
+While a restore or undo (a "run") writes, znodes may have interim ACLs with temporary entries; see `interim_acls`.
+
 With zkstore.inheritAcl, a znode that another client creates during a run gets its parent's ACL of that moment. If the
-writer may read the parent only by its temporary entry, it has to list the children before it removes that entry. It can
-only report a child that is created between those two requests.
+writer may read the parent only by its temporary entry, it has to list the children before it removes that entry.
+A child that is created between those two requests cannot be found, so its parent is reported.
 """
 
 from __future__ import annotations
@@ -68,7 +70,8 @@ class InheritedAcls:
         if parent is None or not stat.num_children:
             return
         parent.children_at_end = children_created(stat.cversion, stat.num_children)
-        if parent.children_at_end - len(parent.own_children) != parent.children_before:
+        may_others_have_created = parent.children_at_end - len(parent.own_children) != parent.children_before
+        if may_others_have_created:
             self._to_search.append(path)
 
     async def clean_up(self) -> None:
@@ -97,7 +100,8 @@ class InheritedAcls:
     async def _remove_entries(self, path: str) -> bool:
         """Remove the interim entries that a znode has inherited, and return whether it had any.
 
-        A queue that another run has yet to finish keeps its interim ACL.
+        An ACL is not inherited if it was set after the create, or if it differs from the parent's in withholding the
+        permission to create. So a queue that another run has yet to finish keeps its interim ACL.
         """
         acl, stat = await self._client.get_acl(path)
         is_like_parent = interim_acls.withholds_create(acl) == self._parents[parent_of(path)].withholds_create

@@ -14,8 +14,8 @@ from zkstore.model.acl import ALL, CREATE, OPEN_ACL, Acl, Identity
 
 ANYONE: Final = Identity("world", "anyone")
 
-_TEMPORARY: Final = 0x100
-_WITHHELD_CREATE: Final = 0x200
+_TEMPORARY: Final = 0x100  # marks an entry that is removed at the end
+_WITHHELD_CREATE: Final = 0x200  # stands in for the CREATE bit, which the entry gets back at the end
 
 OPENING_PERMS: Final = ALL | _TEMPORARY
 WRITER_ENTRY: Final = Acl(OPENING_PERMS, "auth", "")
@@ -55,7 +55,7 @@ def lasting(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
         if entry.perms not in (OPENING_PERMS, _TEMPORARY)
     )
     if entries == acl:
-        return OPEN_ACL if acl == OPEN_ACL else acl
+        return OPEN_ACL if acl == OPEN_ACL else acl  # Share an existing tuple instead of keeping an equal copy.
     return entries or (NOBODY_ENTRY,)  # An empty ACL would allow everything.
 
 

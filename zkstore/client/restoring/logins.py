@@ -31,13 +31,15 @@ class Rights:
         """Return whether `acl` grants all of `perms` to the client.
 
         A server reports only the user name of a digest, so this assumes that the password is right. Without any
-        report, it assumes that the client is every user in `acl`. A wrong guess thus changes no ACL.
+        report, it assumes that the client is every user in `acl`. Both guesses lean towards True, because False can
+        make the caller change the ACL, while a wrong True only leads to a refused write.
         """
         users = [Identity(entry.scheme, entry.id) for entry in acl if entry.scheme not in ("world", "ip")]
         if self._identities is None:
             return acls.allows_all(acl, perms, users)
         own_users = [user for user in users if (user.scheme, acls.user_name(user)) in self._identities]
         if any(each.scheme == "digest" for each in self._identities):  # A hidden name may be the client's own.
+            # A server shows NO_USER in place of a user name that is really a password.
             own_users += [user for user in users if acls.user_name(user) == NO_USER]
         return acls.allows_all(acl, perms, [*self._identities, *own_users])
 
@@ -51,10 +53,10 @@ async def rights_of(client: Client) -> Rights:
 
 
 async def ensure_login(client: Client, wanted: Iterable[bytes]) -> None:
-    """Give an anonymous client a login, because an ACL entry for its address would admit its neighbours too.
+    """Give an anonymous client a login, because an ACL entry for its address would admit others there too.
 
-    The password is a hash of the `wanted` records. So a later run from the same source can finish an interrupted one,
-    and the login shows nobody a value that they do not have already.
+    The password is a hash of `wanted`, the records that are to be written. So a later run from the same source can
+    finish an interrupted one, and only somebody who already has those records can compute the password.
     """
     if (await rights_of(client)).has_login:
         return

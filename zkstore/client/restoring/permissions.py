@@ -20,7 +20,7 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
 
-_UNUSED_VERSION: Final = 2**31 - 1
+_UNUSED_VERSION: Final = 2**31 - 1  # In practice no znode has this version, so a write that expects it fails.
 _NEEDED_ON_PARENT: Final = {StepVerb.CREATE: acls.CREATE, StepVerb.DELETE: acls.DELETE}
 _NEEDED_ON_ITSELF: Final = {StepVerb.SET: acls.WRITE, StepVerb.SET_ACL: acls.ADMIN}
 
@@ -35,12 +35,13 @@ def needs_of(plan: Plan) -> Iterator[tuple[SubtreeWrite, str, int]]:
 
 
 async def forbidden_steps(client: Client, plan: Plan, rights: Rights) -> list[SubtreeWrite]:
-    """Return one step for each ACL that denies a permission, unless the executor can open that ACL.
+    """Return one step for each ACL that denies a permission, unless the executor can add itself to that ACL.
 
     An ACL that the client may not read could deny it too, so each such znode adds a step.
     """
     if rights.is_super:
         return []
+    # One step stands for all that need the same permission on the same znode.
     examples = await anyio.to_thread.run_sync(lambda: {(path, perm): step for step, path, perm in needs_of(plan)})
     deciding = {path for path, _ in examples}
     in_plan = await anyio.to_thread.run_sync(_current_acls, plan, deciding)

@@ -1,6 +1,8 @@
 """Plans the writes that bring znodes into a desired state. This module does no I/O; `executor` executes a plan.
 
 `plan` replaces what is there, and `merge` only adds to it. Neither touches an ephemeral or stores a forgotten value.
+That is an old value that a user has had erased from the history, which shows a placeholder instead.
+A record is a znode's data, Stat and ACL as bytes; see `model.record`.
 """
 
 from __future__ import annotations
@@ -207,6 +209,7 @@ def _would_store_placeholder(change: RecordChange) -> bool:
 
 
 def _may_be_real_and_replaces_nothing(change: RecordChange) -> bool:
+    """Return whether a new znode gets the placeholder for a value of one byte, which could also be a real value."""
     return change.now is None and change.then is not None and data_of(change.then) == AMBIGUOUS_PLACEHOLDER
 
 

@@ -53,6 +53,7 @@ def of(plan: Plan, bytes_max: int = limits.FRAME_BYTES_MAX) -> Preview:
 
 def _changed_acls(plan: Plan) -> Iterator[tuple[bytes, tuple[Acl, ...], tuple[Acl, ...]]]:
     """Yield the path, the old ACL and the new ACL of each existing znode whose ACL changes."""
+    # `now` is a znode's current record, and `then` is the desired one.
     for path, now, then in plan.changes:
         if now is not None and then is not None and own_acl(now) != own_acl(then):
             yield path, own_acl(now), own_acl(then)
@@ -136,6 +137,7 @@ def _cautions(plan: Plan, bytes_max: int) -> list[str]:
             " number is given twice. That cannot hold back a writer that is super or has your login; stop such writers"
             " first"
         )
+    # History shows a placeholder of the same length for a value that was erased ("forgotten"). For one byte, it is "(".
     if doubtful := [step.path.encode() for step in plan.steps if step.data == AMBIGUOUS_PLACEHOLDER]:
         cautions.append(f'the value "(" is written, although it could stand for a forgotten byte: {listed(doubtful)}')
     return cautions

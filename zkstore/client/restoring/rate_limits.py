@@ -19,6 +19,7 @@ from zkstore.model.client_limits import LIMITS, ClientLimit, Kind
 from zkstore.model.paths import is_at_or_below
 
 _HARMLESS_REQUESTS_MAX: Final = 100
+# The end of both warnings. Its subject is the clients that share the limit.
 _HARM: Final = "then wait, and a busy lock holder can lose its lock"
 
 
@@ -47,7 +48,10 @@ async def with_cautions(client: Client, plan: Plan) -> Plan:
 
 
 def _requests_below(client: Client, plan: Plan, top: bytes) -> int:
-    """Count the requests below a server path. Skipping a sequence number takes two."""
+    """Count the requests below a server path. This is an estimate, and may be too high.
+
+    A step takes one. Restoring its sequence counter takes up to `step.counter` creates, and as many deletes.
+    """
     prefix = client._chroot.to_server("/").rstrip(b"/")
     return sum(1 + 2 * step.counter for step in plan.steps if is_at_or_below(prefix + step.path.encode(), top))
 

@@ -112,7 +112,7 @@ def check_deletable(client: Client, top: str) -> None:
 def plan_delete(outline: Outline, *, checks_versions: bool) -> Plan:
     """Plan to delete a subtree.
 
-    The plan has no ACLs, so the executor opens none: an ACL that refuses a delete is there to prevent it.
+    The plan has no ACLs, so the executor loosens none: an ACL that refuses a delete is there to prevent it.
     """
     changes = (
         RecordChange(path, record.make(None, record.stat_of(each)), None) for path, each in outline.records.items()
@@ -173,8 +173,9 @@ async def _find_refused_delete(client: Client, plan: Plan) -> str | None:
 def _spared_by_set_acl(client: Client, top: str) -> Callable[[str], bool]:
     """Return a function that says whether a path below `top` belongs to the server, and must keep its ACL.
 
-    A limit, a refusal or a request to forget is valid only with the ACL that it was created with. Users may set the
-    ACLs of /zookeeper itself, of its config and of the quotas. Raises BadArgumentsError if `top` itself holds limits.
+    Below /zookeeper, znodes hold limits on clients, refusals of clients, and requests to erase old values. Each is
+    valid only with the ACL that it was created with. Users may set the ACLs of /zookeeper itself, of its config and of
+    the quotas. Raises BadArgumentsError if `top` itself holds limits. Below another internal `top`, nothing is spared.
     """
 
     def is_internal(path: str) -> bool:

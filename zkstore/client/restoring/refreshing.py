@@ -1,4 +1,8 @@
-"""Compares a plan that was made from history with what the server has now."""
+"""Compares a plan that was made from history with what the server has now.
+
+In a `RecordChange`, `now` is the record that the plan expects to find, and `then` is the one that it wants to write.
+`advice` tells the user what to do after a ChangedSinceError.
+"""
 
 from __future__ import annotations
 
@@ -126,5 +130,6 @@ def is_left_by_earlier_run(current: bytes | None, change: RecordChange) -> bool:
     if then is None:
         return has_old_value and own_acl(current) == own_acl(now)
     has_new_value = record.data_of(current) == record.data_of(then)
+    # During a run, the znode has an ACL that grants only what the old and the new one both grant.
     expected_acls = (own_acl(now), interim_acls.common(own_acl(now), own_acl(then)))
     return (has_old_value or has_new_value) and own_acl(current) in expected_acls

@@ -92,11 +92,14 @@ class Sender:
         zxids = set()
         for step in detectable[:1] + detectable[-1:]:
             stat = await self._client.exists(step.path)
+            # The znode must be missing after a delete, and exist after any other write.
             if (stat is None) != (step.verb is StepVerb.DELETE):
                 return False
             if stat is not None:
+                # A plan creates no ephemerals, and a set would have raised the version.
                 if stat.ephemeral_owner or stat.version == step.version:
                     return False
+                # A new znode with other data was created by another client.
                 if stat.version == 0 and stat.data_length != len(step.data or b""):
                     return False
                 zxids.add(stat.czxid if step.verb is StepVerb.CREATE else stat.mzxid)
@@ -155,4 +158,5 @@ def request_bytes(step: SubtreeWrite) -> int:
 
 @lru_cache(maxsize=16)  # Most znodes have the ACL of their neighbours.
 def _acl_bytes(acl: tuple[Acl, ...]) -> int:
+    # Each entry has three 4-byte integers: its permissions, and the lengths of its scheme and id.
     return sum(12 + len(entry.scheme.encode()) + len(entry.id.encode()) for entry in acl)

@@ -1,4 +1,8 @@
-"""Reads a subtree from a live server as records by path, relocates it, and compares it for the planner."""
+"""Reads a subtree from a live server as records by path, relocates it, and compares it for the planner.
+
+A record is a znode's data, Stat and ACL as bytes; see `model.record`. A server hides the password digests in an ACL
+from a client without the admin permission.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,8 @@ def relocated(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) 
         if is_ephemeral(each):
             ephemerals += 1
         else:
-            by_path[target if path == top else target.rstrip(ROOT) + path[len(top.rstrip(ROOT)) :]] = each
+            below_top = path[len(top.rstrip(ROOT)) :]  # It starts with a slash, even if `top` is the root.
+            by_path[target if path == top else target.rstrip(ROOT) + below_top] = each
     return by_path, ephemerals
 
 

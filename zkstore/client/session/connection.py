@@ -41,7 +41,7 @@ CLOSED_BY_SERVER: Final = "the server closed the connection"
 _NEXT_ADDRESS_AFTER_S: Final = 0.5
 _IPV4: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}")
 _UNIMPLEMENTED: Final = UnimplementedError.code
-_REQUEST_HEAD: Final = struct.Struct(">iii")
+_REQUEST_HEAD: Final = struct.Struct(">iii")  # the length, the xid and the opcode
 
 _WINDOW_MIN: Final = 16
 _PROMPT_REPLY: Final = 1 / 20
@@ -196,7 +196,7 @@ class ServerConnection:
 
     async def close_session(self) -> None:
         """Close the connection's session, and ignore all other replies."""
-        xid = 0x7FFFFFFF  # In the log, a closeSession with the xid 0 is an expiry.
+        xid = 0x7FFFFFFF  # Not 0, with which the close would look like an expiry in the server's log.
         with suppress(ConnectionLossError):
             await self.send(jute.buffer(RequestHeader(xid, Opcode.CLOSE_SESSION).encode()))
             while not any(frame.startswith(jute.int32(xid)) for frame in await self.receive()):
@@ -222,7 +222,7 @@ class Call:
     ) -> None:
         self.xid = xid
         self.opcode = opcode
-        self.frame = _REQUEST_HEAD.pack(len(body) + 8, xid, opcode) + body
+        self.frame = _REQUEST_HEAD.pack(len(body) + 8, xid, opcode) + body  # The xid and the opcode take 8 bytes.
         self.done = done
         self.on_reply = on_reply
         self.pin: int | None = None  # if set, the number of the only connection on which it may be sent
@@ -289,7 +289,10 @@ class Connection:
         return b"".join(frames)
 
     def dequeue_frames(self, waiting: dict[Call, None], probe: Call | None) -> bytes:
-        """Move the requests that can be sent now from `waiting` to those in flight, and return their frames."""
+        """Move the requests that can be sent now from `waiting` to those in flight, and return their frames.
+
+        `probe` is the no-op write that confirms the session with the leader. It need not wait for room in the window.
+        """
         now_s = self._loop.now()
         sent = self.sent
         untried = self.untried

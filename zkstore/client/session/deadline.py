@@ -12,6 +12,9 @@ deadline only if both of these hold:
 - That write was sent at least a quarter of the timeout after the request was answered. Apache's follower reports its
   clients only when the leader pings it, every half tick, and a timeout is at least two ticks unless minSessionTimeout
   was lowered. A handshake needs no such wait, because the leader itself renews the session.
+
+Such a request is "confirmed". If the program writes too rarely for that, the session sends probes: multis that change
+nothing, but go through the leader like any write.
 """
 
 from __future__ import annotations
@@ -61,7 +64,7 @@ class Deadline:
 
     def __init__(self, sent_s: float, timeout_s: float) -> None:
         self.timeout_s = timeout_s
-        self.reliers = 0
+        self.reliers = 0  # how many users, such as held locks, rely on the session
         self._lock = Lock()  # The ping thread updates the deadline, too.
         self.written_s = sent_s  # when a write was last answered
         self._heard_s = self._confirmed_s = self._presumed_s = sent_s
@@ -92,6 +95,7 @@ class Deadline:
             reported_s = now_s + self.timeout_s * _REPORT_DELAY
             if not unconfirmed or reported_s - unconfirmed[-1].reported_s >= self.timeout_s * _UNCONFIRMED_SPACING:
                 unconfirmed.append(_Unconfirmed(reported_s, sent_s))
+                # Of the requests that were reported long ago, keep only the newest, which gives the latest deadline.
                 while len(unconfirmed) > 1 and unconfirmed[1].reported_s < now_s - self.timeout_s * _REPORT_DELAY:
                     del unconfirmed[0]
             if not self.reliers:

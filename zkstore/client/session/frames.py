@@ -118,7 +118,7 @@ class FrameBuffer:
 
     def __init__(self) -> None:
         self._received = bytearray()
-        self._length_max = CONNECT_RESPONSE_BYTES_MAX
+        self._length_max = CONNECT_RESPONSE_BYTES_MAX  # The first frame is the handshake's. Later ones have no limit.
 
     def add(self, data: bytes | bytearray) -> list[bytes]:
         """Return the payloads of the frames that `data` completes. Raises ProtocolError for an invalid length."""

@@ -200,6 +200,7 @@ def open_session(
         try:
             stream = _dial(place, budget_s / len(servers))
             connection = SocketConnection(stream)
+            # The zeros are the protocol version, the last zxid seen, and the session id, which asks for a new session.
             request = ConnectRequest(0, 0, timeout_ms, 0, bytes(PASSWORD_BYTES), accepts_read_only)
             response, frames = finish(shake_hands(connection, request))
             if response.timeout_ms > 0:

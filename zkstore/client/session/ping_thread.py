@@ -30,7 +30,10 @@ from zkstore.protocol.records import PathWatchRequest, RequestHeader
 _XID: Final = 0x7FFFFFFF  # The session's own xids stay below this one.
 _OWN_REPLY_PREFIX: Final = jute.int32(_XID)
 _READ: Final = jute.buffer(RequestHeader(_XID, Opcode.EXISTS).encode() + PathWatchRequest(b"/", False).encode())
+# A probe: a write that changes nothing. While a lock relies on the session (`reliers`), only a committed write extends
+# the deadline; see `deadline`.
 _WRITE: Final = jute.buffer(RequestHeader(_XID, Opcode.MULTI).encode() + PROBE_BODY)
+_CODE_OFFSET: Final = 12  # A reply's error code follows its xid and zxid.
 _POLL_INTERVAL_S: Final = 0.02
 
 
@@ -109,6 +112,7 @@ class PingThread:
             await anyio.sleep(_POLL_INTERVAL_S)
         while life.time_left_s:
             # Wait a little longer than the session does, so that the thread stays silent while the loop runs.
+            # The session probes after the fraction PROBE of the timeout, and pings after at most a third of it.
             pause_s = life.deadline.timeout_s * (PROBE * 1.2 if life.deadline.reliers else 0.4)
             if self._in_flight is None and loops.clock_s() >= self._sent_s + pause_s:
                 self._sent_s = loops.clock_s()
@@ -126,7 +130,7 @@ class PingThread:
         deadline = self.life.deadline
         now_s = self.life.now()
         # An error such as NoAuth, for an unreadable root, also proves that the session is alive.
-        (code,) = unpack_int32(frame, 12)
+        (code,) = unpack_int32(frame, _CODE_OFFSET)
         # Do not extend the deadline at the last moment: the other thread may just have seen it pass.
         if code not in NO_SESSION_CODES and self.life.time_left_s > deadline.timeout_s * MARGIN:
             deadline.on_reply(sent_s, now_s)

@@ -73,6 +73,7 @@ async def _log_in_gssapi(server: str, exchange: TokenExchange) -> None:
             reply = await asked(token)
             token = await _run_in_thread(partial(context.step, reply))
         offered = context.unwrap(await asked(token))
+        # The first byte is a bit mask of the security layers that the server accepts (RFC 4752).
         if not offered or not offered[0] & gssapi.NO_SECURITY_LAYER[0]:
             raise gssapi.GssError("the server demands SASL's own encryption, which ZooKeeper clients lack; use TLS")
         await exchange(context.wrap(gssapi.NO_SECURITY_LAYER))

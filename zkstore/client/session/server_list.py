@@ -74,7 +74,7 @@ class ServerList:
         ]
         rng.shuffle(self._names)
         self._turns = 0
-        self._last_turns: dict[KnownServer, int] = {}
+        self._last_turns: dict[KnownServer, int] = {}  # the value of `_turns` when each server was last chosen
         self._failures: dict[KnownServer, str] = {}
         self._timeouts = 0  # consecutive attempts that got no response
         self._looked_up: Latch | None = None
@@ -102,6 +102,7 @@ class ServerList:
                 self._spawn(partial(self._look_up, name))
         while asked := [name.look_up_began_s for name in self._names if name.look_up_began_s is not None]:
             is_any_known = any(name.servers for name in self._names)
+            # With an address to try, wait until the newest look-up has had its time. Without one, keep waiting.
             wait_s = max(asked) + _LOOK_UP_S - now() if is_any_known else _LOOK_UP_S
             if wait_s < 0.001:
                 return
@@ -123,7 +124,7 @@ class ServerList:
 
     def attempt_timeout_s(self, whole_s: float, patience_s_max: float) -> float:
         """Return one server's share of `whole_s`. It doubles after each round in which all servers timed out."""
-        silent_rounds = min(self._timeouts // len(self), 10)
+        silent_rounds = min(self._timeouts // len(self), 10)  # The cap keeps the power below from overflowing.
         return min(patience_s_max, whole_s / len(self) * 2.0**silent_rounds)
 
     def dialler_of(self, server: KnownServer) -> StreamDialler:

@@ -9,6 +9,9 @@ outcome is unknown. Those that were not sent yet wait for the next connection.
 A client that renews its session goes from EXPIRED to CONNECTED again, with a new `SessionLifetime`. A second task
 (`_run_timers`) handles everything that depends on the clock, so that no request needs its own timer.
 
+The deadline is the time until which no server can have expired the session. While a lock relies on it, the session
+extends it with probes, which are writes that change nothing. `deadline` explains why pings are not enough.
+
 `Session` has four sections: the client's calls, the timers, connecting, and sending and receiving. They are in one
 class because each of them can end the connection or the session, and the others must see that at once.
 """
@@ -85,7 +88,7 @@ STEADY_S = 1.0
 a busy loop.
 """
 
-_EARLY_S: Final = 1e-6
+_EARLY_S: Final = 1e-6  # A timer that is due within this time counts as due now.
 _FOREVER_MS: Final = 1e15
 _DEADLINE_POLL_S: Final = 0.1
 """How often the deadline is checked while it is relied on, because a loop's timers stop while the machine sleeps.
@@ -95,7 +98,7 @@ Other sessions check with their next ping: a thousand threads that woke this oft
 
 _AUTH: Final = int(Opcode.AUTH)
 _MULTI: Final = int(Opcode.MULTI)
-_REPLY_HEAD: Final = struct.Struct(">iqi")
+_REPLY_HEAD: Final = struct.Struct(">iqi")  # the xid, the zxid and the error code
 _REPLY_HEAD_BYTES: Final = _REPLY_HEAD.size
 
 _is_own_task: ContextVar[bool] = ContextVar("is_own_task", default=False)
@@ -148,7 +151,7 @@ class Session:
         self._connect_timeout_ms = 0.0
         self._loss_reason = "no server was tried yet"  # why the last connection or session ended
         self._is_moving = False  # The client itself has disconnected, in order to reconnect or switch servers.
-        self._was_behind = False
+        self._was_behind = False  # whether `_end_if_behind` has seen a refusal since the last connection
         self._former_zxid = 0  # the last zxid of a lost session, until the next session sees one
         self._renews = renews  # None means that the deadline is not enforced.
         self._has_leases = False
@@ -325,7 +328,7 @@ class Session:
         if opcode == _AUTH:
             xid = XID_AUTH
         else:
-            xid = self._xid = self._xid % 0x7FFFFFFE + 1
+            xid = self._xid = self._xid % 0x7FFFFFFE + 1  # This wraps to 1 before 0x7FFFFFFF, the ping thread's xid.
         call = Call(xid, opcode, body, self._loop.latch(), on_reply)
         call.life = life
         self._waiting[call] = None
@@ -589,11 +592,13 @@ class Session:
             if self._probe is None or self._probe.done.done():
                 timers.append((max(deadline.written_s, self._probed_s) + probe_s, self._send_probe))
             else:  # The probe is still unanswered. Switching servers in time may save the session.
+                # Give it at least one interval, and leave once only 2.5 intervals remain for the next server.
                 leave_s = max(self._probed_s + probe_s, deadline.at_s - 2.5 * probe_s)
                 timers.append(
                     (leave_s, lambda: self._disconnect("it did not get a write through to the leader in time"))
                 )
         # With recipes, ping more often, so that a new lock starts with most of the timeout left.
+        # The interval is a little longer than that of the probes, so that a probe comes first and replaces the ping.
         ping_s = min(heartbeat.ping_s, 1.1 * probe_s) if self._has_leases else heartbeat.ping_s
         timers.append((connection.sent_s + ping_s, connection.ping))
         return timers
@@ -657,6 +662,7 @@ class Session:
             return self._servers.attempt_timeout_s(min(timeout_s, self._connect_timeout_ms / 1000), timeout_s)
         if not life.time_left_s:
             return self._servers.attempt_timeout_s(timeout_s, timeout_s)
+        # While a lock relies on the session, one attempt gets at most a quarter of the timeout.
         return timeout_s / max(len(self._servers), 4 if life.deadline.reliers else 1)
 
     async def _use_server(self, server: KnownServer) -> bool:
@@ -773,6 +779,7 @@ class Session:
         self._seen_writable = self._seen_writable or not response.read_only
         unsupported = self._unsupported.setdefault(server, set())
         self._connection = Connection(self.connections, self._loop, unsupported, partial(self._move, server))
+        # A probe that is still queued will be sent now. Otherwise a new one is due at once.
         self._probed_s = self._connection.sent_s if self._probe in self._waiting else -inf
 
         if life is not None and life.failure is None and life.session_id == self.session_id:

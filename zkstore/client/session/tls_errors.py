@@ -5,10 +5,11 @@ from __future__ import annotations
 import ssl
 from typing import Final
 
+# These are OpenSSL's X509_V_ERR_* codes, which the ssl module has no names for.
 _EXPIRED: Final = 10
 _NOT_YET_VALID: Final = 9
-_UNTRUSTED_ISSUER: Final = frozenset({2, 18, 19, 20, 21})
-_NAME_MISMATCH: Final = frozenset({62, 64})
+_UNTRUSTED_ISSUER: Final = frozenset({2, 18, 19, 20, 21})  # The issuer is unknown, or a certificate is self-signed.
+_NAME_MISMATCH: Final = frozenset({62, 64})  # for a host name, and for an IP address
 
 _VERIFY_MESSAGES: Final = {
     _EXPIRED: "the server's certificate has expired: give the server a new one",

@@ -29,6 +29,7 @@ class _Call(NamedTuple):
 class CallbackQueue:
     """Calls functions one at a time, in one thread that lives until `close`, so that thread-local state lasts.
 
+    A feed is one source of calls, such as an iterator over a mirror's changes.
     Each feed's calls keep their order, and the feeds take turns, so that one feed's backlog does not delay the others.
     The watches are one feed together, because ZooKeeper promises the order of their events.
     """
@@ -41,16 +42,19 @@ class CallbackQueue:
         self._change = ThreadNotifier()
         self._has_thread = Mutex()
         self._running: _Call | None = None
-        self._is_watched = False
+        self._is_check_scheduled = False
         self._is_closed = False
 
     def add(self, callback: object, call: Callable[[], object], feed: object = None) -> None:
-        """Schedule `call`, which passes the user's `callback` to `call_back`."""
+        """Schedule `call`, which runs the user's `callback` with its arguments and logs its errors.
+
+        `callback` itself only serves to detect and name a callback that is kept waiting.
+        """
         self._arrived.append((feed, _Call(callback, call, clock_s())))
         self._change.notify()
         self._start()
-        if not self._is_watched and asyncio._get_running_loop() is not None:
-            self._is_watched = True
+        if not self._is_check_scheduled and asyncio._get_running_loop() is not None:
+            self._is_check_scheduled = True
             asyncio.get_running_loop().call_later(STUCK_S, self._check_progress, False)
 
     def close(self) -> None:
@@ -83,7 +87,7 @@ class CallbackQueue:
                     return
                 else:
                     change.wait(None)
-        finally:  # A program may catch its Ctrl-C and go on.
+        finally:  # Calls may be left, for example after a Ctrl-C that the program catches. Start a new thread then.
             self._has_thread.release()
             self._start()
 
@@ -112,7 +116,7 @@ class CallbackQueue:
         waiting = [call for _, call in self._arrived.copy()]
         waiting += [call for calls in self._feeds.copy().values() for call in calls.copy()]
         running = self._running
-        self._is_watched = bool(waiting or running)
+        self._is_check_scheduled = bool(waiting or running)
         due_s = clock_s() - STUCK_S
         late = [call for call in waiting if call.added_s <= due_s and id(call.callback) not in served]
         if late and running is not None and not has_warned:
@@ -124,7 +128,7 @@ class CallbackQueue:
                 late[0].callback,
                 STUCK_S,
             )
-        if self._is_watched:
+        if self._is_check_scheduled:
             asyncio.get_running_loop().call_later(STUCK_S, self._check_progress, has_warned and bool(late))
 
 

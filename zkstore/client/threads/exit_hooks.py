@@ -20,7 +20,10 @@ def call_at_exit(function: Callable[[], None]) -> None:
 
 @cache
 def call_at_exit_of_worker(function: Callable[[], None], _pid: int) -> None:
-    """Like `call_at_exit`, for a worker of Celery's prefork pool or of multiprocessing. It registers once per pid."""
+    """Like `call_at_exit`, for a worker of Celery's prefork pool or of multiprocessing. Call it in the worker.
+
+    `_pid` is only a key for the cache, so that each process registers once.
+    """
     signals = sys.modules.get("celery.signals")
     billiard = sys.modules.get("billiard.process")
     # Connect only in the worker, so that this runs after the handlers that the program connected at import.
@@ -30,7 +33,7 @@ def call_at_exit_of_worker(function: Callable[[], None], _pid: int) -> None:
         return
 
     def register(_: object = None) -> None:
-        # after the program's own finalizers
+        # The low priority makes it run after the program's own finalizers.
         util.Finalize(None, partial(_after_other_threads, function), exitpriority=-1000)
 
     if sys.modules["multiprocessing.process"].parent_process() is not None:

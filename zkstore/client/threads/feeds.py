@@ -185,6 +185,7 @@ class BlockingIterator(BlockingFeed[T]):
             raise EOFError(_ENDED)
         if not job.done.wait(deadline):
             # Let the loop run briefly, so that a timeout of 0 finds an item that is ready.
+            # Each empty call waits for another turn of the loop, and the job may need more than one.
             with time_limit(CLEAN_UP_S_MAX * 1000):
                 self._loop.run_sync(lambda: None)
                 self._loop.run_sync(lambda: None)
@@ -226,6 +227,7 @@ class BlockingIterator(BlockingFeed[T]):
         room = asyncio.Semaphore(_AHEAD_MAX)
         loop.check_process()
         check_callback(callback)
+        # Only `client.states()` is a Mailbox.
         calls = loop.state_callbacks if isinstance(self._items, Mailbox) else loop.callbacks
 
         def deliver(item: T) -> None:

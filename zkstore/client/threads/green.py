@@ -25,6 +25,7 @@ def _is_patched_by_gevent(module: str) -> bool:
 
 
 def _is_patched_by_eventlet(module: str) -> bool:
+    # eventlet lists `_thread` as "thread".
     return module.removeprefix("_") in getattr(_modules.get("eventlet.patcher"), "already_patched", ())
 
 
@@ -74,7 +75,7 @@ class Hub(ABC):
 class _GeventHub(Hub):
     def __init__(self, hub: Any) -> None:
         super().__init__(hub)
-        self._watcher = hub.loop.async_(ref=False)
+        self._watcher = hub.loop.async_(ref=False)  # Any thread can wake it, and it does not keep the hub running.
         self._watcher.start(self._call_due)
 
     def _wake(self) -> None:
@@ -94,6 +95,7 @@ class _EventletHub(Hub):
         self._reader, self._writer = _socket.socketpair()
         self._reader.setblocking(False)
         self._writer.setblocking(False)
+        # Drop any listener of a closed file that had this number. Then listen, without handlers for errors or a close.
         hub.mark_as_reopened(self._reader.fileno())
         hub.add(hub.READ, self._reader.fileno(), self._read, lambda *_: None, None)
 

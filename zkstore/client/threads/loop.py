@@ -46,10 +46,14 @@ T = TypeVar("T")
 log = logging.getLogger("zkstore.client")
 
 _running: set[LoopThread] = set()
-"""A forked child keeps its parent's loops forever: collecting their tasks would run clean-up on the parent's socket."""
+"""The loops whose threads run, which are closed at exit.
+
+A forked child keeps its parent's loops forever: collecting their tasks would run clean-up on the parent's socket.
+"""
 
 
 def _clean_up_deadline() -> float:
+    """Return when to stop waiting for a clean-up: within the caller's time limit, but not before `_GRACE_S`."""
     return max(deadline_in(CLEAN_UP_S_MAX * 1000) or 0.0, clock_s() + _GRACE_S)
 
 
@@ -128,7 +132,7 @@ class LoopThread:
         self._is_woken = False
         self._is_ended = False
         self._gone = ThreadLatch()
-        self._root: OpenBlock[Any] | None = None
+        self._root: OpenBlock[Any] | None = None  # the client's own `async with` block
         self._reference: Callable[[], KeepAlive | None] = lambda: None
 
     @property
@@ -236,7 +240,7 @@ class LoopThread:
 
     def call(self, function: Callable[[], Awaitable[T]]) -> T:
         """Run an async function in the loop and wait for it. Ctrl-C and a time limit cancel it."""
-        return self._run_job(LoopJob(function), deadline_in(None)).result()
+        return self._run_job(LoopJob(function), deadline_in(None)).result()  # the caller's `time_limit`, if any
 
     def run_sync(self, function: Callable[[], T]) -> T:
         """Run a non-blocking function between two steps of the loop, or in this thread if the loop is not running."""
@@ -250,7 +254,7 @@ class LoopThread:
             if deadline:
                 deadline = max(deadline, clock_s() + _LOCAL_CALL_S_MIN)
             job = self._run_job(LoopJob(in_loop), deadline)
-            if job.task is not None:
+            if job.task is not None:  # Otherwise the loop has ended before the job began.
                 return job.result()
         try:
             return function()

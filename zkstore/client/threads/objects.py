@@ -160,7 +160,7 @@ class BlockingHeld(BlockingWrapper[Held]):
         deadline = deadline_in(timeout_ms)
         if self._loop_thread.is_inherited or self._over.wait(deadline) or self.is_lost:
             return True
-        if deadline == deadline_in(None):
+        if deadline == deadline_in(None):  # An enclosing `time_limit` has ended the wait, and not `timeout_ms`.
             raise TimeoutError("the time limit passed while waiting")
         return False
 
@@ -322,7 +322,7 @@ class BlockingMirror(LiveWrapper[Mirror], LiveMapping[Znode]):
         if self._shows_fallback():
             return read(self._fallback)
         mirror = self._object
-        edits = mirror._copy.edits
+        edits = mirror._copy.edits  # The loop increments this before and after each update.
         is_being_edited = edits % 2 == 1
         if mirror._copy.zxid >= 0 and not is_being_edited:
             value = read(mirror._znodes)
@@ -374,7 +374,7 @@ class BlockingMembers(LiveWrapper[Members[T]], LiveMapping[T]):
     def __init__(self, loop: LoopThread, inner: Members[T]) -> None:
         super().__init__(loop, inner)
         self._fallback: dict[str, T] = {}
-        self._known: tuple[int, dict[str, T]] = -1, {}
+        self._known: tuple[int, dict[str, T]] = -1, {}  # the mirror's change count, and the members at that count
 
     def _content(self) -> dict[str, T]:
         return self._object._now()
@@ -615,6 +615,7 @@ class BlockingClient(BlockingWrapper[Client]):
         self._loop_thread.close()
 
     def _recreated(self) -> Self:
+        """Return the client for a forked child: one with a new session, or a closed one if the parent's was closed."""
         parent_session = self._object._session
         wrapper = self._made_by(partial(self._connect, auth=list(parent_session._identities), wait=False))
         if self._loop_thread.is_closing:

@@ -66,7 +66,7 @@ class PrivateLoop(asyncio.SelectorEventLoop):
     """The event loop of a blocking client.
 
     Attributes:
-        hub: the hub that runs callbacks and log handlers while the program's threads are greenlets.
+        hub: gevent's or eventlet's scheduler, which runs callbacks and log handlers if threads are greenlets.
     """
 
     def __init__(self) -> None:
@@ -133,6 +133,7 @@ class PrivateLoop(asyncio.SelectorEventLoop):
         return native
 
     def _make_self_pipe(self) -> None:
+        """Override how asyncio creates the sockets that wake its loop, so that they are not monkey-patched."""
         base: Any = super()
         if not green.is_patched("socket"):
             base._make_self_pipe()

@@ -26,7 +26,7 @@ def deadline_in(timeout_ms: float | None) -> float | None:
     outer = _deadline.get()
     if timeout_ms is None:
         return outer
-    if not timeout_ms >= 0:
+    if not timeout_ms >= 0:  # This rejects NaN too.
         raise ConfigError(f"timeout_ms={timeout_ms}: give 0 or more, or None to wait without a limit")
     own = clock_s() + timeout_ms / 1000
     return own if outer is None else min(own, outer)
@@ -97,7 +97,11 @@ class ThreadLatch:
 
 
 class ThreadNotifier:
-    """Wakes all threads that wait for a change. A waiter reads `next`, checks its condition, and then waits for it."""
+    """Wakes all threads that wait for a change.
+
+    A waiter takes the latch `next`, checks its condition, and then waits for that latch. So it misses no change that
+    comes between the check and the wait.
+    """
 
     def __init__(self) -> None:
         self.next = ThreadLatch()
@@ -132,7 +136,10 @@ class Mutex:
 
 
 def in_thread(function: Callable[[], object]) -> threading.Thread | None:
-    """Run user code in a thread or a greenlet that does not keep the program from exiting. Return the thread."""
+    """Run user code in a thread or a greenlet that does not keep the program from exiting. Return the thread.
+
+    For a greenlet, which the hub (scheduler) of gevent or eventlet runs, the result is None.
+    """
     if (hub := hub_of_running_loop()) is not None:
         hub.soon(partial(hub.spawn, function))
     elif green.is_patched("_thread") and (hub := green.current_hub()) is not None:

@@ -12,8 +12,8 @@ _FOR_THREADS: Final = tuple(
     for pattern, replacement in (
         (r"\b(an?) `async with", "a `with"),
         (r"\basync (with|for|def|function)\b", r"\1"),
-        (r"\ban function\b", "a function"),
-        (r"\bor await (?=\w+\()", "or call "),
+        (r"\ban function\b", "a function"),  # what the previous rule leaves of "an async function"
+        (r"\bor await (?=\w+\()", "or call "),  # as in "or await open()"
         (r"\bawait ", ""),
         (r"\banext\(", "next("),
         (r"\bconnect\(", "connect_blocking("),
@@ -23,6 +23,8 @@ _FOR_THREADS: Final = tuple(
     )
 )
 _ABOUT_LOOPS: Final = re.compile(r"cancel|trio|asyncio|`await`")
+# One sentence, from a capital or a backtick to its full stop, such as "Under trio it is a `trio.Event`." It may contain
+# dots within words, and line breaks, but no blank line.
 _SENTENCE: Final = re.compile(r"[A-Z`](?:[^.\n]|\.(?=\S)|\n(?! *\n))*\.(?: |(?=\n)|$)")
 
 

@@ -82,7 +82,7 @@ class BlockingWrapper(Generic[A]):
 
     def _recreated(self) -> Self:
         if self._make is None or not self._survives_fork:
-            self._loop_thread.check_process()
+            self._loop_thread.check_process()  # In a forked child, this raises.
         assert self._make is not None
         return self._make()
 
@@ -128,7 +128,7 @@ class ContextWrapper(BlockingWrapper[A]):
     def _enter(self, manager: AbstractAsyncContextManager[T], wrap: Callable[[T, OpenBlock[T]], W]) -> W:
         self._loop.check_caller()
         block = OpenBlock(self._loop, manager)
-        entry = _Entry(block, sys._getframe(2), threading.get_ident())
+        entry = _Entry(block, sys._getframe(2), threading.get_ident())  # the frame that called `__enter__`
         try:
             wrapper = wrap(block.enter(deadline_in(None)), block)
             self._entries.append(entry)
@@ -148,6 +148,7 @@ class ContextWrapper(BlockingWrapper[A]):
         # to another thread. An ExitStack ends in another frame, and perhaps in another thread too.
         frame = sys._getframe(1)
         thread = threading.get_ident()
+        # So prefer a block of this frame, then one of this thread, and among equals the newest.
         entry = max(self._entries[::-1], key=lambda each: (each.frame is frame, each.thread == thread), default=None)
         if entry is None:
             raise RuntimeError(f"{self!r} was exited without being entered")
@@ -193,7 +194,7 @@ class OpenableWrapper(BlockingWrapper[A]):
         except BaseException:  # such as Ctrl-C
             block.give_up()
             raise
-        block.unattended = repr(self)
+        block.unattended = repr(self)  # Nobody waits from now on, so a failure to enter is logged under this name.
         self._block = block
         return self
 
@@ -306,7 +307,7 @@ class LiveWrapper(OpenableWrapper[A]):
         return wrapper
 
     def _forward_target(self) -> A:
-        self._shows_fallback()
+        self._shows_fallback()  # Called only to wait for the first copy.
         return self._object
 
     def _shows_fallback(self) -> bool:
@@ -324,6 +325,7 @@ class Forwarded(Generic[T]):
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name
+        # Take the docstring from the wrapped class, which is the X in the owner's base `BlockingWrapper[X]`.
         originals = (each for base in getattr(owner, "__orig_bases__", ()) for each in get_args(base))
         shown = next((getattr(each, name) for each in originals if hasattr(each, name)), None)
         self.__doc__ = doc_for_threads(shown.__doc__) if isinstance(shown, property) else ""

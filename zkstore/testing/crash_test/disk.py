@@ -1,4 +1,7 @@
-"""Tells whether the disk under test is full or unfit. A server that stops for that reason has lost nothing."""
+"""Tells whether the disk under test is full or unfit. A server that stops for that reason has lost nothing.
+
+A disk is unfit if a server cannot work on it: for example, it is read-only, lacks locks, has I/O errors or hangs.
+"""
 
 from __future__ import annotations
 

@@ -24,7 +24,8 @@ from zkstore.testing.durations import Times
 
 _WRITERS: Final = 8
 _CHILDREN_KEPT: Final = 250
-_SIZES: Final = (20_000, *(16, 100, 700) * 16)  # Some writes span several pages.
+# The sizes of the children's data, used in turn. One in 49 spans several pages.
+_SIZES: Final = (20_000, *(16, 100, 700) * 16)
 
 
 @dataclass
@@ -122,7 +123,8 @@ class Ledger:
             numbers = range(max(found - _CHILDREN_KEPT, 0) + 1, found + 1)
             expected = {str(number): _data_of(path, number) for number in numbers}
             wrong = sorted({name for name, _ in expected.items() ^ children.items()})
-            findings.lost += max(durable - max(found, 0), 0) + len(wrong)
+            missing_writes = max(durable - max(found, 0), 0)  # `found` is -1 if the writer's znode is gone.
+            findings.lost += missing_writes + len(wrong)
             if found < durable:
                 has = "the znode is gone" if found < 0 else f"the server has only {found:,}"
                 findings.problems.append(f"{path}: {durable:,} writes were acknowledged, but {has}")

@@ -1,4 +1,8 @@
-"""Kills a server of its own under load and at failpoints, and checks the ledger after each recovery."""
+"""Kills a server of its own under load and at failpoints, and checks the ledger after each recovery.
+
+A failpoint is a named place in the server's code where it can be told to crash. The ledger writes the load, and records
+which writes were acknowledged.
+"""
 
 from __future__ import annotations
 
@@ -130,6 +134,7 @@ class _ServerRun:
         if problem:
             await self._blame(problem)
         elif cause and not findings.problems and not findings.disk_problem:
+            # Without an exit code, the server was still running when we killed it, so no failpoint has crashed it.
             findings.crashes[KILL if code is None else cause] += 1
 
     async def _wait_for_end(self, load: trio.Nursery) -> str:
@@ -165,6 +170,7 @@ class _ServerRun:
             return disk.reason_of(error)
 
     async def _probe(self) -> str:
+        """Write and sync one page. Return what is wrong with the disk, or ""."""
         try:
             await disk.unless_it_hangs(partial(disk.time_syncs, self._server.log_path.parent, Times(), 1), "a sync")
         except OSError as error:

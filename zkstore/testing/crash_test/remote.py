@@ -1,4 +1,7 @@
-"""Writes to running servers while an operator crashes them, and checks the ledger after each outage."""
+"""Writes to running servers while an operator crashes them, and checks the ledger after each outage.
+
+The ledger writes the load, and records which writes were acknowledged.
+"""
 
 from __future__ import annotations
 

@@ -45,6 +45,7 @@ T = TypeVar("T")
 START_S_MAX: Final = 30.0
 HOST: Final = "127.0.0.1"
 _POLL_S: Final = 0.01
+# The quorum port and the election port in a line such as "server.1=127.0.0.1:2888:3888;2181".
 _PEER_PORTS: Final = re.compile(r"^server\.[^;|]*:(\d+):(\d+)")
 
 
@@ -340,6 +341,7 @@ class Server:
             config, _ = loading.load(path, values, environment.inherited())
         except (ConfigError, OSError) as error:
             raise ServerFailedError(f"server {self.server_id}: {error}") from error
+        # The setting asks for the C extension while it is switched off, or the reverse.
         if "compiled" in values and config.compiled == native.is_switched_off():
             logger.warning(
                 "compiled=%s has no effect on a server inside this process; set %s before Python starts",
@@ -504,12 +506,16 @@ def _expire(service: Service, session_id: int) -> None:
         role.sessions.closer.close(session_id)
     else:
         raise KeyError(f"no session {hex_text(session_id)} here that this server could end")
+    # This runs outside the server's own tasks, so propose the txn now, and flush what it has caused.
     service.host.batching.seal()
     service.port.settle()
 
 
 def _reply_after_commit(service: Service) -> None:
-    """Send no reply during a commit, because failpoints rely on that. A server started with failpoints sends none."""
+    """Make the server send replies only after a whole commit, as one that was started with failpoints does.
+
+    Otherwise a reply could leave before a failpoint that is meant to come first.
+    """
     service.replica.send_early = None
 
 

@@ -1,4 +1,8 @@
-"""The cases of a sweep: their names, their results, and which further cases a result leads to."""
+"""The cases of a sweep: their names, their results, and which further cases a result leads to.
+
+A sweep runs a test once for each case. A point, such as `set /visits #2`, names the request that gets a fault. Its
+pattern is the part before the number.
+"""
 
 from __future__ import annotations
 
@@ -147,12 +151,14 @@ class Plan:
         named = zip(run.requests, (names or RandomNames()).points_of(run.requests), strict=True)
         requests = [(each, point) for each, point in named if each.fault or each.opcode != Opcode.CLOSE_SESSION]
         if run.case:
+            # A further fault goes to one of the `window` requests that follow the last fault.
             last = max((at for at, (each, _) in enumerate(requests) if each.fault), default=-1)
             requests = requests[last + 1 : last + 1 + self.window]
 
         cases = []
         seen = set()
         for request, point in requests:
+            # A request counts as a repeat if it differs from an earlier one only in its numbers.
             likeness = request.client, re.sub("[0-9]+", "", point), request.relies_on_session
             faults = [fault for fault in self.faults if _applies(fault, request, is_repeat=likeness in seen)]
             cases += [(*run.case, (fault, point)) for fault in faults]
@@ -193,7 +199,7 @@ def parse_case(text: str) -> Case:
 def parse_faults(names: str | Iterable[str]) -> tuple[Fault, ...]:
     """Parse a list of names, or names with commas between them. Raises ConfigError."""
     listed = names.replace(",", " ").split() if isinstance(names, str) else list(names)
-    return tuple(dict.fromkeys(map(_fault_named, listed or [""])))
+    return tuple(dict.fromkeys(map(_fault_named, listed or [""])))  # No names is an error, like an unknown name.
 
 
 def _fault_named(name: str) -> Fault:

@@ -1,4 +1,7 @@
-"""One run of `zkstore sweep`: its servers, its program, and the check of a service."""
+"""One run of `zkstore sweep`: its servers, its program, and the check of a service.
+
+A service is a program that does not exit by itself. Its check is the user's shell command that tells whether it works.
+"""
 
 from __future__ import annotations
 
@@ -122,15 +125,17 @@ def _check_service(program: _Program, check: str, proxy: Proxy, trial: Trial) ->
     pause_s = 10 * _POLL_S
     held_s = None  # when the check first succeeded
     while not program.exit_code:
+        # A fault's request may never come, so stop expecting it some time after the check has first succeeded.
         is_fault_due = held_s is None or time.monotonic() - held_s < _FAULT_WAIT_S + trial.usual_s
         is_done = proxy.has_fired if trial.has_faults else held_s is not None
+        # The last check is the one that decides: if it succeeds and no fault fires meanwhile, the run has passed.
         is_last = is_done or not is_fault_due
         if is_last:
             proxy.wait_until_healed()
             _wait_for_quiet(proxy)
 
         has_fired = proxy.has_fired
-        if trial.overdue is None:
+        if trial.overdue is None:  # `overdue` is the failure to report if the run's time ends now.
             trial.overdue = "the check has not ended", ""
         if code := program.check(check, _environ(proxy.direct, proxy.direct), output):
             said = end_of(output)

@@ -18,7 +18,8 @@ _Remaining = list[tuple[Request, Created]]
 def warnings_of(requests: Sequence[Request], cut_off: Collection[int], clean: Sequence[Request] | None) -> list[str]:
     """Return the warnings for a run with faults. The sessions in `cut_off` are lost, and their ephemerals with them.
 
-    `clean` has the requests of a run without a fault. Whatever that run also leaves behind counts as intended.
+    `clean` has the requests of a run without a fault. Whatever that run also leaves behind counts as intended. If
+    there is no such run, a lock counts as left behind only if it was created twice, or a client has tried to delete it.
     """
     remaining = _remaining(requests, cut_off)
     doubled = [*_doubled(requests, remaining)]
@@ -93,4 +94,5 @@ def _count_sequential(requests: Sequence[Request]) -> int:
 
 
 def _parent_pattern(znode: Created) -> str:
+    """Return the parent's path with `*` for the parts that differ between runs, such as GUIDs."""
     return pattern_of("", (parent_of(znode.path),))

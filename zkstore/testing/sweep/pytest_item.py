@@ -1,4 +1,4 @@
-"""Sweeps a pytest item.
+"""Sweeps a pytest item: runs it in a forked process once for each fault at each of its requests.
 
 For pytest and its plugins, the item remains a single test. Its setup creates only the fixtures that it shares with
 other tests, and the sweep runs before its call phase. Each forked run goes through pytest's own setup, call and
@@ -200,6 +200,7 @@ def _set_up_shared(item: pytest.Function) -> None:
     if "zk_ensemble" not in names:
         # zk_proxy requests zk_server only when it runs, so pytest lists neither that fixture nor its dependencies.
         names.append("zk_server")
+    # In pytest 8.0, `getfixturedefs` takes a node's id. Later it takes the node.
     node: Any = item if pytest.version_tuple[:2] != (8, 0) else item.nodeid
     for name in names:
         known = item._fixtureinfo.name2fixturedefs.get(name)  # This has the parameters, too.
@@ -247,7 +248,7 @@ def _run(item: pytest.Function, coverage: _Coverage, leftover: Path, trial: Tria
     config.option.runxfail = True  # An xfail mark is about the whole sweep.
     if (capture := config.pluginmanager.getplugin("capturemanager")) is not None:
         # All runs would share pytest's capture files. Each run has its own output file, which is readable after a hang.
-        _kept_open = capture._global_capturing
+        _kept_open = capture._global_capturing  # The reference keeps those files from being closed.
         capture._global_capturing = None
         capture._method = "no"
         capture.start_global_capturing()
@@ -291,6 +292,7 @@ class _Reports:
         message = report.longreprtext if crash is None else crash.message
         if report.skipped or self._is_expected:
             if not hasattr(report, "context"):  # A skipped subtest does not skip its test.
+                # A skip's `longrepr` is (file, line, reason).
                 self._trial.skip(report.longrepr[2] if isinstance(report.longrepr, tuple) else message)
         elif not report.passed:
             self._trial.fail(message.strip() or f"its {report.when} has failed", report.longreprtext)
@@ -314,7 +316,7 @@ class _Coverage:
         def save() -> None:
             collector.flush_data()
             if path.exists():
-                path.rename(path.with_suffix(".whole"))
+                path.rename(path.with_suffix(".whole"))  # `merge` must not read the partial file of a killed run.
 
         collector.use_data(self._module.CoverageData(str(path)), collector.static_context)
         trial.at_exit = save

@@ -14,12 +14,20 @@ from zkstore.testing.sweep.runner import Results
 
 _IN_FULL_MAX: Final = 5
 _LISTED_MAX: Final = 20
-_NUMBERS: Final = re.compile(r"0x[0-9a-f]+|[0-9]{4,}")  # addresses and ports
+_NUMBERS: Final = re.compile(r"0x[0-9a-f]+|[0-9]{4,}")  # memory addresses and ports, which differ between runs
+# The characters that XML 1.0 forbids: most control characters, surrogates, and two noncharacters.
 _NOT_IN_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 
 
 class Wording(NamedTuple):
-    """The options and names in a report's advice, which differ between pytest and `zkstore sweep`."""
+    """The options and names in a report's advice, which differ between pytest and `zkstore sweep`.
+
+    Attributes:
+        only: the option that runs a single case.
+        address: where the program finds the proxy's address.
+        allow_unreached: the option that accepts cases that were "not reached": the request for their fault never came.
+        wait: how to give the program time to recover, or "" for no such advice.
+    """
 
     only: str
     address: str

@@ -1,4 +1,8 @@
-"""Runs each case in a forked process, so that no hang, thread or process of one run reaches into the next."""
+"""Runs each case in a forked process, so that no hang, thread or process of one run reaches into the next.
+
+A case is the list of faults for one run, each at a certain request; see `cases`. The empty case has no fault. A lasting
+fault, such as an outage, takes at least a session timeout.
+"""
 
 from __future__ import annotations
 
@@ -157,7 +161,7 @@ class Trial:
         while (now_s := clock_s()) < deadline_s and os.getppid() == parent:
             time.sleep(_WATCH_S)
             if (proxy := self._proxy) is not None and not proxy.is_healed:
-                deadline_s += clock_s() - now_s
+                deadline_s += clock_s() - now_s  # The time that a fault lasts does not count.
         if self.overdue:
             self.fail(*self.overdue)
         stack = traceback.extract_stack(sys._current_frames().get(thread))
@@ -168,7 +172,7 @@ class Trial:
 
     def _report_and_exit(self) -> NoReturn:
         try:
-            self._reporting.acquire()
+            self._reporting.acquire()  # It is never released: the first thread to get here ends the process.
             self.end_recording()
             self.at_exit()
             (self.folder / "run").write_bytes(pickle.dumps(self._run))
@@ -202,12 +206,13 @@ class _Child:
 
     @property
     def waits(self) -> bool:
-        """Whether it has had the time to reach a lasting fault."""
+        """Whether it has had the time to reach a lasting fault, and so is probably idle until that ends."""
         return lasts(self.case) and clock_s() - self._began_s > 1 + self.limits.usual_s
 
     def poll(self) -> Run | None:
         took_s = clock_s() - self._began_s
         has_ended, status = os.waitpid(self._pid, os.WNOHANG)
+        # The run reports its own timeout, but stops its clock during faults. So allow generously for each of them.
         healing_s = len(self.case) * (_HEALING_S_MAX + 3 * (self.limits.session_timeout_s or 0))
         if not has_ended and took_s < self.limits.timeout_s + healing_s + _REPORT_S_MAX:
             return None
@@ -266,7 +271,7 @@ class _Sweep:
 
         if run.case:
             self._follow(run)
-        elif self._clean is not None:
+        elif self._clean is not None:  # This is the second run without a fault, and `_clean` is the first.
             self._names = RandomNames(self._clean.requests, run.requests)
             usual_s = max(self._clean.took_s, run.took_s)
             timeout_s = self._plan.timeout_s or _RECOVERY_S + _SLOWDOWN_MAX * usual_s
@@ -298,7 +303,7 @@ def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], N
     """Run `body` without a fault, and then for each case. After Ctrl-C, return the runs that have finished."""
 
     def main(trial: Trial) -> None:
-        handlers.close()
+        handlers.close()  # Restore the usual signal handlers in the forked run.
         body(trial)
 
     began_s = clock_s()
