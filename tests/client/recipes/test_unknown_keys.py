@@ -122,3 +122,23 @@ def test_the_number_of_readings_does_not_grow_with_the_unknown_keys() -> None:
         return seen.count(0)
 
     assert readings(1) == readings(300) == 3
+
+
+@dataclass
+class Rule:
+    priority: int
+    pattern: str
+
+
+RULES = [{"priority": 1, "pattern": "/a", "note": "for a"}, {"priority": 2, "pattern": "/b"}]
+
+
+def test_copies_that_exchange_their_first_fields_get_a_warning() -> None:
+    _, warned = updated(list[Rule], RULES, lambda old: [Rule(3 - each.priority, each.pattern) for each in old])
+    assert warned == {"note"}
+
+
+@pytest.mark.parametrize("pattern", ["/b", "/c"])
+def test_a_copy_that_keeps_its_first_field_gets_no_warning(pattern: str) -> None:
+    stored, warned = updated(list[Rule], RULES, lambda old: [Rule(1, pattern), old[1]])
+    assert (stored[0], warned) == ({"priority": 1, "pattern": pattern, "note": "for a"}, set())

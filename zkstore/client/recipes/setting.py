@@ -319,7 +319,8 @@ class LiveSetting(AsyncOnly, Generic[T]):
             )
         if update.passed_on:
             _log.warning(
-                "an update of %s passes the unknown keys %s on to an object with another name; check that they fit it",
+                "an update of %s passes the unknown keys %s on to an object with another name, or to a likely copy of"
+                " another object; check that they fit it",
                 self.path,
                 sorted(update.passed_on),
             )

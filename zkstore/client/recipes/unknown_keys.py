@@ -3,8 +3,8 @@
 1. An unknown key stays with its Python object, wherever you move that object and however you edit it.
 2. A new or copied object inherits the keys of a removed object of its class: the one with the same unique name, or
    else the one that it replaces under the same field or dict key, or in a list with the same first field.
-3. A warning names each key that is inherited under another name, and each that is dropped, unless its object was only
-   removed.
+3. A warning names each key that is inherited under another name or by a likely copy of another object, and each that
+   is dropped, unless its object was only removed.
 
 All values here are JSON. `stored` is the parsed znode, `old` is the dump of what the type has read from it, and `new`
 is the dump of the update's result. Only `old` and `new` consist of `Dump`s, which know their Python objects.
@@ -29,7 +29,7 @@ class Inheritance(NamedTuple):
     Attributes:
         kept: for each key, the new objects that get it, with its value there.
         dropped: the keys that no object gets, although a new object may have been meant as their heir.
-        passed_on: the keys that an object with another name gets.
+        passed_on: the keys that an object gets which has another name, or looks like a copy of another object.
     """
 
     kept: dict[str, list[tuple[Dump, Any]]]
@@ -46,6 +46,7 @@ def inherit(old: Any, new: Any, unknown: dict[int, dict[str, Any]]) -> Inheritan
     origins.find_by_name(olds, news)
     origins.find_by_place(old, new)
 
+    lookalikes = _lookalikes(olds, news)
     result = Inheritance(defaultdict(list), set(), set())
     for heir in news:
         origin = origins.of.get(id(heir))
@@ -54,7 +55,8 @@ def inherit(old: Any, new: Any, unknown: dict[int, dict[str, Any]]) -> Inheritan
                 if key in heir:
                     continue  # The update has given this key a value itself.
                 result.kept[key].append((heir, value))
-            if heir.source is not origin.source and _name_of(heir) != _name_of(origin):
+            is_doubtful = _name_of(heir) != _name_of(origin) or lookalikes.get(id(heir), origin) is not origin
+            if heir.source is not origin.source and is_doubtful:
                 result.passed_on.update(keys)
     if len(origins.of) < len(news):
         result.dropped.update(key for each in olds if id(each) not in origins.taken for key in unknown[id(each)])
@@ -110,6 +112,21 @@ def _name_of(dump: Dump) -> Hashable:
         if key in NAME_KEYS and isinstance(value, str | int):
             return dump.kind, value
     return None
+
+
+def _lookalikes(olds: list[Dump], news: list[Dump]) -> dict[int, Dump]:
+    """Return, by the id of a nameless new object, the one old object that equals it in all fields after the first.
+
+    If a list's items exchange their priorities, the first field points to one old item, and the rest to another.
+    """
+
+    def later_fields(dump: Dump) -> Hashable:
+        if _name_of(dump) is not None:
+            return None
+        return dump.kind, repr(list(dump.items())[1:])
+
+    by_fields = _unique(olds, later_fields)
+    return {id(new): by_fields[fields] for fields, new in _unique(news, later_fields).items() if fields in by_fields}
 
 
 def _unique(dumps: list[Dump], label_of: Callable[[Dump], Hashable]) -> dict[Hashable, Dump]:
