@@ -6,7 +6,7 @@ import struct
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from tests.interop.processes import ServerProcess
@@ -14,8 +14,9 @@ from tests.trials import trials
 from tools.harness.raw_client import RawClient, Reply, connect_request, frame, request
 from zkstore.model.acl import OPEN_ACL
 from zkstore.protocol import jute
+from zkstore.protocol.mirror import MIRROR
 from zkstore.protocol.multi import MultiRequest, Op
-from zkstore.protocol.opcodes import XID_PING, Opcode
+from zkstore.protocol.opcodes import XID_AUTH, XID_PING, Opcode
 from zkstore.protocol.records import (
     AddWatchRequest,
     CheckVersionRequest,
@@ -31,7 +32,9 @@ from zkstore.protocol.records import (
 
 pytestmark = pytest.mark.interop
 
-ENDING = {Opcode.CLOSE_SESSION, Opcode.AUTH, Opcode.SASL}  # these may end the connection; all others are answered
+LOGINS = {Opcode.AUTH, Opcode.SASL}
+ENDING = {Opcode.CLOSE_SESSION, *LOGINS, MIRROR}
+"""These may end the connection; all others are answered."""
 
 PATHS = st.sampled_from([b"/", b"/fuzz", b"/fuzz/a", b"/fuzz/a/b", b"/fuzz/s-", b"/nope/x", b"/fuzz/", b"/\xff", b""])
 INTS = st.one_of(st.integers(-2, 40), st.sampled_from([-(2**31), 2**31 - 1, 1 << 20]))
@@ -105,6 +108,8 @@ def check_that_others_are_served(server: ServerProcess) -> None:
 def check_every_request_is_answered(server: ServerProcess, requests: list[tuple[int, int, bytes]]) -> None:
     """Check that replies come in order with the right xids. If the connection ends, those in flight are lost."""
     is_ended = any(opcode in ENDING for _, opcode, _ in requests)
+    # As on ZooKeeper, the reply to a login may overtake earlier ones. `next_reply` skips it by its xid.
+    requests = [(XID_AUTH if opcode in LOGINS else xid, opcode, body) for xid, opcode, body in requests]
     with RawClient(server.port) as client:
         client.handshake(timeout_ms=3000)
         client.send(b"".join(request(xid, opcode, body) for xid, opcode, body in requests))
@@ -112,6 +117,8 @@ def check_every_request_is_answered(server: ServerProcess, requests: list[tuple[
         for xid, opcode, _ in requests:
             if opcode == Opcode.PING:
                 continue  # The reply comes at once, regardless of other requests in flight.
+            if opcode in LOGINS:
+                break
             reply = next_reply(client)
             if reply is None and is_ended:
                 break
@@ -153,6 +160,8 @@ long = settings(max_examples=5_000, suppress_health_check=[HealthCheck.function_
 
 
 @quick
+@example(requests=[(1, Opcode.DELETE, DeleteRequest(b"/", 0).encode()), (2, MIRROR, b"")])
+@example(requests=[(1, Opcode.DELETE, DeleteRequest(b"/", 0).encode()), (2, Opcode.SASL, jute.buffer(b""))])
 @given(requests=REQUESTS)
 def test_every_request_is_answered(lasting_server: ServerProcess, requests: list[tuple[int, int, bytes]]) -> None:
     check_every_request_is_answered(lasting_server, requests)
