@@ -36,7 +36,6 @@ _SLACK: Final = 20
 """Deadlines are extended by this multiple of the clients' worst scheduling delay, as a busy machine slows servers too.
 """
 _CONVERGE_US_MAX: Final = 60_000_000
-_SETTLE_US: Final = 10_000_000
 _PROGRESS_US: Final = 500_000
 _PRINT_EVERY: Final = 10
 _QUERY_TIMEOUT_S: Final = 1.0
@@ -291,7 +290,7 @@ class Run(RecordedRun):
         return Tolerances(
             tick_us=self._tick_us,
             clock_error=0.02,
-            settle_us=_SETTLE_US + slack_us,
+            settle_us=self._case.calm_ms * 1000 + slack_us,
             quiet_us=(SYNC_LIMIT + 3) * self._tick_us + slack_us,
             behind_us=20_000_000 + slack_us,
             serve_us=20_000_000 + slack_us,
