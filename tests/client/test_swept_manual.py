@@ -100,6 +100,8 @@ def test_the_worker_sees_the_new_setting(zk_proxy: Proxy, run: Run) -> None:
 def test_the_service_writes_its_report(zk_proxy: Proxy, run: Run) -> None:
     async def serve() -> None:
         async def has_report() -> bool:
+            if not await client.retry(client.exists, "/shop"):
+                return False  # The service creates its chroot with its first write.
             return any(name.startswith("report-") for name in await client.retry(client.children, "/shop"))
 
         async with connect(zk_proxy.direct) as client, run("recipes/service.py")["lifespan"](None):
