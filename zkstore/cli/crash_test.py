@@ -137,7 +137,7 @@ def _exit_code(findings: Findings, *, is_interrupted: bool) -> int:
 
 
 async def _remove(folder: Path, *, is_unfit: bool) -> Path | None:
-    """Remove the folder and return None. Return the folder instead if an unfit disk makes that fail or hang.
+    """Remove the folder and return None. If `is_unfit` is set and the removal fails or hangs, return the folder.
 
     `is_unfit` means that the disk has become full or unusable during the test.
     """

@@ -81,7 +81,8 @@ def _write_apache(
 ) -> dict[str, Any]:
     epoch = max(*_epochs(source), epoch_of(content.zxid))
     if epoch:  # Data without an epoch has never been in an ensemble.
-        # Apache refuses a client that has seen a higher zxid, so stay ahead of this ensemble's later elections.
+        # Apache refuses a client that has seen a higher zxid, and this ensemble may still hold more elections.
+        # Skipping some epochs keeps the export's zxids higher than the ensemble's.
         epoch += EXPORT_SKIPPED_EPOCHS
     written = snapshot_writer.write(content, Epochs(epoch, epoch), options.out, progress)
     notes = []

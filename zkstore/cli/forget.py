@@ -100,7 +100,7 @@ def _offline(options: argparse.Namespace, path: bytes) -> ForgetResult:
 
 def _online(options: argparse.Namespace, path: bytes) -> ForgetResult:
     named = connect_string.parse(options.server or server_options.LOCALHOST)
-    full_path = (named.chroot.encode() + path.rstrip(b"/")) or path  # The sum is empty for "/" without a chroot.
+    full_path = (named.chroot.encode() + path.rstrip(b"/")) or path  # `or path` covers "/" without a chroot.
     wanted = ForgetTarget(full_path, options.recursive)
     client = client_of(",".join(map(str, named.addresses)), options, connect_timeout_ms=10_000)
     return trio.run(super_requests.forget, client, wanted, local_user(), options.timeout / 1000)

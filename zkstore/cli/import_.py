@@ -51,7 +51,7 @@ examples:
 """
 
 _STEPS: Final = {"KiB read": 4.5, **NEW_DIRECTORY_STEPS}
-"""A phrase from each step's progress reports, and that step's relative duration."""
+"""The relative duration of each step of an import, keyed by a phrase from that step's progress messages."""
 
 
 def main(arguments: list[str]) -> int:
@@ -111,7 +111,7 @@ def _import_lines(options: argparse.Namespace, report: Report, progress: Progres
             lines.epochs,
             progress,
             expected=len(lines.records),
-            # Start in a higher epoch, because the exporting server may have used later zxids since.
+            # Start in a higher epoch, because the exporting server may have used later zxids since the export.
             gives_up_later=True,
         )
     report_hidden_digests(lines.records.items(), created.report)

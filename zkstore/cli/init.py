@@ -39,7 +39,8 @@ examples:
   zkstore init --kubernetes default
 """
 _LIFETIME_DAYS_MAX: Final = 3650
-_APPLES_LIFETIME_MAX: Final = timedelta(days=824)  # 825 days, less the one by which a certificate is backdated
+# Apple's systems refuse a server certificate that is valid for more than 825 days. Ours are backdated by one day.
+_APPLES_LIFETIME_MAX: Final = timedelta(days=824)
 _LATER: Final = ("add", "remove", "replace", "renew", "revoke", "rotate", "upgrade")
 """The options that change an existing ensemble."""
 _STOP: Final = "sudo systemctl disable --now zkstore zkstore-backup.timer"
@@ -93,9 +94,9 @@ def _check_combinations(parser: Parser, options: argparse.Namespace) -> None:
 
 
 def _set_program(folder: Folder, options: argparse.Namespace, given: wheels.Wheels | None, is_new: bool) -> None:
-    """Choose the wheels from which the hosts install zkstore: those of --wheels, or else this installation's."""
+    """Choose the wheels from which the hosts install zkstore. They come from --wheels or from this installation."""
     if given or options.upgrade:
-        # The servers' folders carry the program, unless the ensemble was made with --program or --kubernetes.
+        # The servers' folders contain the wheels, unless the ensemble was made with --program or --kubernetes.
         is_carried = folder.inventory.program == PROGRAM and not folder.inventory.namespace
         folder.set_program(given or (wheels.installed() if is_carried else None))
     elif is_new and not (options.program or options.kubernetes):
@@ -121,7 +122,7 @@ def _change(folder: Folder, options: argparse.Namespace) -> None:
 
 
 def _hosts(words: Sequence[str]) -> list[str]:
-    """Parse hosts that commas or spaces separate. An empty word is passed on, so that `parse_host` rejects it."""
+    """Parse hosts separated by commas or spaces. An empty word is passed on, so that `parse_host` rejects it."""
     return [parse_host(each) for word in words for each in word.replace(",", " ").split() or [word]]
 
 
@@ -246,7 +247,7 @@ def _kubernetes_steps(folder: Folder, is_new: bool, options: argparse.Namespace)
     secret = quote(str(folder.path / KUBERNETES_SECRET))
     count = len(folder.inventory.servers)
     apply = f"kubectl -n {folder.inventory.namespace} apply -f tools/image/kubernetes.yaml"
-    if is_new:  # `create` refuses to replace the Secret of an ensemble that runs there.
+    if is_new:  # `create` refuses to replace the Secret of an ensemble that already runs in this namespace.
         heading = f"Name your image in the manifest, with `replicas: {count}` (`zkstore manual container`). Then run"
         return _commands(heading, f"kubectl create -f {secret} &&", apply) + _with_helm("install", count)
     replace = f"kubectl replace -f {secret}"

@@ -183,10 +183,10 @@ def _run(name: str, arguments: list[str]) -> int:
         return 2
 
     install_sigterm_handler()
-    gc.disable()  # Imports dominate a short command's run time, and garbage collection would add a tenth to them.
+    gc.disable()  # Imports dominate a short command's run time, and garbage collection would slow them by 10%.
     module_name, _ = COMMANDS[name]
     command = import_module(module_name)
-    gc.freeze()  # The imported objects live until exit. A server runs one collection before it serves.
+    gc.freeze()  # The imported objects live until exit, so later collections can skip them.
     gc.set_threshold(_GC_THRESHOLD)
     gc.enable()
     with nullcontext() if name in _MANAGE_CLIENT_LOG else terminal.quiet_client_log():

@@ -70,10 +70,10 @@ _PROGRESS_INTERVAL: Final = 1_000
 
 
 class _Subtree(NamedTuple):
-    """What was read from the source for a live server.
+    """A subtree that was read from the source, to be restored into a live server.
 
     Attributes:
-        finish: how to go on after an interruption.
+        finish: the message that tells the user how to finish an interrupted restore.
         plan: compares the subtree with the server's, and returns the writes that restore it.
     """
 
@@ -143,7 +143,8 @@ def _into_server(
     source.report.warn(*outcome.warnings)
     planned_writes.print_omissions("restore", outcome)
     code = 1 if outcome.omissions and not options.dry_run else 0
-    time_ms = source.time_ms_at(subtree.zxid)  # For one subtree, it is not worth reading all znodes.
+    # `last_write` may read all znodes to find this time, which is not worth doing for one subtree.
+    time_ms = source.time_ms_at(subtree.zxid)
     if options.json:
         value = {"zxid": f"{subtree.zxid:#x}", "steps": list(map(step_value, plan.steps)), "last_write_ms": time_ms}
         return Result(value=value | planned_writes.effects_value(preview.of(plan), outcome), code=code)
@@ -207,7 +208,7 @@ def _read_deletion(options: argparse.Namespace, source: Source, progress: Callab
 def _warn_of_missing(options: argparse.Namespace, source: Source, zxid: int) -> None:
     """Warn if the subtree at `zxid` is incomplete, because a deletion was under way or had just happened.
 
-    The advice does not change --subtree, because --as names the new path of exactly that znode.
+    The warning never suggests another --subtree, because the user's --as would then apply to a different znode.
     """
     replaced = "--at" if options.deleted is None else "this --deleted"
     if options.overwrite:
@@ -221,7 +222,8 @@ def _warn_of_missing(options: argparse.Namespace, source: Source, zxid: int) -> 
 
 
 def _summary(options: argparse.Namespace, what: str, plan: Plan, outcome: Outcome) -> str:
-    # Omissions that were not planned arose during the writes, so their steps do not count as done.
+    # An omission is a znode that was left out. If that happened only during the writes, the plan still has steps for
+    # that znode, and they must not count as done.
     conflicts = {omission.path for omission in set(outcome.omissions) - set(plan.omissions)}
     verbs = Counter(step.verb for step in plan.steps if step.path not in conflicts)
     counts = ", ".join(f"{verbs[verb]:,} {verb.value}" for verb in StepVerb if verbs[verb])

@@ -46,7 +46,8 @@ def _scrub(client: AdminClient, options: argparse.Namespace) -> Outcome:
 def _await_end(client: AdminClient, port: AdminPort | str, begun: dict[str, Any] | str) -> dict[str, Any]:
     """Poll a server until its scrub has ended. `begun` is its reply to the request to scrub, or an error message.
 
-    A server numbers its scrubs, and counts from the beginning after a restart. `begun["number"]` is the requested one.
+    A server numbers its scrubs, and `begun["number"]` is the number of the requested scrub. The numbering starts again
+    when the server restarts.
     """
     status = begun
     while isinstance(begun, dict) and isinstance(status, dict):

@@ -1,7 +1,7 @@
 """The options by which every command names its servers and logs in.
 
-A flag wins over a variable, and a variable over the profile in ZKSTORE_PROFILE. With `--profile`, no variable counts:
-they may describe another ensemble.
+A flag overrides an environment variable, and a variable overrides the profile that ZKSTORE_PROFILE names. A profile is
+a client's folder from `zkstore init`. With `--profile`, the variables are ignored, as they may describe other servers.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ def add_arguments(
 ) -> None:
     """Add `--server`, `--profile`, and the options of `credentials` and `tls_flags`.
 
-    After parsing, `options.server` is a connect string or None, `options.servers` is a list with that string or
-    nothing, and `options.is_server_named` says whether it comes from the command line.
+    After parsing, `options.server` is a connect string or None. `options.servers` is a list that holds that string, or
+    is empty. `options.is_server_named` says whether the string comes from the command line.
 
     Args:
-        default: the servers to use if nothing names any. It is LOCALHOST, or THIS_MACHINE for a command that finds the
-            local servers itself, or "" for no default.
+        default: the servers to use if the user names none. It is LOCALHOST, or THIS_MACHINE for a command that finds
+            the local servers itself, or "" for no default.
         is_positional: the servers may also be the last arguments.
         has_chroot: the command takes znode paths, to which the chroot of a variable or a profile applies.
         is_online: whether a run without `--server` talks to servers. If not, variables and the profile are ignored.
@@ -87,7 +87,7 @@ def add_arguments(
 
 def _fill_in(options: argparse.Namespace, default: str, has_chroot: bool) -> None:
     """Take what the command line lacks from the variables and the profile. Raises ConfigError."""
-    if options.profile == "":  # An unset variable in a script must not select another ensemble.
+    if options.profile == "":  # A script's `--profile "$UNSET"` must not fall back to another ensemble.
         raise ConfigError("--profile is empty; name a client's folder that `zkstore init` wrote")
     variables: Mapping[str, str] = {} if options.profile else os.environ
     name = options.profile or variables.get(profiles.VARIABLE)
@@ -152,9 +152,9 @@ def _has_only_tls_here() -> bool:
 
 
 def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_tls: bool = False) -> bool:
-    """Put a local server's own TLS files into the options, and also its token if they have no login.
+    """Put a local server's own TLS files into the options. If the options have no login, add the server's token.
 
-    A server's owner is a user who can read the token in its data directory, which grants super's rights.
+    A server's owner is a user who can read the token in its data directory. The token grants the superuser's rights.
     Return False if this user owns no server at that address.
     """
     from zkstore.control import local_servers
@@ -173,7 +173,7 @@ def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_t
 
 
 def log_in_as_owner_by_default(options: argparse.Namespace) -> None:
-    """Log in as the owner if the options name no login, and only one server, which is this user's."""
+    """Log in as the server's owner if the options have no login and name a single server, which this user owns."""
     if len(options.auth) or options.profile or tls_flags.may_request_tls(options):
         return
     with suppress(ConfigError):  # The client reports an invalid address.

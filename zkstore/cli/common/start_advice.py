@@ -20,8 +20,9 @@ def tree_text(value: dict[str, Any]) -> str:
 
 
 def start_advice(done: str, *flags: str) -> str:
-    """Return the next steps for a directory that was `done`, such as "restored". `flags` point a server at it.
+    """Return the steps for starting servers on a new data directory.
 
+    `done` says how the directory was made, such as "restored". `flags` are the server flags that select the directory.
     The steps have no command to paste, because a member that starts without its zoo.cfg forks its ensemble's history.
     """
     return (

@@ -1,4 +1,4 @@
-"""Prints the output of commands. Text is escaped on a terminal, so data cannot control it, and unchanged elsewhere."""
+"""Prints the output of commands. Text is escaped only for a terminal, so that data cannot control the terminal."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def print_error(text: str) -> None:
 @contextmanager
 def quiet_client_log() -> Iterator[None]:
     """Suppress the client's warnings, which are meant for programmers. Commands report failures themselves."""
-    import logging  # Takes some milliseconds, which a single shell command avoids.
+    import logging  # Imported here, because it would add some milliseconds to a run of a single shell command.
 
     logger = logging.getLogger("zkstore.client")
     level = logger.level
@@ -138,7 +138,7 @@ def print_warnings(command: str, messages: list[str]) -> None:
 
 
 def counted(number: int, what: str, plural: str = "") -> str:
-    """Format a count with its noun: "1 znode", "2,000 znodes". Give `plural` unless it just adds an s."""
+    """Format a count with its noun: "1 znode", "2,000 znodes". `plural` defaults to the noun plus "s"."""
     noun = what if number == 1 else (plural or f"{what}s")
     return f"{number:,} {noun}"
 

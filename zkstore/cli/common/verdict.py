@@ -1,7 +1,8 @@
-"""Derives the exit code and the last line of every command that reads stored data from the report of its sources.
+"""Decides the exit code and the last line of output for every command that reads stored data.
 
-`conclude` passes the command an empty report, in which the command includes the report of each source. A command that
-has included none fails, so that it cannot claim success for data that it has not checked.
+Each source of data, such as a backup, has a report of the problems found in it. `conclude` passes the command an empty
+report, to which the command adds the report of each source. If the command adds no report, it fails, so that it cannot
+claim success for data that it has not checked.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ class Result(NamedTuple):
     If `text` and `value` are None, the command has printed its own output, and the last line goes to stderr.
 
     Attributes:
-        text: printed whatever the report says.
+        text: the output, which is printed even if the report has failures.
         value: printed as JSON instead of `text` and `claim`, with the field `findings` added.
         claim: the last line, which is printed only if the report has no failures.
         code: the exit code if the report has no failures.
@@ -86,7 +87,7 @@ def conclude(command: str, work: Callable[[Report], Result], *, failure_code: in
 
 
 def _memory_limit_bytes() -> int | None:
-    from zkstore.server.runtime import memory  # Most commands never get here.
+    from zkstore.server.runtime import memory  # Imported here, because most commands never call this function.
 
     return memory.default_limit_bytes()
 
@@ -124,7 +125,7 @@ def _print_result(command: str, report: Report, result: Result) -> None:
 
 
 def _print_report(command: str, report: Report, said: str) -> None:
-    """Print the warnings, and the findings that are not `said` in the last line."""
+    """Print the warnings and the findings. Skip a finding that appears in `said`, the text of the last line."""
     terminal.print_warnings(command, report.warnings)
     findings = [finding for finding in report.findings if finding.message not in said]
     for message in _messages(findings, _SHOWN_MAX):

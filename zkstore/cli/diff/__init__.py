@@ -1,4 +1,4 @@
-"""`zkstore diff`: `program` compares two trees, `members` an ensemble, and `znodes` prints what differs."""
+"""`zkstore diff`: `program` compares two trees, `members` compares ensemble members, `znodes` prints differences."""
 
 from zkstore.cli.diff.program import main
 

@@ -1,7 +1,8 @@
 """`zkstore diff --members`: says which member is newest, whether the members agree, and where they first differ.
 
-`zkstore.offline.members` compares the members in pairs, and sorts those that agree into groups, each with its newest
-member first. A comparison's `tail` is the txns after the common zxid that the older member has and the newer one lacks.
+`zkstore.offline.members` compares the members in pairs, at the last zxid that both have. The older member of a pair may
+have later txns that the newer member lacks; these txns are the comparison's `tail`. Members that agree form a group,
+which lists its newest member first.
 """
 
 from __future__ import annotations
@@ -86,7 +87,10 @@ def _not_compared(members: list[MemberFiles], scope: Scope) -> list[str]:
 
 
 def _named_report(member: MemberFiles) -> Report:
-    """Return a member's report with its name in each message. A tree that fails a digest can still be compared."""
+    """Return a member's report with its name in each message.
+
+    A digest mismatch is not a failure here, because the tree can still be compared.
+    """
     named = Report(member.name)
     own = member.source.report
     named.accepted = {Kind.UNVERIFIED, Kind.REDUNDANT}
@@ -173,10 +177,10 @@ def _txn_text(txn: Txn) -> str:
 
 
 def _print_advice(comparisons: list[Comparison], groups: list[list[MemberFiles]], screen: Screen) -> None:
-    """Advise a resync of the other members, if a majority is proved to agree."""
+    """If a majority of the members is proved to agree, advise a resync of the rest."""
     most = max(groups, key=len)
     # A member that stopped before the trees began to differ agrees with both sides. So the majority counts only if
-    # its members were compared at or after that zxid.
+    # its members were compared at or after the zxid at which the difference appeared.
     since_zxid = max((found.differed_zxid or 0 for found in comparisons if found.differs), default=None)
     agreed = [found.zxid or 0 for found in comparisons if found.first is most[0] and found.second in most]
     is_majority = 2 * len(most) > sum(map(len, groups))

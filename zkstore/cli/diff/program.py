@@ -130,7 +130,7 @@ def _places(parser: Parser, options: argparse.Namespace) -> tuple[_Place, _Place
         except ConfigError as error:
             parser.error(str(error))
 
-    # Exactly one of B and a span is required, and a span needs --from.
+    # The user must give either B or a span (--from, and optionally --to), but not both.
     if is_span == (options.b is not None) or (is_span and options.since is None):
         parser.error("name two trees, A and B, or one directory with --from ZXID|TIME (and --to ZXID|TIME)")
     if is_span and _is_server(options.a):
@@ -182,7 +182,8 @@ def _open(
                 advice=f"For an earlier state, compare a backup: `zkstore backup --at {quote(moment)} {name} FILE`",
             )
         rows, has_digests = trio.run(_read_live, name, path, options)
-        report.include(Report(name))  # The server has synced, and a znode that cannot be read is an error.
+        # The report is empty: the sync rules out stale data, and an unreadable znode would have raised an error.
+        report.include(Report(name))
         slices = (rows[first : first + _SLICE_ZNODES] for first in range(0, len(rows), _SLICE_ZNODES))
         return _Side(name, slices, has_kinds=False, has_digests=has_digests, has_path=bool(rows), znodes=len(rows))
 
@@ -247,7 +248,8 @@ def _print(
         print_difference(each, screen, has_details=options.data)
 
     summary = ", ".join(f"{count:,} {word}" for word, count in counts.items() if count)
-    # `zkstore forget` leaves placeholders. Equal ones may stand for different data, so they prevent the result "equal".
+    # `zkstore forget` replaces data with placeholders. Two equal placeholders may stand for different data, so trees
+    # that contain any are never called equal.
     forgotten.add_to(report, is_failure=not summary)
     names = f"{before.name} and {after.name}"
     if path != ROOT:

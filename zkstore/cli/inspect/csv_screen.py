@@ -18,7 +18,7 @@ _FORMULA: Final = re.compile(r"['\t\r\n]|\s*[-=+@]")
 _VALUE: Final = re.compile(r"\s*(?:[.,($]?\d|(?:true|false)\s*$)", re.IGNORECASE)
 """Matches text that a spreadsheet may convert to a number, a date or a boolean, such as `007`, `$5` or `true`."""
 _USERS_COLUMNS: Final = ("name", "child", "data", "data_hex", "was", "was_hex")
-"""The columns with znodes' names and data, which must stay text even if they look like such a value."""
+"""The columns with znodes' names and data, which must stay text even if they match `_VALUE`."""
 _MEMORY_BYTES_MAX: Final = 4 << 20
 
 

@@ -1,4 +1,4 @@
-"""`inspect deleted`: lists deletions, each with the command that puts it back."""
+"""`inspect deleted`: lists deletions, each with the command that restores the deleted znodes."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ def add_arguments(parser: Parser, name: str) -> None:
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
     """Print the deletions, newest first.
 
-    Routine ones, such as finished jobs, are listed only with --all or if there are no others. Otherwise they are
-    counted.
+    Routine deletions, such as those of finished jobs, are listed only with --all or if there are no other deletions.
+    Otherwise only their number is printed.
     """
     zxid = source.resolve_or_newest(options.at)
     after_zxid = 0 if options.since is None else zxid_before(source, options.since)
@@ -121,7 +121,7 @@ def _examples(texts: list[str]) -> str:
 
 
 def server_of(source: Source) -> str:
-    """Return the address of the server that runs on the source, or else a placeholder."""
+    """Return the address of the server that uses the source as its data directory, or else a placeholder."""
     if source.info.holder:
         for each in local_servers.running():
             address = each.client_address(is_secure=not each.addresses.plain)
@@ -131,5 +131,5 @@ def server_of(source: Source) -> str:
 
 
 def restore_command(source: Source, options: argparse.Namespace, server: str, selection: list[str]) -> str:
-    """Return the command that puts a deletion back."""
+    """Return the command that restores the deleted znodes."""
     return f"zkstore restore {source_words(source.info.path, options)} {shlex.join([*selection, '--to', server])}"

@@ -52,7 +52,7 @@ def add_arguments(parser: Parser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """Print all versions of the znode (`history`), or the last change to each of its aspects (`blame`)."""
+    """Print all versions of the znode (`history`), or the last change to its data, its ACL and so on (`blame`)."""
     path = path_of(options.znode)
     up_to_zxid = source.resolve_or_newest(options.at)
     begin = znode_versions.history_start(source, up_to_zxid)

@@ -121,7 +121,7 @@ def _branches(
     view: View, path: bytes, record: bytes, depth: int | None, after: bytes | None
 ) -> Iterator[tuple[bytes, bytes, str]]:
     """Yield (path, record, line-drawing prefix) for each znode, depth first, resuming after the path `after`."""
-    # Without a cursor inside this subtree, start at the top. From here on, `after` is None once it has been passed.
+    # Start at the top, unless `after` is inside this subtree. The walk sets `after` to None when it passes that path.
     if after is None or not (after + b"/").startswith(join(path, b"")):
         yield path, record, ""
         after = None
@@ -137,7 +137,7 @@ def _branches(
             continue
         name, record, is_last = sibling
         child = join(parent, name)
-        # The previous page has shown `after` and its ancestors, so only descend into those.
+        # The previous page has shown `after` and its ancestors, so descend into them without yielding them again.
         if after is None or (after != child and not after.startswith(child + b"/")):
             after = None
             yield child, record, indent + ("└── " if is_last else "├── ")

@@ -152,14 +152,17 @@ def print_next_page_hint(options: argparse.Namespace, cursor: str, screen: Scree
         screen.value({"after": cursor})
         return
     words = _for_next_page(iter(sys.argv[1:]), options.asked_ms)
-    # Without the equals sign, argparse would take such a cursor for an option.
+    # Without the equals sign, argparse would take a cursor that starts with "-" for an option.
     after = [f"--after={cursor}"] if cursor.startswith("-") else ["--after", cursor]
     text = shlex.join(["zkstore", *words, "--limit", str(options.limit or 1000), *after])
     screen.line(screen.colour(f"more: {text}", "dim"))
 
 
 def _for_next_page(words: Iterator[str], asked_ms: int) -> Iterator[str]:
-    """Drop the paging options. Make times absolute, so that the next page shows the same tree at any later time."""
+    """Yield the words of the command line, without --limit and --after.
+
+    A time such as "2h ago" is made absolute, so that the next page shows the same tree whenever it is requested.
+    """
     for word in words:
         name, equals, value = word.partition("=")
         if name in _TIME_OPTIONS:

@@ -29,8 +29,10 @@ def add_arguments(parser: Parser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """Print a line for each segment or snapshot, oldest first, and their totals. A terminal gets only the newest."""
+    """Print a line for each segment or snapshot, oldest first, and their totals.
 
+    On a terminal, only the newest ones are listed by default.
+    """
     rows_of, line = (_segments, _SEGMENT_LINE) if name == "segments" else (_snapshots, _SNAPSHOT_LINE)
     after_zxid = -1 if options.after is None else require_zxid(options.after)
     limit = screen.limit(options.limit)
@@ -38,7 +40,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     txns = 0
     size_bytes = 0
     cursor = ""
-    # A limit that the user did not give is the default for a terminal.
+    # If there is a limit although the user gave no --limit, the output goes to a terminal.
     wants_newest = limit is not None and options.limit is None and options.after is None
     newest: deque[str] = deque(maxlen=_NEWEST_MAX)
 

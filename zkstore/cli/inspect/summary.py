@@ -23,7 +23,7 @@ from zkstore.storage.log_metadata import ErasureRecord
 from zkstore.storage.tree_image import TreeCounts
 
 _PACE_SPAN_MS: Final = 60_000
-"""The shortest history from which the rate of its growth is estimated."""
+"""The history's growth rate is estimated only if the history spans at least this much time."""
 
 _REPLAY_TXNS_MAX: Final = 20_000
 """The most txns that a summary replays after the checkpoint, unless --full is given. More would take too long."""
@@ -80,7 +80,7 @@ def _outline_rows(found: Outline | None) -> list[tuple[str, str]]:
 
 
 def _view(source: Source, options: argparse.Namespace) -> View | None:
-    """Return the newest tree, or that of the newest checkpoint or snapshot if too many txns follow it."""
+    """Return the newest tree. If that means replaying too many txns, use the newest checkpoint or snapshot instead."""
     info = source.info
     if options.at is not None or options.full:
         return view_of(source, options)
@@ -142,7 +142,7 @@ def _tree_rows(info: SourceInfo, view: View, counts: TreeCounts | None) -> list[
 
 
 def _znodes(info: SourceInfo, view: View) -> int | None:
-    """Return the number of znodes without a scan: LMDB's count for the base tree, plus the change since."""
+    """Count znodes without a scan: take LMDB's count for the checkpoint or snapshot, and adjust it for later txns."""
     if info.checkpoint is None and not info.snapshots:
         return None
     for image in (info.checkpoint, *info.snapshots):
@@ -212,7 +212,7 @@ def forgotten_text(note: ErasureRecord) -> str:
 
 
 def _history_text(info: SourceInfo) -> str:
-    """Describe the history's size and time span, and how long a span its budget would hold."""
+    """Describe the history's size and time span, and how much time it would cover at its size limit."""
     text = size_text(info.history_bytes)
     span_ms = _span_ms(info)
     if span_ms is not None:
@@ -232,7 +232,7 @@ def _span_ms(info: SourceInfo) -> int | None:
 
 
 def _span_at_this_pace_ms(info: SourceInfo) -> int | None:
-    """Estimate how far back history will reach when it fills its budget, or return None if it is too short to tell."""
+    """Estimate how far back history will reach at its size limit. Return None if history is too short to tell."""
     span_ms = _span_ms(info)
     if info.history_bytes_max is None or span_ms is None or span_ms < _PACE_SPAN_MS:
         return None

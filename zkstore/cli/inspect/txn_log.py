@@ -36,7 +36,10 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 def selected(
     source: Source, options: argparse.Namespace, screen: Screen
 ) -> tuple[Iterator[tuple[int, Txn]], OriginNotes]:
-    """Return the txns that the options select, and their origins, which are updated as the txns are read."""
+    """Return the txns that the options select, and notes on which client each session belongs to.
+
+    The notes are updated as the caller iterates over the txns.
+    """
     after_zxid = 0 if options.since is None else zxid_before(source, options.since)
     if options.after is not None:
         after_zxid = max(after_zxid, time_parsing.require_zxid(options.after))

@@ -22,7 +22,7 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> Result:
-    """Check everything, and say how much that was."""
+    """Check everything, and say how much data was checked."""
     checked = check(source, screen.meter())
     if screen.is_json:
         fields = checked._asdict()

@@ -31,7 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """Print a line for each group: the largest first, or periods in their order."""
+    """Print a line for each group of writes, largest first. Groups that are periods of time are sorted by time."""
     by = options.by
     txns, origins = txn_log.selected(source, options, screen)
     totals = count_writes(txns, by, origins, None if options.path is None else path_of(options.path))

@@ -17,7 +17,7 @@ from zkstore.errors import ConfigError
 
 Fields = Mapping[str, Any]
 
-_TIMEOUT_MS: Final = 25_000  # A server gives up sooner, and says why.
+_TIMEOUT_MS: Final = 25_000  # Longer than a server's own timeout, so that the server can say why it gave up.
 _EPILOG: Final = """
 You must be super, or run this on a server's machine as its user or root. See `zkstore manual limits`.
 Exit code 0: done; 1: not done; 2: wrong usage.
@@ -52,8 +52,9 @@ def _duration_s(text: str) -> int | None:
 
 
 def find_servers(parser: Parser, options: argparse.Namespace) -> tuple[AdminClient, dict[str, AdminPort | str]]:
-    """Return a client, and each server of one ensemble by name, with its HTTP port or the reason why it has none.
+    """Return a client, and the HTTP ports of one ensemble's servers, keyed by server name.
 
+    If a server's port was not found, its value is a string that says why.
     Exits if there are no servers, or if it would have to guess the ensemble.
     """
     try:
@@ -71,7 +72,7 @@ def find_servers(parser: Parser, options: argparse.Namespace) -> tuple[AdminClie
 def change(
     parser: Parser, options: argparse.Namespace, command: str, body: Fields, describe: Callable[[Fields], str]
 ) -> int:
-    """Run a command on the first server that can, print its result, and return the exit code."""
+    """Try an admin command on each server until one succeeds. Print the result, and return the exit code."""
     client, ports = find_servers(parser, options)
     troubles = []
     for name, port in ports.items():
@@ -113,5 +114,5 @@ def limit_text(limit: Fields) -> str:
 
 
 def still_in_force(fields: Fields) -> list[str]:
-    """Return a line for each other limit that applies to the target. Servers before 0.9.0 name none."""
+    """Return a line for each other limit that applies to the target. Servers before 0.9.0 do not report these."""
     return [f"still in force: {limit_text(each)}" for each in fields.get("others", ())]

@@ -1,4 +1,4 @@
-"""`zkstore lift`: removes a target's rate limit and its refusal."""
+"""`zkstore lift`: undoes `zkstore limit` and `zkstore refuse` for one target, such as an address."""
 
 from __future__ import annotations
 

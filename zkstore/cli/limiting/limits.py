@@ -1,4 +1,4 @@
-"""`zkstore limits`: lists the rate limits and refusals in force, and what they have done on the servers."""
+"""`zkstore limits`: lists the rate limits and refusals in force, and how often the servers have applied them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,8 @@ def main(arguments: list[str]) -> int:
     # A reply that is a string says why the server could not be asked.
     answers = {name: reply for name, reply in replies.items() if not isinstance(reply, str)}
     counted = _by_server(answers)
-    # Only a report that a member relays has a "name". Such reports cover the servers that did not answer, too.
+    # A member relays a report for each server, even for those that did not answer us. Only relayed reports have a
+    # "name". If there are no relayed reports, add our own error for each server that did not answer.
     if not any("name" in each for each in counted.values()):
         counted |= {name: {"error": reply} for name, reply in replies.items() if isinstance(reply, str)}
 
@@ -69,8 +70,8 @@ def _by_server(answers: Mapping[str, common.Fields]) -> dict[str, common.Fields]
             alone[name] = reply
 
     unsupported_ids = {each["server_id"] for each in relayed if each.get("is_unsupported")}
-    # A member cannot relay the counts of an "unsupported" server. If enough servers have answered for themselves,
-    # assume that they are the same ones, so as not to report their counts as missing.
+    # A member cannot relay the counts of an "unsupported" server, which runs an older release or has no HTTP port.
+    # If `alone` has at least as many servers, assume that it includes the unsupported ones, so no counts are missing.
     if len(unsupported_ids) <= len(alone):
         relayed = [each for each in relayed if not each.get("is_unsupported")]
     relayed.sort(key=lambda each: "limits" in each)  # Of several reports on a server, one with counts wins.

@@ -37,12 +37,12 @@ _FORWARDED_SIGNALS: Final = (
     signal.SIGUSR2,
 )
 
-# The next two constants are fractions of the session timeout. So is MARGIN, the time by which the client counts a
-# lock as lost before its session can expire.
+# The client counts a lock as lost some time before its session can expire. MARGIN is that time, as a fraction of the
+# session timeout. The next two constants are fractions of the session timeout too.
 _GRACE_FRACTION: Final = MARGIN / 2
 """The time from SIGTERM to SIGKILL. The other half of the margin remains before the lock can pass to another client."""
 _REPORT_INTERVAL_FRACTION: Final = 1 / 50
-"""The time between two updates of the deadline, at which the supervisor process ends the command."""
+"""How often the supervisor process gets a new deadline. It ends the command if the deadline passes."""
 
 _EPILOG: Final = f"""\
 COMMAND finds its fencing token in ZKSTORE_FENCE, and the path of its lock znode in ZKSTORE_LOCK_ZNODE. It gets this
@@ -142,7 +142,7 @@ class _LockedRun:
 
         def listen() -> None:
             while signals:
-                # The terminal sends a key's signal, such as Ctrl-C's, to the command too.
+                # If a key such as Ctrl-C caused the signal, the terminal has already sent it to the command too.
                 number, is_from_key = system.wait_for_signal(signals)
                 with suppress(RuntimeError):  # The event loop has closed.
                     loop.call_soon_threadsafe(on_signal, number, is_from_key)

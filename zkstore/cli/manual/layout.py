@@ -25,7 +25,7 @@ _PAGE_LINK: Final = re.compile(r"(?<!\w)\[([^][]++)\]\((?:([\w-]++)\.md)?(?:#[\w
 
 
 def laid_out(markdown: str, width: int) -> str:
-    """Return the text with a terminal's styles, in lines of at most `width` columns."""
+    """Return the text styled for a terminal, in lines of at most `width` columns."""
     markdown = _PAGE_LINK.sub(_link_text, markdown)
     console = Console(width=width, force_terminal=True)
     with console.capture() as captured:
@@ -70,7 +70,7 @@ class _WholeTable(TableElement):
 
 
 def _widths(columns: Sequence[Sequence[Text]], room: int) -> list[int] | None:
-    """Return the width of each column, or None if a word would be broken or a column of sentences be too narrow."""
+    """Return the width of each column, or None if a word would be broken or a prose column would be too narrow."""
     wanted = [max(1, *(cell.cell_len for cell in column)) for column in columns]
     longest = [max((len(word) for cell in column for word in cell.plain.split()), default=1) for column in columns]
     widths = [max(word, min(whole, _PROSE_MIN)) for word, whole in zip(longest, wanted, strict=True)]

@@ -34,7 +34,8 @@ def main(arguments: list[str]) -> int:
     """Run the command. The exit code is 2 if nothing was found."""
     parser = Parser("manual", "Show a page of the manual, search the manual, or list its pages.", epilog=_EPILOG)
     parser.add_argument("words", nargs="*", metavar="WORDS", help=f"search words, or: {', '.join(manual.TOPICS)}")
-    is_search = len(arguments) > 0 and {"-h", "--help"}.isdisjoint(arguments)  # A word may be another command's flag.
+    # Search words bypass the parser, because the user may be searching for another command's flag.
+    is_search = len(arguments) > 0 and {"-h", "--help"}.isdisjoint(arguments)
     words = [word for word in arguments if word != "--"] if is_search else parser.parse(arguments).words
 
     query = " ".join(words).strip()

@@ -47,7 +47,7 @@ _HEADINGS: Final = {
 }
 """The headings of `--help-all`, keyed by the first setting under each."""
 
-_WITHOUT_FLAG: Final = "ensemble_secret"  # Every local user can read a command line. Use the file or the variable.
+_WITHOUT_FLAG: Final = "ensemble_secret"  # This setting has no flag, as every local user can read a command line.
 
 _METAVARS: Final[dict[object, str]] = {
     value_parsers.directory: "DIR",

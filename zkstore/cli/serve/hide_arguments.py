@@ -34,7 +34,7 @@ def hide(secrets: Iterable[str]) -> None:
 
 
 def _masked(word: bytes, secret: bytes) -> bytes:
-    """Mask the secret if it is the whole argument, or its end after an equals sign."""
+    """Mask the secret if it is the whole argument, or if the argument ends in `=SECRET`."""
     if word == secret or word.endswith(b"=" + secret):
         return word[: len(word) - len(secret)] + b"x" * len(secret)
     return word
