@@ -71,9 +71,10 @@ class SubtreeDeletion:
         return paths
 
     async def _delete_together(self, version: int) -> bool:
-        """Try a multi of deletes, and return whether it worked. Unlike removeRecursive, it names a refused znode.
+        """Try to delete the whole subtree in one multi, and return whether that worked.
 
-        removeRecursive is ClickHouse Keeper's atomic delete, which `run` tries first.
+        `run` has already tried removeRecursive, ClickHouse Keeper's atomic delete. Unlike that request, a multi reveals
+        which znode's delete was refused.
         """
         paths = (await self._list_all())[::-1]
         first_batch = next(in_batches(paths, lambda path: len(path) + _DELETE_BYTES, len(paths)))

@@ -24,7 +24,9 @@ _WAITER: Final = re.compile(f"{_PREFIX}(?P<number>{NUMBER})")
 
 
 class Waiter:
-    """One waiting consumer below `parent`. Its name has no GUID, so its successor can derive it without a listing.
+    """One waiting consumer, represented by a sequential znode below `parent`.
+
+    The znode's name has no GUID, so the next waiter can compute that name from its own without listing the children.
 
     `token` is unique, and is the znode's data. It shows which znode is ours after a lost reply.
 

@@ -47,7 +47,8 @@ from zkstore.model.stat import Stat
 
 _DATA_BYTES_MAX: Final = 1_000_000  # By default, a server closes the connection on a longer request.
 _DATA_BYTES_SAFE: Final = 1024  # Data up to this size is never blamed for a lost connection.
-# After this many lost connections in a row with the same large data, assume that the server's limit is lower.
+# If writing the same large data loses the connection this many times in a row, assume that the data exceeds the
+# server's request size limit.
 _WRITES_MAX: Final = 5
 _LEAVE_S_MAX: Final = 2.0
 _RETRY_AFTER_ERROR_S: Final = 1.0
@@ -55,7 +56,10 @@ _RETRY_AFTER_ERROR_S: Final = 1.0
 _log = logging.getLogger("zkstore.client.registration")
 
 _creating: weakref.WeakValueDictionary[tuple[SessionLease, str], anyio.Lock] = weakref.WeakValueDictionary()
-"""Allows each session only one create in flight per path, so that a search knows whose znode it has found."""
+"""Locks that allow each session only one create in flight per path.
+
+Otherwise, after a lost reply, `_search` could mistake another registration's znode for its own.
+"""
 
 
 class _Attempt(NamedTuple):
@@ -128,7 +132,8 @@ class Registration(AsyncOnly):
         self._acl = tuple(acl)
         self._data = _data_of(data)
         self._written: bytes | None = None  # the data that was last seen in the znode
-        self._owner = self._czxid = 0  # of the znode at `_path`, if it is ours; the czxid is 0 while unknown
+        # The owning session and the czxid of the znode at `_path`, if it is ours. The czxid is 0 while unknown.
+        self._owner = self._czxid = 0
         self._attempt: _Attempt | None = None
         self._lease: SessionLease | None = None  # the session in which the znode was last seen
         self._watch: _WatchedPath | None = None
@@ -210,7 +215,7 @@ class Registration(AsyncOnly):
             if not await while_worth_waiting(self._client, self._until_decided) and not self.is_registered:
                 self._log_missing("no server has answered yet")
             return
-        # A single try still needs a reply. Without a server, it gives up after the session timeout.
+        # `timeout_ms=0` means one try, which still needs time for a reply. It may take up to the session timeout.
         limit_ms = self._timeout_ms or self._client.timeout_ms
         with anyio.move_on_after(limit_ms / 1000):
             await self._client.session_lease()
@@ -442,7 +447,8 @@ class Registration(AsyncOnly):
             with suppress(NoNodeError, NoAuthError):
                 data, stat = await lease.client.get(path)
                 if stat.czxid <= attempt.after_zxid:
-                    if stat.ephemeral_owner:  # A persistent one may have been numbered by hand.
+                    # The remaining znodes are older still, unless this one is persistent and was numbered by hand.
+                    if stat.ephemeral_owner:
                         break
                 elif (stat.ephemeral_owner, data) == (attempt.session_id, attempt.data):
                     self._path = path
@@ -459,7 +465,7 @@ class Registration(AsyncOnly):
             # After a lost reply, a lagging server could show our deleted znode while another process has the name.
             await lease.client.sync()
             with suppress(NoNodeError):
-                with suppress(NoAuthError):  # Its own ACL may forbid reading it.
+                with suppress(NoAuthError):  # The znode's ACL may forbid reading it.
                     _, stat = await lease.client.get(self._path)
                     if not self._is_own(stat):
                         return

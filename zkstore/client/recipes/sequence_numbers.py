@@ -1,6 +1,6 @@
 """Orders sequential znodes. Their numbers wrap around, so sorting the names is not enough.
 
-After 2147483647 a server continues at -2147483648, or at 0 if it is an old one. Arithmetic modulo 2^31 handles both.
+After 2147483647, a server continues at -2147483648, and an old server at 0. Arithmetic modulo 2^31 handles both.
 """
 
 from __future__ import annotations
@@ -20,8 +20,11 @@ def steps(earlier: int, later: int) -> int:
 
 
 def oldest_first(names: Iterable[str], pattern: re.Pattern[str]) -> dict[str, int]:
-    """Map the names that match `pattern` to its group `number`, oldest first. They must be within 2^30 creates."""
+    """Map each name that matches `pattern` to its sequence number, oldest first.
+
+    `pattern` captures the number in a group called `number`. The znodes must be less than 2^30 creates apart.
+    """
     numbers = {match[0]: int(match["number"]) for match in map(pattern.fullmatch, names) if match}
-    # Half the range before any one of the numbers lies before all of them, even if they have wrapped around.
+    # Go back half the range from one of the numbers. That point precedes all of them, even if they have wrapped around.
     start = min(numbers.values(), default=0) - _MODULUS // 2
     return dict(sorted(numbers.items(), key=lambda item: steps(start, item[1])))

@@ -1,7 +1,7 @@
 """The formats in which zkstore and other programs store a service instance in a znode. This module does no I/O.
 
-`READERS` has a row for each kind of entry, `_STATUSES` for each way to mark an instance as unavailable, and `FORMATS`
-for each kind that can be announced.
+An entry is the JSON object in such a znode. `READERS` lists the formats that can be read, and `FORMATS` lists those
+that can be written. `_STATUSES` lists the ways in which an entry can mark its instance as unavailable.
 """
 
 from __future__ import annotations
@@ -254,7 +254,10 @@ def _write_nerve(instance: Instance, service: str, now_ms: int) -> dict[str, Any
 
 
 class Format(NamedTuple):
-    """A format that can be announced. `prefix` starts a sequential znode's name; with None, the name is a UUID."""
+    """A format in which zkstore can announce an instance.
+
+    `prefix` starts the name of the instance's sequential znode. If it is None, the znode is named with a UUID instead.
+    """
 
     prefix: str | None
     write: Callable[[Instance, str, int], dict[str, Any]]
@@ -294,7 +297,10 @@ _STATUSES: Final[tuple[tuple[str, tuple[str, ...], Callable[[str], str | None]],
     ("dubbo", ("enabled",), {"FALSE": "STOPPED"}.get),
     ("dubbo", ("disabled",), {"TRUE": "STOPPED"}.get),
 )
-"""Each row has a format, the keys that lead to a value, and a function from that value in upper case to a status."""
+"""Each row has a format, the path of keys to a value in the entry, and a function.
+
+The function receives that value as upper-case text, and returns the status that it implies, or None.
+"""
 
 
 def _status_of(format: str, entry: Mapping[str, Any]) -> str | None:
@@ -312,7 +318,8 @@ def _status_of(format: str, entry: Mapping[str, Any]) -> str | None:
 def read_instance(name: str, data: bytes | None, *, is_expected: bool = True) -> Instance:
     """Parse the instance in the znode `name`, in any of the formats. Raises a ValueError that says why it is not one.
 
-    Many settings have a host and a port too, so those keys alone count only if an instance `is_expected`.
+    Many znodes that hold configuration also have a host and a port. So an entry with no more specific keys is accepted
+    only with `is_expected`, which says that the caller expects an instance in this znode.
     """
     try:
         entry = json.loads(data or b"")

@@ -44,13 +44,13 @@ from zkstore.model.stat import wrap32
 T = TypeVar("T")
 
 UNREAD_BYTES_MAX = 16 << 20
-"""A reader with more than this unread skips its oldest values, so that it never delays `LiveSetting.value`."""
+"""An iterator with more unread bytes than this skips its oldest values, so it never delays `LiveSetting.value`."""
 
 _VALUE_BYTES: Final = 400  # Python's memory overhead for one value, without its text
 _OUTCOME_UNKNOWN: Final = (ConnectionLossError, ThrottledOpError, *SESSION_ERRORS)
 _IN_LOOP_BYTES_MAX: Final = 128 << 10
 _PAUSE_S: Final = 0.05
-# Retries are limited, because a server closes the connection on every request above its jute.maxbuffer.
+# A request above the server's jute.maxbuffer loses the connection on every try, so the number of tries is limited.
 _TRIES_MAX: Final = 8
 
 _log = logging.getLogger(__name__)
@@ -203,9 +203,10 @@ class LiveSetting(AsyncOnly, Generic[T]):
             reader._add(value, len(data))
 
     def _stored(self, znode: Znode | None) -> bytes:
-        """Return the data to decode. A missing znode has the default.
+        """Return the data to decode, which is the encoded default if the znode is missing.
 
-        So has one that was created empty and never set, such as a parent, unless the type is str or bytes.
+        The default also applies to a znode that was created empty and never set, such as the parent of another znode.
+        The types str and bytes are exceptions, for which empty data is a value.
         """
         if znode is None or not (znode.data or znode.stat.version or self._kind in (str, bytes)):
             return self._default
@@ -357,7 +358,8 @@ class LiveSetting(AsyncOnly, Generic[T]):
         """Write `data` if the znode is unchanged since `basis`. Returns whether it did, or None if that is unknown."""
         if self.is_behind:
             await self.sync()
-        if basis.successor:  # The server would not notice a new znode that has reached the same version.
+        # Check here too: the server's version check would accept a recreated znode that has reached the same version.
+        if basis.successor:
             return False
         is_in_doubt = False
         for _ in range(_TRIES_MAX):
@@ -402,7 +404,10 @@ class LiveSetting(AsyncOnly, Generic[T]):
 
 
 async def _compute(size_bytes: int, function: Callable[[], T]) -> T:
-    """Call a function of the codec. A large value can take seconds, in which the loop must keep the session alive."""
+    """Call a function that encodes or decodes a value, in a worker thread if the value is large.
+
+    A large value can take seconds, and meanwhile the event loop must keep the session alive.
+    """
     if size_bytes <= _IN_LOOP_BYTES_MAX:
         return function()
     if loops.running() != "asyncio":
@@ -413,7 +418,10 @@ async def _compute(size_bytes: int, function: Callable[[], T]) -> T:
 
 
 def _is_overtaken(old: Znode | None, now: Znode | None, data: bytes) -> bool:
-    """Return whether the one version that our write of `data` could have created holds other data."""
+    """Return whether `now` proves that another write was applied instead of our write of `data`.
+
+    Our write could only have created the version directly after `old`. So it has failed if that version has other data.
+    """
     if old is None or now is None or now.stat.czxid != old.stat.czxid:
         return False
     return now.stat.version == wrap32(old.stat.version + 1) and now.data != data
@@ -432,7 +440,7 @@ class _TopMirror(Mirror):
 
     def _publish(self, changes: list[Change]) -> None:
         own = [change for change in changes if change.path == self.path]
-        if self._lease is None:  # This is the first copy, which comes without changes.
+        if self._lease is None:  # The mirror is loading for the first time, and reports no changes for that.
             if (znode := self._znodes.get(self.path)) is not None:
                 self._take(znode)
         else:

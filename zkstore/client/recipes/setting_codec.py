@@ -86,7 +86,11 @@ def encode(kind: Any, value: Any) -> bytes:
 
 
 def round_trip(kind: Any, value: Any, *, prefers_aliases: bool = False) -> Encoded:
-    """Like `encode`. It prefers the type's own dump, so that a secret which a model loads itself stays masked."""
+    """Like `encode`, but also return the value that is read back, and what was mended.
+
+    The unmended dump is used if it reads back correctly, so a secret that the model loads by itself stays masked. With
+    `prefers_aliases`, a dump with mended aliases is tried before that.
+    """
     if prefers_aliases and (encoded := _if_read_back(kind, value, Mend.ALIASES)):
         return encoded
     try:
@@ -112,7 +116,7 @@ def _fully_mended(kind: Any, value: Any) -> Encoded:
     if read_back == value:
         return encoded
     _check_same(value, read_back, is_in_model=False)
-    # A dict that has become a model is dumped by that model's rules only now.
+    # Decoding may have turned a dict into a model. Only the second encoding used that model's rules, so check it too.
     _check_same(read_back, decode(kind, encoded.data), is_in_model=False)
     return _if_read_back(kind, read_back, None) or encoded
 
@@ -141,7 +145,10 @@ def _scalars_in(plain: Any) -> Iterator[Any]:
 
 
 def _bad_default(value: Any) -> str | None:
-    """Name the field that pydantic cannot dump, as with `password: SecretStr = "changeme"`. Its own error does not."""
+    """Return an error message that names the field which pydantic cannot dump, or None if there is no such field.
+
+    An example is `password: SecretStr = "changeme"`. pydantic's own error does not name the field.
+    """
     for model in reversed(objects_in(value)):
         for name in model_fields(model):
             try:
@@ -155,7 +162,10 @@ def _bad_default(value: Any) -> str | None:
 
 
 def _check_same(value: Any, read_back: Any, *, is_in_model: bool) -> None:
-    """Raise ValueError unless both are equal, but for what pydantic converts, such as a default "data" to a Path."""
+    """Raise ValueError unless `read_back` equals `value`.
+
+    pydantic's conversions are allowed. For example, a field's default "data" may be read back as `Path("data")`.
+    """
     read_back = read_back if model_fields(value) else without_root(read_back)
     if read_back == value:
         return
@@ -185,7 +195,7 @@ def _check_same(value: Any, read_back: Any, *, is_in_model: bool) -> None:
 
 
 def _is_left_out(model: Any, name: str) -> bool:
-    """Return whether a field's value never reaches a reader, so that a different value is no conversion of it."""
+    """Return whether a field is never dumped or never read. If it reads back differently, its value was lost."""
     return bool(model_fields(model)[name].exclude) or not keys_read(type(model), name)
 
 
@@ -263,8 +273,8 @@ def _typed(kind: Any, plain: Any, is_exact: bool = False) -> Any:
         return plain
     origin, parts = get_origin(kind) or kind, get_args(kind)
     if origin in (Union, UnionType):
-        # Prefer a member that uses every key, and only then, unless `is_exact`, accept one that ignores some.
-        # In each round, the JSON value's own type is tried first.
+        # The first round accepts only a member of the union that uses every key. The second round, which `is_exact`
+        # omits, lets a member ignore keys. In each round, the JSON value's own type is tried first.
         for is_exact_now in dict.fromkeys((True, is_exact)):
             reasons = []
             for part in sorted(parts, key=lambda part: part is not type(plain)):
@@ -318,7 +328,8 @@ def _choice(plain: Any, choices: list[tuple[Any, Any]]) -> Any:
 
 def _instance(kind: Any, plain: dict[str, Any], is_exact: bool) -> Any:
     fields = _fields(kind)
-    # A newer program writes all of its fields. So an unknown key beside a missing one is misspelt or renamed.
+    # An unknown key may come from a newer program, but that program would write all the known fields too. So if a known
+    # field is missing, the unknown key is taken to be a misspelt or renamed field.
     if (unknown := [name for name in plain if name not in fields]) and (is_exact or fields.keys() - plain.keys()):
         raise ValueError(f"{kind.__name__} has no field {reprlib.repr(unknown[0])}; it has {', '.join(fields)}")
     try:

@@ -28,7 +28,7 @@ class Mend(Enum):
 
     NOTHING = auto()
     ALIASES = auto()  # A key that the model writes but does not read is replaced by one that it reads.
-    ALL = auto()  # Secrets and infinities are spelt out too.
+    ALL = auto()  # Like ALIASES, and masked secrets, infinities and NaN are replaced by their real values.
 
 
 class Dump(dict[str, Any]):
@@ -44,7 +44,7 @@ class Layout(NamedTuple):
 
     Attributes:
         names: the name of the field for each key that pydantic writes.
-        renamed: a key that the model reads, for each key that it only writes.
+        renamed: maps each key that the model writes but does not read to a key that it does read.
         spellings: for each declared key, all keys of the same field. A computed field has none.
     """
 
@@ -115,7 +115,10 @@ def _dump(source: Any, items: dict[str, Any]) -> Dump:
 
 
 def _mended(value: Any, dumped: Any, mend: Mend) -> Any:
-    """Walk a value and pydantic's dump of it together. `value` is None where a serializer has changed the shape."""
+    """Return `dumped`, which is pydantic's dump of `value`, with the corrections that `mend` asks for.
+
+    Both are walked together. `value` is None where a custom serializer has changed the shape, so that no part matches.
+    """
     if value is dumped or (type(value) in (str, int) and type(value) is type(dumped)):
         return dumped
     value = without_root(value)
@@ -165,7 +168,7 @@ def _first_value(fields: dict[str, Any]) -> object:
 
 
 def objects_in(top: Any) -> list[Any]:
-    """Return `top` and all that it holds, except scalars. A holder comes before its parts."""
+    """Return `top` and every object nested in it, except scalars. A container comes before its contents."""
     found = [top]
     seen = {id(top)}
     for value in found:
@@ -191,7 +194,7 @@ def secrets_in(value: Any) -> list[Any]:
 
 @per_class
 def _is_secret(kind: Any) -> bool:
-    # Accept only pydantic's method. Calling another library's might fetch the secret over the network.
+    # Accept only pydantic's method. Another library's `get_secret_value` might fetch the secret over the network.
     return getattr(getattr(kind, "get_secret_value", None), "__module__", None) == "pydantic.types"
 
 
@@ -203,7 +206,7 @@ def revealed(secret: Any) -> Any:
 
 @per_class
 def field_names(kind: Any) -> list[str]:
-    """Return the fields of a dataclass that are stored, and none for another class."""
+    """Return the names of a dataclass's stored fields, or an empty list for any other class."""
     return [field.name for field in dataclasses.fields(kind) if field.init] if is_dataclass(kind) else []
 
 
@@ -223,7 +226,7 @@ def is_model(kind: Any) -> bool:
 
 
 def model_fields(value: Any) -> dict[str, Any]:
-    """Return the fields of a pydantic model's instance, and none for any other value."""
+    """Return the fields of a pydantic model's instance, or an empty dict for any other value."""
     return getattr(type(value), "model_fields", {})
 
 

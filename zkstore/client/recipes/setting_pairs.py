@@ -1,8 +1,8 @@
 """Pairs the objects of a JSON value with those that a setting's type has read from it.
 
 `raw` is the JSON as it was stored. `dump` is what the type has read from it, turned back into JSON. A key of `raw` is
-unknown if the type does not declare it. Mostly both have the same shape. But a type may know a key by an alias,
-convert a dict's keys, or reorder a list.
+unknown if the type does not declare it. Usually `raw` and `dump` have the same shape. But a type may know a key by an
+alias, convert a dict's keys, or reorder a list.
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ def pairs(raw: Any, dump: Any) -> Iterator[Pair]:
     if isinstance(raw, dict) and isinstance(dump, Dump):
         fields = raw
         if issubclass(dump.kind, dict) and len(raw) == len(dump) and raw.keys() != dump.keys():
-            fields = dict(zip(dump, raw.values(), strict=True))  # The type converts the keys, as to lower case.
+            # The type has converted the keys, for example to lower case.
+            fields = dict(zip(dump, raw.values(), strict=True))
         declared = layout_of(dump.kind).spellings
         yield Pair(raw, dump, {key: part for key, part in fields.items() if key not in dump and key not in declared})
         for key, part in dump.items():
@@ -94,19 +95,20 @@ def _in_stored_order(raws: list[Any], dumps: list[Any]) -> list[Any]:
         raws = [_normalised(kind, raw) for raw in raws]
     before = list(map(_fields, raws))
     after = list(map(_fields, dumps))
-    # A field that reading has changed or generated cannot show which item is which.
+    # Validation may change or generate fields. Only the fields that it left intact can identify an item.
     intact = {field for field, _ in _counts(before).items() & _counts(after).items()}
     waiting = defaultdict[frozenset[str], deque[Any]](deque)
     for fields, dump in zip(after, dumps, strict=True):
         waiting[fields & intact].append(dump)
-    # An item's label is its intact fields. Items with one label are paired in order, if both sides have equally many.
+    # An item's label is the set of its intact fields. Items with the same label are paired in order, provided that
+    # `raws` and `dumps` have equally many of them.
     labels = [fields & intact for fields in before]
     complete = {label for label, count in Counter(labels).items() if count == len(waiting[label])}
     return [waiting[label].popleft() if label in complete else None for label in labels]
 
 
 def _agrees(raw: Any, dump: Any) -> bool:
-    """Return whether both have the same values wherever they have the same field."""
+    """Return whether `raw` and `dump` have equal values in all the fields that they share."""
     if raw == dump:
         return True
     if isinstance(raw, dict) and isinstance(dump, Dump):

@@ -51,7 +51,8 @@ class Update:
         encoded = setting_codec.round_trip(self._kind, value, prefers_aliases=self._has_aliases)
         if not any(self._unknown.values()):
             return encoded
-        # `new` is dumped from a decoded copy. Keys follow object identity, so point its dumps at the user's objects.
+        # An unknown key stays with its Python object, but `new` is dumped from a decoded copy of `value`. So set the
+        # `source` of each dump in `new` to the user's own object.
         mend = encoded.mend or Mend.NOTHING
         new = plain_of(encoded.value, mend)
         for given, dump, _ in pairs(plain_of(value, mend), new):
@@ -86,7 +87,10 @@ class Update:
         return data
 
     def _add(self, keys: dict[str, list[tuple[Dump, Any]]], new: Any, meant: Any) -> bytes | None:
-        """Add keys to their objects in `new`, and encode it. Take them out again unless that reads back as `meant`."""
+        """Add the keys to their objects in `new`, and return the encoding of `new`.
+
+        If that encoding does not decode to `meant`, remove the keys again and return None.
+        """
         for key, heirs in keys.items():
             for heir, value in heirs:
                 heir[key] = value
@@ -103,5 +107,5 @@ class Update:
             read = setting_codec.decode(self._kind, data)
         except Exception:  # noqa: BLE001 - A user's validator may raise anything.
             return False
-        # A model with a private attribute, such as a lock, may equal no other.
+        # Compare the dumps too: a model with a private attribute, such as a lock, may never equal another instance.
         return bool(read == meant or plain_of(read, Mend.ALL) == plain_of(meant, Mend.ALL))

@@ -1,13 +1,14 @@
 """Carries the stored keys that a setting's type does not declare through an update.
 
 1. An unknown key stays with its Python object, wherever you move that object and however you edit it.
-2. A new or copied object inherits the keys of a removed object of its class: the one with the same unique name, or
-   else the one that it replaces under the same field or dict key, or in a list with the same first field.
-3. A warning names each key that is inherited under another name or by a likely copy of another object, and each that
-   is dropped, unless its object was only removed.
+2. A new or copied object inherits the keys of a removed object of its class that has the same unique name.
+   If there is none, it inherits from the object that it replaces under the same field or dict key. In a list, an item
+   replaces the old item that has the same first field.
+3. A warning names each key that goes to an object with a different name, or to a likely copy of some other object.
+   Another warning names each key that is dropped, unless its object was removed without a replacement.
 
-All values here are JSON. `stored` is the parsed znode, `old` is the dump of what the type has read from it, and `new`
-is the dump of the update's result. Only `old` and `new` consist of `Dump`s, which know their Python objects.
+All values here are JSON. `old` is the dump of what the type has read from the znode, and `new` is the dump of the
+update's result. Their objects are `Dump`s, which know their Python objects. An heir is a new object that inherits keys.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from zkstore.client.recipes.setting_dumps import Dump
 from zkstore.client.recipes.setting_pairs import key_in, objects_of
 
 NAME_KEYS: Final = ("id", "name", "host", "url", "address")
-"""The first field of an object that has one of these keys is its name."""
+"""An object's name is the value of its first field whose key is one of these."""
 
 
 class Inheritance(NamedTuple):
@@ -29,7 +30,7 @@ class Inheritance(NamedTuple):
     Attributes:
         kept: for each key, the new objects that get it, with its value there.
         dropped: the keys that no object gets, although a new object may have been meant as their heir.
-        passed_on: the keys that an object gets which has another name, or looks like a copy of another object.
+        passed_on: the keys whose heir has a different name than their old object, or looks like a copy of another one.
     """
 
     kept: dict[str, list[tuple[Dump, Any]]]
@@ -38,7 +39,7 @@ class Inheritance(NamedTuple):
 
 
 def inherit(old: Any, new: Any, unknown: dict[int, dict[str, Any]]) -> Inheritance:
-    """Apply the rule. `unknown` has the unknown keys of each object of `old` that was stored, by its id."""
+    """Apply the three rules above. `unknown` maps the `id()` of each stored object in `old` to its unknown keys."""
     olds = [each for each in objects_of(old) if id(each) in unknown]
     news = objects_of(new)
     origins = _Origins()
@@ -115,9 +116,10 @@ def _name_of(dump: Dump) -> Hashable:
 
 
 def _lookalikes(olds: list[Dump], news: list[Dump]) -> dict[int, Dump]:
-    """Return, by the id of a nameless new object, the one old object that equals it in all fields after the first.
+    """Map the `id()` of each nameless new object to the only old object that equals it in all fields but the first.
 
-    If a list's items exchange their priorities, the first field points to one old item, and the rest to another.
+    This exposes doubtful matches. Suppose that the first field is a priority, and two list items swap priorities. Each
+    new item then matches one old item by its first field, and the other by its remaining fields.
     """
 
     def later_fields(dump: Dump) -> Hashable:
@@ -156,8 +158,8 @@ def _by_first_fields(olds: list[Any], news: list[Any]) -> Iterator[tuple[Any, An
 
 def _items(values: list[Any]) -> list[_Item]:
     objects = [_Item(each, iter(each.items())) for each in values if isinstance(each, dict)]
-    # Inner lists all start with the same dummy field, `list`. So they match only other lists, and their items decide
-    # only if there are several.
+    # A nested list gets the dummy first field `list`, so that it can match only another list. Its contents are compared
+    # only if there are several nested lists to choose from.
     return objects + [_Item(each, iter([list, *each])) for each in values if isinstance(each, list)]
 
 

@@ -1,11 +1,13 @@
 """Changes ACLs before and after a plan's transactions, which cannot change an ACL themselves.
 
-While a znode is written, it grants only what both its old and its new ACL grant. So neither value is ever shown to the
-readers of the other one, even if the run is interrupted. If that ACL would refuse the writes, it gets a temporary entry
-for the writer. The writer gains nothing by that: it creates the znode, or may change its ACL anyway.
+While a znode is written, it has an interim ACL, which grants only what both its old and its new ACL grant. So the old
+ACL's readers gain no access to the new value, nor the new ACL's readers to the old value, even if the run is
+interrupted. If the interim ACL would refuse the writes, it gets a temporary entry for the writer. The writer gains
+nothing by that: it either creates the znode, or may change its ACL anyway.
 
-To "open" a znode is to give it that interim ACL, and to "close" it is to set its final one. In a change, `now` is the
-current record and `then` is the desired one. `counters` explains goals and unfinished queues.
+To "open" a znode is to give it that interim ACL, and to "close" it is to set its final one. This is unrelated to the
+"open ACL", which allows everything to everybody. In a `RecordChange`, `now` is the current record and `then` is the
+desired one. `counters` explains goals and unfinished queues.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ _NEEDED_TO_ADVANCE: Final = acls.READ | acls.CREATE | acls.DELETE
 
 
 class _AclWrite(NamedTuple):
-    """An ACL to set, if the znode's ACL still has this version (None: any)."""
+    """An ACL to set if the znode's ACL version still equals `version`. None matches any version."""
 
     acl: tuple[Acl, ...]
     version: int | None
@@ -142,7 +144,8 @@ class AclSteps:
             self._blank.add(path)
         if interim_acls.withholds_create(live_acl):  # An interrupted run has left this queue unfinished.
             acl = interim_acls.without_create(acl)
-        # The writer must stay able to finish or roll back. A narrower ACL may name its user with another password.
+        # The writer must stay able to finish or roll back. A narrowed ACL can seem to allow that and still lock the
+        # writer out, because a digest entry may have the writer's user name but a different password.
         may_shut_out = path in self._narrowed and not self._rights.is_super
         if may_shut_out or not self._is_allowed(acl, self._needs[path] | acls.READ | acls.ADMIN):
             acl = (*acl, interim_acls.WRITER_ENTRY)
@@ -155,7 +158,8 @@ class AclSteps:
         version = stat.aversion
         if acl != live_acl:
             version += 1
-            self._original[path] = _AclWrite(live_acl, version)  # The reply may never come.
+            # Record this before the request, which may be applied even if its reply is lost.
+            self._original[path] = _AclWrite(live_acl, version)
             try:
                 stat = await self._client.set_acl(path, acl, version=stat.aversion)
             except errors.RequestError as error:
@@ -228,8 +232,9 @@ class AclSteps:
         keeping_interim_acl = self._narrowed
         if not has_written:
             self.interim &= self._original.keys()
-            # The merge that finishes an interrupted run gives a blank znode the planned ACL, unless the znode's ACL was
-            # changed. It would mistake a rollback for another user's choice, and keep the wider ACL.
+            # The user finishes an interrupted run by running it again. `planner.merge` then gives a blank znode the
+            # planned ACL, unless the znode's ACL was changed. It would mistake a rollback for another user's change,
+            # and keep the wider ACL. So a narrowed blank znode is rolled back only if the server refused the run.
             keeping_interim_acl = set() if is_refused else self._narrowed & self._blank
         paths = [path for path in self._original if path not in keeping_interim_acl]
 

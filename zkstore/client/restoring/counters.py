@@ -1,8 +1,11 @@
-"""Brings sequence counters back, so that no sequence number is given twice.
+"""Restores sequence counters, so that no sequence number is given twice.
 
-No request sets a counter: it counts the children that a znode has ever had. So the executor skips the numbers of
-deleted children one by one. A new queue is safe if one transaction creates it, fills it and skips those numbers.
-Otherwise a producer could get a used number in between, and the executor withholds the permission to create there.
+No request can set a counter: it counts the children that a znode has ever had. So the executor skips the numbers of
+deleted children one by one, by creating and deleting a child for each number.
+
+A queue here is a znode with sequential children. A new queue is safe if one transaction creates it, fills it and skips
+those numbers. Otherwise the queue is "unfinished" between the transactions, and a producer could get a used number. To
+prevent that, the executor withholds the CREATE permission on the queue until the run ends.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ ADVANCE_MAX: Final = 10_000_000
 
 # If the number in a child's name is more than this ahead of the parent's counter, it is taken for a timestamp.
 _BY_NAME_MAX: Final = 100_000
-_WITH_THE_WRITES_MAX: Final = 5_000  # About as many skipped numbers fit into one request.
+_WITH_THE_WRITES_MAX: Final = 5_000  # Roughly this many numbers can be skipped in one request.
 
 
 class Goal(NamedTuple):
@@ -55,7 +58,10 @@ class Goal(NamedTuple):
 
     @property
     def is_new_queue(self) -> bool:
-        """Whether the znode is new and looks like a queue or a lock: its children have numbers, or most are gone."""
+        """Whether the znode is new and looks like a queue or a lock.
+
+        It does if its children's names have sequence numbers, or if at least half of the children it ever had are gone.
+        """
         return self.is_new and (self.by_name > 0 or self.gap >= self.children)
 
 
@@ -100,7 +106,7 @@ def with_small_gaps(steps: list[SubtreeWrite], goals: Mapping[str, Goal], advanc
 
 
 def unfinished_queues(transaction: list[SubtreeWrite], goals: Mapping[str, Goal]) -> set[str]:
-    """Return the queues that a transaction creates without bringing their counters back."""
+    """Return the queues that a transaction creates without advancing their counters to the goal."""
     created = [step.path for step in transaction if step.verb is StepVerb.CREATE]
     queues = [path for path in created if path in goals and goals[path].is_new_queue]
     if not queues:
@@ -116,7 +122,8 @@ async def distances(client: Client, goals: Mapping[str, Goal]) -> dict[str, int]
     async def distance(path: str) -> int:
         try:
             stat = await client.exists(path)
-        except errors.NoAuthError:  # The executor can read all new znodes, so this znode is old and has its counter.
+        # The executor can read every znode that it creates. So this one existed before, and has kept its counter.
+        except errors.NoAuthError:
             return 0
         return 0 if stat is None else goals[path].distance_from(children_created(stat.cversion, stat.num_children))
 

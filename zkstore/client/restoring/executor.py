@@ -5,8 +5,8 @@
     advance   skip the sequence numbers that were used already (`counters`)
     close     set every ACL to what the plan says
 
-If another client gets to a znode first, its write stays. Before the first transaction, such a conflict stops the run.
-After it, the run goes on and names the znode, because half a subtree helps nobody.
+If another client writes a znode first, that write stays. If nothing has been committed yet, such a conflict stops the
+run. Otherwise the run goes on and reports the znode, because half a subtree helps nobody.
 
 After an interrupted run, the planner finds the remaining writes, so running it again finishes the job.
 """
@@ -92,13 +92,14 @@ def _schedule(plan: Plan, bytes_max: int, advance_max: int = ADVANCE_MAX) -> _Sc
 
 
 def _writes_of(plan: Plan, goals: Mapping[str, Goal], bytes_max: int) -> Iterator[SubtreeWrite]:
-    """Yield the creates, sets and deletes. An open ACL stays open below any parent, even with zkstore.inheritAcl."""
+    """Yield the plan's creates, sets and deletes."""
     parents = {parent_of(step.path).encode() for step in plan.steps if step.verb is StepVerb.CREATE}
     open_parents = {each.path.decode() for each in plan.changes if each.path in parents and stays_open(each)}
     open_parents -= {path for path, goal in goals.items() if goal.is_new_queue}
     for step in plan.steps:
         if step.verb is StepVerb.CREATE and step.acl == acls.OPEN_ACL and parent_of(step.path) not in open_parents:
-            # The plain open ACL could be replaced by the parent's. This longer spelling of it is not.
+            # With zkstore.inheritAcl, the server replaces the plain open ACL with the parent's ACL. It does not replace
+            # this longer spelling, so the znode stays open below any parent.
             explicit = step._replace(acl=acls.EXPLICIT_OPEN_ACL)
             yield explicit if sending.request_bytes(explicit) <= bytes_max else step
         elif step.verb in (StepVerb.CREATE, StepVerb.SET, StepVerb.DELETE):
@@ -152,8 +153,8 @@ async def execute(
         bytes_max: the server's request limit, as far as it is known. If it turns out lower, smaller requests are sent.
         steps_max: the most steps in a transaction, even if all would fit into one.
         merges: go on after a conflict even if nothing is written yet.
-        is_indivisible: fail if the transaction is lost, because it could be resent in several parts, of which only some
-            are applied. Set this only for a plan that `fits`.
+        is_indivisible: fail if the connection is lost during the transaction. Otherwise it could be resent in parts,
+            of which only some might be applied. Set this only for a plan that `fits`.
     """
     schedule = await anyio.to_thread.run_sync(_schedule, plan, bytes_max, advance_max)
     if steps_max is None:
@@ -177,8 +178,8 @@ async def execute(
 def _deletes_before_not_empty(steps: list[SubtreeWrite], error: errors.RequestError) -> int:
     """Return how many leading deletes to commit before the delete that failed with NotEmpty is tried again.
 
-    This puts the NotEmpty after the successful deletes in the server's log. History needs that order to tell an
-    unfinished recursive delete from a consumer that deletes its finished jobs.
+    This puts the NotEmpty after the successful deletes in the server's log. `zkstore.history` needs that order to
+    distinguish an unfinished recursive delete from the deletes of a consumer that removes its finished jobs.
     """
     deleted = [step.path for step in takewhile(lambda step: step.verb is StepVerb.DELETE, steps)]
     return deleted.index(error.path) if isinstance(error, errors.NotEmptyError) and error.path in deleted else 0
@@ -219,7 +220,8 @@ class _Run:
         behind = await counters.distances(self._client, live)
         reachable = {path: count for path, count in behind.items() if count <= advance_max}
         self._may_have_skipped_numbers = bool(reachable)
-        await counters.advance(self._sender, reachable, self._progress)  # `advance` reports what fails here.
+        # Errors are ignored here. The later phase `self.advance` tries again, and reports them.
+        await counters.advance(self._sender, reachable, self._progress)
 
     async def write(self, steps_max: int, *, merges: bool) -> None:
         total = sum(step.verb is not StepVerb.ADVANCE for step in self._steps)
@@ -241,7 +243,7 @@ class _Run:
                     count_max = count
                     continue
                 await self._resolve(error, done, goes_on=goes_on)
-                # Beside a busy program, a long transaction would meet a new conflict at every attempt.
+                # If another program keeps writing here, a long transaction would meet a new conflict at every attempt.
                 count_max = max(1, count_max // 2)
                 continue
 

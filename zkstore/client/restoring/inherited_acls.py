@@ -24,8 +24,9 @@ from zkstore.model.stat import Stat, children_created
 class _Parent:
     """A znode with an interim ACL.
 
-    `children_before`, `children_at_listing` and `children_at_end` count all creates below the znode up to that moment.
-    `own_children` are the children that the run itself has created.
+    Three fields say how many children had ever been created below the znode: `children_before` when it got the interim
+    ACL, `children_at_listing` at `last_listing`, and `children_at_end` when it got its lasting ACL. `own_children` are
+    the children that the run itself has created.
     """
 
     withholds_create: bool
@@ -48,7 +49,10 @@ class InheritedAcls:
         """The parents with children that `clean_up` could not find."""
 
     def on_opened(self, path: str, acl: tuple[Acl, ...], children_before: int | None) -> None:
-        """Note an ACL that may be interim. `children_before` counts the creates up to then; None is for unknown."""
+        """Start tracking a znode if `acl` is an interim ACL.
+
+        `children_before` is how many children had ever been created below it at that time, or None if that is unknown.
+        """
         if acl != interim_acls.lasting(acl):
             self._parents.setdefault(path, _Parent(interim_acls.withholds_create(acl), children_before))
 
@@ -100,8 +104,8 @@ class InheritedAcls:
     async def _remove_entries(self, path: str) -> bool:
         """Remove the interim entries that a znode has inherited, and return whether it had any.
 
-        An ACL is not inherited if it was set after the create, or if it differs from the parent's in withholding the
-        permission to create. So a queue that another run has yet to finish keeps its interim ACL.
+        The znode's ACL does not count as inherited if it was set after the create. Nor does it if only one of the znode
+        and its parent withholds CREATE. So a queue that another run has yet to finish keeps its interim ACL.
         """
         acl, stat = await self._client.get_acl(path)
         is_like_parent = interim_acls.withholds_create(acl) == self._parents[parent_of(path)].withholds_create

@@ -38,7 +38,7 @@ def withholds_create(acl: tuple[Acl, ...]) -> bool:
 
 
 def lets_others_create(acl: tuple[Acl, ...]) -> bool:
-    """Return whether `acl` lets any client create children, besides the executor."""
+    """Return whether `acl` lets a client other than the executor create children."""
     return any(entry.perms & CREATE and entry.perms != OPENING_PERMS for entry in acl or OPEN_ACL)
 
 
@@ -46,9 +46,9 @@ def _is_withheld(entry: Acl) -> bool:
     return entry.perms & ~ALL == _WITHHELD_CREATE
 
 
-@lru_cache(maxsize=16)  # The steps of a plan then share their ACLs.
+@lru_cache(maxsize=16)  # The cache lets a plan's steps with equal ACLs share one tuple.
 def lasting(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
-    """Return `acl` without temporary entries, and with the permissions that were withheld."""
+    """Return `acl` without temporary entries, and with any withheld CREATE permission restored."""
     entries = tuple(
         entry._replace(perms=entry.perms & ALL | CREATE) if _is_withheld(entry) else entry
         for entry in acl

@@ -30,16 +30,17 @@ class Rights:
     def allow(self, acl: tuple[Acl, ...], perms: int) -> bool:
         """Return whether `acl` grants all of `perms` to the client.
 
-        A server reports only the user name of a digest, so this assumes that the password is right. Without any
-        report, it assumes that the client is every user in `acl`. Both guesses lean towards True, because False can
-        make the caller change the ACL, while a wrong True only leads to a refused write.
+        For a digest identity, a server reports only the user name, so this assumes that the password matches. If the
+        server reports no identities, this assumes that the client is every user in `acl`. Both guesses lean towards
+        True, because False can make the caller change the ACL, while a wrong True only leads to a refused write.
         """
         users = [Identity(entry.scheme, entry.id) for entry in acl if entry.scheme not in ("world", "ip")]
         if self._identities is None:
             return acls.allows_all(acl, perms, users)
         own_users = [user for user in users if (user.scheme, acls.user_name(user)) in self._identities]
-        if any(each.scheme == "digest" for each in self._identities):  # A hidden name may be the client's own.
-            # A server shows NO_USER in place of a user name that is really a password.
+        if any(each.scheme == "digest" for each in self._identities):
+            # A server shows NO_USER in place of a user name that is really a password. An entry with such a hidden name
+            # may be the client's own.
             own_users += [user for user in users if acls.user_name(user) == NO_USER]
         return acls.allows_all(acl, perms, [*self._identities, *own_users])
 
@@ -53,7 +54,9 @@ async def rights_of(client: Client) -> Rights:
 
 
 async def ensure_login(client: Client, wanted: Iterable[bytes]) -> None:
-    """Give an anonymous client a login, because an ACL entry for its address would admit others there too.
+    """Give an anonymous client a login, to which a temporary ACL entry can grant access.
+
+    An entry for the client's IP address would also admit other clients at that address.
 
     The password is a hash of `wanted`, the records that are to be written. So a later run from the same source can
     finish an interrupted one, and only somebody who already has those records can compute the password.

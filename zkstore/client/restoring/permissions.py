@@ -1,4 +1,4 @@
-"""Finds the steps that an ACL forbids before anything is written. Later, a refusal would leave half of the job done.
+"""Finds, before anything is written, the steps that an ACL forbids. A later refusal would leave the job half done.
 
 Settings such as skipACL may allow such a step anyway, so the server has the last word.
 """
@@ -37,7 +37,7 @@ def needs_of(plan: Plan) -> Iterator[tuple[SubtreeWrite, str, int]]:
 async def forbidden_steps(client: Client, plan: Plan, rights: Rights) -> list[SubtreeWrite]:
     """Return one step for each ACL that denies a permission, unless the executor can add itself to that ACL.
 
-    An ACL that the client may not read could deny it too, so each such znode adds a step.
+    If the client may not read a znode's ACL, that ACL might deny a permission. So a step is returned for it too.
     """
     if rights.is_super:
         return []

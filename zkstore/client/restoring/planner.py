@@ -1,7 +1,7 @@
 """Plans the writes that bring znodes into a desired state. This module does no I/O; `executor` executes a plan.
 
 `plan` replaces what is there, and `merge` only adds to it. Neither touches an ephemeral or stores a forgotten value.
-That is an old value that a user has had erased from the history, which shows a placeholder instead.
+A forgotten value is an old value that a user has had erased from the history. The history has a placeholder for it.
 A record is a znode's data, Stat and ACL as bytes; see `model.record`.
 """
 
@@ -27,7 +27,7 @@ DELETED_MEANWHILE: Final = "it was deleted meanwhile, and stays deleted"
 class RecordChange(NamedTuple):
     """A znode's current record (`now`) and its desired one (`then`). None means that the znode does not exist.
 
-    An unchanged znode may be listed too. That allows the executor to open its ACL while it writes below it.
+    An unchanged znode may be listed too. That allows the executor to change its ACL temporarily, to write below it.
     """
 
     path: bytes
@@ -56,7 +56,8 @@ class SubtreeWrite(NamedTuple):
     ttl_ms: int | None = None
     was: bytes | None = None
     version: int | None = None
-    counter: int = 0  # the next sequence number below it, if creating its children does not reach that
+    # The value that the znode's sequence counter must reach, or 0 if creating its children advances it far enough.
+    counter: int = 0
 
 
 _ORDER: Final = (StepVerb.DELETE, StepVerb.CREATE, StepVerb.SET, StepVerb.SET_ACL, StepVerb.ADVANCE)
@@ -100,8 +101,8 @@ class Plan(NamedTuple):
 def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spares_ephemerals: bool = True) -> Plan:
     """Plan the steps for `changes`, which lists parents first. The order is deletes, creates, data, ACLs, counters.
 
-    Ephemerals belong to their sessions, so they are left alone, and the ancestors of a live one are not deleted. Only
-    a change that the user has asked for a whole subtree may switch `spares_ephemerals` off.
+    Ephemerals belong to their sessions, so they are left alone, and the ancestors of a live one are not deleted. Pass
+    `spares_ephemerals=False` only if the user has asked to change a whole subtree, as in a recursive delete.
     """
     draft = _without_ephemerals(changes) if spares_ephemerals else Plan(list(changes), [])
     draft = _without_forgotten_values(draft)
@@ -229,8 +230,8 @@ def merge(changes: Iterable[RecordChange]) -> Plan:
 def merged(change: RecordChange) -> tuple[RecordChange, str]:
     """Return the part of a change that overwrites nothing, and why the rest is left out ("" if there is no rest).
 
-    A missing znode is created. One that a program has recreated empty gets its old value, and the stricter of its two
-    ACLs. Any other znode stays as it is, except that its sequence counter catches up.
+    A missing znode is created. A znode that a program has recreated empty gets its old value, and the stricter of its
+    old and current ACLs. Any other znode stays as it is, except that its sequence counter catches up.
     """
     path, now, then = change
     if now is None or is_ephemeral(now):
@@ -311,7 +312,10 @@ def is_partly_restored(now: bytes, then: bytes) -> bool:
 
 
 def is_same_znode(record: bytes, other: bytes) -> bool:
-    """Return whether two records are versions of one znode. The time tells apart the zxids of two ensembles."""
+    """Return whether two records are versions of one znode.
+
+    The creation times are compared too, because znodes of different ensembles can have the same czxid.
+    """
     stat, other_stat = stat_of(record), stat_of(other)
     return (stat.czxid, stat.ctime_ms) == (other_stat.czxid, other_stat.ctime_ms)
 

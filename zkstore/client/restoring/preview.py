@@ -32,7 +32,7 @@ class Preview(NamedTuple):
         access: who gains or loses access to existing znodes.
         new_access: who has access to the new znodes.
         ephemerals: what happens to live ephemerals, such as locks.
-        cautions: what running programs meet during the writes, and which values are in doubt.
+        cautions: how the writes may disturb running programs, and which values may be placeholders for erased ones.
     """
 
     access: list[str]

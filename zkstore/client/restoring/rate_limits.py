@@ -1,6 +1,7 @@
 """Warns if a plan's writes would use up a rate limit that other clients share.
 
-Each write of a transaction counts as a request, and the next client of that subtree, identity or address waits for it.
+A limit applies to a subtree, an identity or an address. Each write in a transaction counts as one request. So after a
+large transaction, the other clients under the same limit have to wait.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _HARM: Final = "then wait, and a busy lock holder can lose its lock"
 
 
 async def with_cautions(client: Client, plan: Plan) -> Plan:
-    """Add a caution for each rate that the plan would use up for more than a second."""
+    """Add a caution for each rate limit that the plan would use up for more than a second."""
     if _requests_below(client, plan, b"/") <= _HARMLESS_REQUESTS_MAX:
         return plan
     try:
@@ -50,7 +51,7 @@ async def with_cautions(client: Client, plan: Plan) -> Plan:
 def _requests_below(client: Client, plan: Plan, top: bytes) -> int:
     """Count the requests below a server path. This is an estimate, and may be too high.
 
-    A step takes one. Restoring its sequence counter takes up to `step.counter` creates, and as many deletes.
+    A step is one request. Restoring its sequence counter takes up to `step.counter` creates, and as many deletes.
     """
     prefix = client._chroot.to_server("/").rstrip(b"/")
     return sum(1 + 2 * step.counter for step in plan.steps if is_at_or_below(prefix + step.path.encode(), top))

@@ -44,7 +44,7 @@ class Outline(NamedTuple):
     Attributes:
         unreadable: the znodes that the client may not read. Their children are unknown, and their own records may be
             missing from `records`.
-        is_whole: False if the walk has stopped at its bound.
+        is_whole: False if `read_outline` stopped early, after `visits_max` visits.
     """
 
     records: dict[bytes, bytes]
@@ -112,7 +112,8 @@ def check_deletable(client: Client, top: str) -> None:
 def plan_delete(outline: Outline, *, checks_versions: bool) -> Plan:
     """Plan to delete a subtree.
 
-    The plan has no ACLs, so the executor loosens none: an ACL that refuses a delete is there to prevent it.
+    The plan omits the znodes' ACLs, so that the executor does not loosen them. An ACL that forbids a delete is meant to
+    prevent that delete.
     """
     changes = (
         RecordChange(path, record.make(None, record.stat_of(each)), None) for path, each in outline.records.items()
@@ -140,7 +141,7 @@ async def delete(
     try:
         return await executor.execute(client, plan, progress, bytes_max=bytes_max, steps_max=steps_max, merges=merges)
     except BaseException as failure:
-        # The transaction whose reply is missing may have been the last one.
+        # If only the reply to the last transaction was lost, the subtree is already gone.
         advice = f"Run it again, unless {escape_line(plan.steps[-1].path)} is gone"
         failure.__notes__ = [note.replace(executor.RUN_AGAIN, advice) for note in getattr(failure, "__notes__", ())]
         raise
@@ -173,9 +174,12 @@ async def _find_refused_delete(client: Client, plan: Plan) -> str | None:
 def _spared_by_set_acl(client: Client, top: str) -> Callable[[str], bool]:
     """Return a function that says whether a path below `top` belongs to the server, and must keep its ACL.
 
-    Below /zookeeper, znodes hold limits on clients, refusals of clients, and requests to erase old values. Each is
-    valid only with the ACL that it was created with. Users may set the ACLs of /zookeeper itself, of its config and of
-    the quotas. Raises BadArgumentsError if `top` itself holds limits. Below another internal `top`, nothing is spared.
+    Znodes below /zookeeper store client limits, rules that refuse clients, and requests to erase old values. Each of
+    these internal znodes is valid only with the ACL that it was created with. Users may set the ACLs of /zookeeper
+    itself, of its config and of the quotas.
+
+    Raises BadArgumentsError if `top` is within the subtree of the limits. If `top` is any other internal znode, the
+    function spares no path.
     """
 
     def is_internal(path: str) -> bool:
@@ -215,8 +219,9 @@ async def set_acl(
 ) -> tuple[Stat, Outcome]:
     """Give `acl` to a subtree, parents first. Return the new Stat of `top`, and the outcome.
 
-    Each znode's children are those that it has when its ACL changes; later ones are created under the new ACL. If `top`
-    is refused, this raises its RequestError and changes nothing. Any other refused znode is an omission.
+    The walk visits the children that a znode has when its ACL changes. Later children are created under the new ACL. If
+    the server refuses to change `top`, this raises the RequestError and changes nothing. Any other refused znode is
+    reported as an omission.
     """
     walk = _AclWalk(client, top, acl, version, version_below)
     is_spared = _spared_by_set_acl(client, top)
@@ -262,7 +267,7 @@ class _AclWalk:
         return None, listing.names if listing else []
 
     async def _children_at(self, path: str, stat: Stat, before: _Listing | None) -> list[str]:
-        """Return at least the children that the znode had at `stat`."""
+        """Return the names of the children that the znode had when `stat` was taken, and possibly of newer ones."""
         if not stat.num_children:
             return []
         if before is not None and before.cversion == stat.cversion:

@@ -106,6 +106,7 @@ def _keeping_newer_write(change: RecordChange) -> tuple[RecordChange, str]:
 
 
 def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
+    """Describe how a znode's current Stat differs from the expected one, or return None if the znode is unchanged."""
     if stat is None:
         return None if expected is None else "was deleted"
     if expected is None:
@@ -113,6 +114,7 @@ def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
     if stat.czxid != expected.czxid:
         return f"is another one: created at {zxids.text(stat.czxid)}, not {zxids.text(expected.czxid)}"
     versions = [("version", stat.version, expected.version), ("ACL", stat.aversion, expected.aversion)]
+    # Unlike in a `RecordChange`, `now` here is the version on the server, and `then` is the expected version.
     changed = "; ".join(f"{name} {now}, not {then}" for name, now, then in versions if now != then)
     return f"was changed: {changed}" if changed else None
 

@@ -43,8 +43,8 @@ class Sender:
     ) -> list[SubtreeWrite]:
         """Commit as many leading steps as fit into one request, and return them as `adjust` has changed them.
 
-        A server does not report its request limit, but just closes the connection. So once a second request is
-        lost, it is resent in halves.
+        A server does not report its request limit: it just closes the connection on a larger request. The first lost
+        request of a run is resent unchanged. After each further loss, requests are limited to half the lost one's size.
         """
         losses = 0
         while True:

@@ -36,7 +36,10 @@ def relocated(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) 
 
 
 async def changes(client: Client, now: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> list[RecordChange]:
-    """Return the changes from `now` to `wanted`. ACLs that differ only in digests hidden from the client are equal."""
+    """Return the changes from `now` to `wanted`.
+
+    Two ACLs count as equal if they differ only in digests that the server hides from the client.
+    """
     result = [RecordChange(path, now.get(path), wanted.get(path)) for path in sorted(now.keys() | wanted.keys())]
     if not now or (await logins.rights_of(client)).is_super:
         return result

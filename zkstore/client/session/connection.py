@@ -61,7 +61,11 @@ _NEWER_OPCODES: Final = frozenset(
         Opcode.GET_CHILDREN_RECURSIVE,
     }
 )
-"""Opcodes that ZooKeeper 3.4 lacks. A server disconnects after an unknown one, so the first of each is sent alone."""
+"""Opcodes that ZooKeeper 3.4 lacks.
+
+A server disconnects after an unknown opcode, which would fail all other requests in flight. So on each connection, the
+first request with each of these opcodes is sent alone.
+"""
 _ALWAYS_PIPELINED: Final = frozenset({Opcode.REMOVE_WATCHES})
 """Newer opcodes that are never sent alone, because callers pipeline them with the read that sets the next watch."""
 
@@ -245,9 +249,10 @@ class Call:
 class Connection:
     """What a session has in flight on one connection, from its handshake on.
 
-    Only a recently sent write confirms a session (see `deadline`), and a server answers in order. A long pipeline to a
-    slow or rate-limited server would therefore cost a holder its lock. So while `is_paced`, only a window of requests
-    is in flight. The others wait in `backlog`. They fail with the connection, so that a pipeline never has a gap.
+    A client trusts its session only while it gets replies to recently sent writes (see `deadline`). A server answers in
+    order, so a long pipeline to a slow or rate-limited server would delay those replies, and the client would lose its
+    locks. So while `is_paced`, only a limited number of requests, the window, is in flight. The others wait in
+    `backlog`. If the connection is lost, they fail too, so that none is applied after an earlier one was lost.
     """
 
     def __init__(self, number: int, loop: Loop, unsupported: set[int], reconnect: Callable[[str], None]) -> None:
@@ -341,7 +346,10 @@ class Connection:
         return call.frame
 
     def adapt_window(self, latency_s: float, timeout_s: float) -> None:
-        """Widen the window after a prompt reply, which doubles it with each round trip. Narrow it after a late one."""
+        """Widen the window by one after a prompt reply, and narrow it by one after a late reply.
+
+        If all replies are prompt, the window doubles with each round trip.
+        """
         if latency_s <= timeout_s * _PROMPT_REPLY:
             self._window += 1
         elif self._window > _WINDOW_MIN:

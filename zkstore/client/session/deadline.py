@@ -1,7 +1,7 @@
 """Tracks a session's deadline: the time until which no server can have expired it.
 
-A server counts the timeout from when it last heard from the client, which is never before the client sent. So the
-deadline counts from when the last answered request was sent.
+A server counts the timeout from when it last received a request, which is never before the client sent that request. So
+the deadline counts from when the last answered request was sent.
 
 That is not enough for a lock. Only the leader expires sessions, and a server that is cut off from it still answers
 pings and reads for up to syncLimit ticks. While something relies on the session, a request therefore extends the
@@ -47,13 +47,20 @@ _REPORT_DELAY: Final = 1 / 4
 _UNCONFIRMED_SPACING: Final = 1 / 32
 """The least time between two requests that are remembered for confirmation. It keeps their list short."""
 _CONFIRMED_AGE_MAX: Final = 0.6
-"""How old the last confirmed request may be for `is_confirmed`."""
+"""`is_confirmed` is true only while the last confirmed request is at most this old."""
 _PRESUMED_AGE: Final = 0.7
-"""When a session begins to be relied on, a request of this age is presumed to be confirmed."""
+"""When the first user starts to rely on a session, a request that was sent this long ago is presumed to be confirmed.
+
+That leaves the rest of the timeout for a probe to confirm the session.
+"""
 
 
 class _Unconfirmed(NamedTuple):
-    """An answered request that was sent at `sent_s`. The commit of a write sent after `reported_s` confirms it."""
+    """An answered request that was sent at `sent_s`.
+
+    By `reported_s`, the server should have reported it to the leader. The commit of a write sent after that confirms
+    it.
+    """
 
     reported_s: float
     sent_s: float
@@ -116,7 +123,11 @@ class Deadline:
         return now_s - self._confirmed_s <= self.timeout_s * _CONFIRMED_AGE_MAX
 
     def rely(self, now_s: float) -> None:
-        """Add a user that relies on the session. If the last write is old, the first probe gets time to return."""
+        """Add a user that relies on the session.
+
+        If no request was confirmed recently, the deadline does not pass at once: the first probe gets time to be
+        answered.
+        """
         if not self.reliers:
             self._presumed_s = min(self._heard_s, now_s - self.timeout_s * _PRESUMED_AGE)
         self.reliers += 1
@@ -154,7 +165,8 @@ class SessionLifetime:
 def is_committed(frame: bytes) -> bool:
     """Return whether the reply to a multi shows that the leader accepted it from a live session.
 
-    A failed multi has code 0 in its header, even if the session has expired. A probe that fails with NoAuth counts.
+    A failed multi has code 0 in its header, even if the session has expired, so its results must be checked. A probe
+    that fails with NoAuth still counts as accepted.
     """
     if not frame.startswith(jute.NULL, _REPLY_HEAD_BYTES):  # the type of the first result; -1 is an error
         return True

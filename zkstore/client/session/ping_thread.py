@@ -38,7 +38,7 @@ _POLL_INTERVAL_S: Final = 0.02
 
 
 class PingThread:
-    """The relay thread of one connection. It keeps `life` alive, once the session has set that attribute."""
+    """The relay thread of one connection. It starts to keep the session alive once `Session` has set `life`."""
 
     def __init__(self) -> None:
         self.life: SessionLifetime | None = None
@@ -131,7 +131,7 @@ class PingThread:
         now_s = self.life.now()
         # An error such as NoAuth, for an unreadable root, also proves that the session is alive.
         (code,) = unpack_int32(frame, _CODE_OFFSET)
-        # Do not extend the deadline at the last moment: the other thread may just have seen it pass.
+        # Do not extend the deadline at the last moment: the session's thread may just have seen it pass.
         if code not in NO_SESSION_CODES and self.life.time_left_s > deadline.timeout_s * MARGIN:
             deadline.on_reply(sent_s, now_s)
             if request is _WRITE and code == 0 and is_committed(frame):

@@ -1,4 +1,4 @@
-"""Chooses the server that a session tries next and its timeout, and records why each server has failed.
+"""Chooses which server a session tries next and for how long, and records why each server has failed.
 
 A name may resolve to several addresses, and each counts as one server. Names are resolved concurrently in background
 tasks, so slow DNS does not use up any server's time.
@@ -102,7 +102,7 @@ class ServerList:
                 self._spawn(partial(self._look_up, name))
         while asked := [name.look_up_began_s for name in self._names if name.look_up_began_s is not None]:
             is_any_known = any(name.servers for name in self._names)
-            # With an address to try, wait until the newest look-up has had its time. Without one, keep waiting.
+            # If an address is known, wait until the newest look-up has run for `_LOOK_UP_S`. Otherwise keep waiting.
             wait_s = max(asked) + _LOOK_UP_S - now() if is_any_known else _LOOK_UP_S
             if wait_s < 0.001:
                 return
@@ -124,7 +124,7 @@ class ServerList:
 
     def attempt_timeout_s(self, whole_s: float, patience_s_max: float) -> float:
         """Return one server's share of `whole_s`. It doubles after each round in which all servers timed out."""
-        silent_rounds = min(self._timeouts // len(self), 10)  # The cap keeps the power below from overflowing.
+        silent_rounds = min(self._timeouts // len(self), 10)  # The cap keeps `2.0**silent_rounds` from overflowing.
         return min(patience_s_max, whole_s / len(self) * 2.0**silent_rounds)
 
     def dialler_of(self, server: KnownServer) -> StreamDialler:
@@ -133,7 +133,7 @@ class ServerList:
             return self._dial
         dial_ip: Callable[..., Awaitable[Any]] = self._dial
         has_others = any(name.address == server.address and len(name.servers) > 1 for name in self._names)
-        # By the second attempt the other addresses have been tried, so it may take longer.
+        # Only the first attempt at this address gets the short timeout. By the second, the others have been tried.
         limit_s = _DIAL_S if has_others and server not in self._failures else None
 
         async def dial(address: Address) -> Any:

@@ -80,12 +80,16 @@ from zkstore.protocol.records import ConnectRequest, ConnectResponse, SaslPacket
 from zkstore.protocol.responses import WatcherEvent
 
 FIRST_CONNECTION_S: Final = 1.0
-"""With `wait=False`, recipes still wait this long, so that they do not start with defaults while the servers are up."""
+"""How long recipes wait for the first connection even with `wait=False`.
+
+Without this wait, they would start with their defaults although the servers are up.
+"""
 PAUSE_S_MIN = 0.05
 PAUSE_S_MAX = 1.0
 STEADY_S = 1.0
-"""A shorter connection counts as a failed attempt. Otherwise a server that drops the client at once would be dialled in
-a busy loop.
+"""A connection that lasts less than this counts as a failed attempt.
+
+Otherwise a server that drops the client at once would be dialled in a busy loop.
 """
 
 _EARLY_S: Final = 1e-6  # A timer that is due within this time counts as due now.
@@ -93,7 +97,8 @@ _FOREVER_MS: Final = 1e15
 _DEADLINE_POLL_S: Final = 0.1
 """How often the deadline is checked while it is relied on, because a loop's timers stop while the machine sleeps.
 
-Other sessions check with their next ping: a thousand threads that woke this often would starve each other of the GIL.
+A session that nothing relies on is checked only at its next ping. In a process with a thousand clients in separate
+threads, waking them all this often would starve them of the GIL.
 """
 
 _AUTH: Final = int(Opcode.AUTH)
@@ -153,11 +158,12 @@ class Session:
         self._is_moving = False  # The client itself has disconnected, in order to reconnect or switch servers.
         self._was_behind = False  # whether `_end_if_behind` has seen a refusal since the last connection
         self._former_zxid = 0  # the last zxid of a lost session, until the next session sees one
-        self._renews = renews  # None means that the deadline is not enforced.
+        # Whether to open a new session after one is lost. None is like False, but the deadline is not enforced either.
+        self._renews = renews
         self._has_leases = False
         self._is_closing = False
         self._has_ping_thread = has_ping_thread
-        self._pid = 0  # Compared at each request, because uWSGI forks without running Python's hooks.
+        self._pid = 0  # Compared at each request, because uWSGI forks without running Python's at-fork hooks.
         self._requested_timeout_ms = timeout_ms
         self._identities = list(identities)
         self._read_only = read_only
@@ -227,7 +233,10 @@ class Session:
 
     @property
     def is_worth_waiting(self) -> bool:
-        """Whether a recipe that could start without a server should still wait for one, or for the coming error."""
+        """Whether a recipe that could start without a server should still wait for one.
+
+        This is also true if the client has ended or has not started, so that waiting raises the appropriate error.
+        """
         if self.waits or self.state.is_connected or self._ended is not None or not self.is_started:
             return True
         return self._loop.now() < self._opened_s + FIRST_CONNECTION_S
@@ -531,7 +540,8 @@ class Session:
             self._wake_timers()
 
     def _wake_timers(self) -> None:
-        self._wake_at_s = min(self._wake_at_s, self._loop.now())  # A stall before the task runs must count, too.
+        # Move the planned wake-up to now, so that `_note_lateness` notices if the loop stalls before the timers run.
+        self._wake_at_s = min(self._wake_at_s, self._loop.now())
         release(self._timer)
 
     async def _run_timers(self) -> None:
@@ -592,7 +602,8 @@ class Session:
             if self._probe is None or self._probe.done.done():
                 timers.append((max(deadline.written_s, self._probed_s) + probe_s, self._send_probe))
             else:  # The probe is still unanswered. Switching servers in time may save the session.
-                # Give it at least one interval, and leave once only 2.5 intervals remain for the next server.
+                # The probe gets at least one probe interval to be answered. After that, disconnect when the deadline is
+                # only 2.5 intervals away, which leaves that time for the next server.
                 leave_s = max(self._probed_s + probe_s, deadline.at_s - 2.5 * probe_s)
                 timers.append(
                     (leave_s, lambda: self._disconnect("it did not get a write through to the leader in time"))
@@ -642,7 +653,7 @@ class Session:
 
     @property
     def _is_opening(self) -> bool:
-        """Whether `open` is still waiting. It raises any failure, so that need not be logged."""
+        """Whether `open` is still waiting. If so, failures need not be logged, because `open` raises them."""
         return self.waits and self.life is None
 
     def _pause_s(self, failures: int) -> float:
@@ -666,7 +677,10 @@ class Session:
         return timeout_s / max(len(self._servers), 4 if life.deadline.reliers else 1)
 
     async def _use_server(self, server: KnownServer) -> bool:
-        """Connect to one server and use it until it is lost. Returns False, and sets `failure`, if that fails."""
+        """Connect to one server, and use the connection until it is lost.
+
+        Returns False if no connection was established. The `failure` property then says why.
+        """
         connection: ServerConnection | None = None
         connections = self.connections
         address = server.address
@@ -786,7 +800,7 @@ class Session:
             life.deadline.on_handshake(sent_s, timeout_s)
         else:
             self.life = SessionLifetime(self.session_id, Deadline(sent_s, timeout_s), self._loop.now)
-            if life is not None:  # It is still alive only if a read-only server granted it.
+            if life is not None:  # The previous session has ended already, unless a read-only server granted it.
                 life.end(partial(SessionLostError, f"session {hex_text(life.session_id)} was a read-only server's"))
 
         self._log.connected(
