@@ -5,7 +5,8 @@
 
 import sys
 
-# pip imports the build backend before it reads `requires-python`. Python 3.6 must be able to run this.
+# pip imports this package's build backend before it checks `requires-python`. So even Python 3.6 must be able to run
+# this file as far as the message below.
 if sys.hexversion < 0x030B0000:
     raise SystemExit(
         f"zkstore needs Python 3.11 or later, not {sys.version.split()[0]}: install one (RHEL: dnf install"

@@ -26,7 +26,7 @@ from zkstore.version import ZOOKEEPER_VERSION
 T = TypeVar("T")
 
 _TRACE_MASK: Final = struct.Struct(">q")
-_PIECE_BYTES: Final = 32 << 10  # A piece of this size takes about one slice of work (`flow.turns`).
+_PIECE_BYTES: Final = 32 << 10  # Producing a piece of this size takes about one time slice (`flow.turns`).
 _LINE_BYTES: Final = 64  # This is added to each line's length, because even an empty line costs work.
 
 

@@ -2,6 +2,8 @@
 
 Importing the handlers would noticeably delay every start. So a thread imports them once the server serves clients, or
 once a caller is waiting during a long recovery. Until then, connections wait in the listen backlog.
+
+The owner's link is a URL of the web UI that contains the server's token. It logs its user in as super.
 """
 
 from __future__ import annotations
@@ -31,7 +33,10 @@ logger = logging.getLogger(__name__)
 
 _ROUTES_MODULE: Final = "zkstore.admin.http_routes"
 _RECOVERY_GRACE_S: Final = 0.5
-"""After this long, a waiting caller makes the handlers load, and is told that the server is still recovering."""
+"""If the server is not serving after this long, the handlers are loaded as soon as a caller is waiting.
+
+They can then tell the caller that the server is still recovering.
+"""
 
 _INVITATION: Final = "to see and change everything in a browser on this machine, open"
 
@@ -185,7 +190,10 @@ def _listen(config: Config) -> list[Listener]:
 
 
 def names(config: Config) -> set[str]:
-    """Return the host names that this server accepts: the machine's, its own, and those in the settings."""
+    """Return the host names by which HTTP callers may address this server.
+
+    They are the machine's names, the hosts in this server's `server.N` line, and the names in the admin settings.
+    """
     host = socket.gethostname().lower()
     own = [] if config.ensemble is None else [address.host.lower() for address in config.ensemble.me.addresses]
     return {host, host.partition(".")[0], config.admin_host.lower(), *config.admin_names, *own, *_names_of_loopback()}

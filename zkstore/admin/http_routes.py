@@ -46,7 +46,7 @@ SOURCES: Final[tuple[Source, ...]] = (probes.routes, commands, scraping.routes, 
 
 
 async def _report_sessions(view: ServerView, rights: HttpRights, parameters: Mapping[str, str]) -> Fields:
-    from zkstore.web import session_table  # Another server's web UI may ask before this server has loaded its own.
+    from zkstore.web import session_table  # Another server may ask for this before our web UI is loaded.
 
     return await session_table.report(view, rights, parameters)
 
@@ -155,7 +155,11 @@ def _routes(view: ServerView, extra_routes: Iterable[Route] = ()) -> Routes:
 
 
 def _certificates(config: Config) -> Certificates | None:
-    """Return the client port's certificates, or else the peer port's, which ZooKeeper uses for its AdminServer."""
+    """Return the certificates for HTTPS, or None if it is off.
+
+    The client port's certificates are preferred. Without them, the quorum port's are used, as in ZooKeeper's
+    AdminServer.
+    """
     if not config.admin_speaks_tls:
         return None
     if config.tls_certificate_file is not None:

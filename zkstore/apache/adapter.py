@@ -10,9 +10,9 @@
     PING                            Ping                      Pong                    PING
     SYNC, REVALIDATE                Synced, Revalidated       SyncRequest, ...        REQUEST, REVALIDATE
 
-The next leader may discard txns that arrive before UPTODATE, so they are logged but not committed. Txns not known to be
-committed are truncated before this server joins. A snapshot is fuzzy, so the txns after it are applied leniently (see
-`tree`), and the tree is exact from NEWLEADER on.
+The next leader may discard txns that arrive before UPTODATE, so they are logged but not committed. Before this server
+joins, it truncates the txns that it does not know to be committed. A snapshot is fuzzy: it may already contain some of
+the txns that follow it. So those txns are applied leniently (see `tree`), and the tree is exact from NEWLEADER on.
 
 An observer receives a txn when it is committed. A non-voting follower gets it earlier; see
 `server.takeover.participant_state`.
@@ -42,7 +42,11 @@ from zkstore.protocol import segment as segments
 from zkstore.replica.state import ReplicaState
 
 PACKET_BYTES_MAX: Final = 64 << 20
-"""The ensemble's jute.maxbuffer may exceed this server's, and a session's list of ephemerals may exceed both."""
+"""The size limit of a packet from the leader.
+
+It is generous, because the ensemble's jute.maxbuffer may exceed this server's. A txn that lists a session's ephemerals
+may exceed both of those limits.
+"""
 
 
 class ForeignEnsembleError(ProtocolError):
@@ -50,7 +54,10 @@ class ForeignEnsembleError(ProtocolError):
 
 
 class StaleLeaderError(ProtocolError):
-    """The leader may have lost its quorum without noticing, and would discard txns that may be acknowledged."""
+    """The leader would make this server discard txns that may have been acknowledged.
+
+    Such a leader may have lost its quorum without noticing.
+    """
 
 
 class ServerIdTakenError(ProtocolError):
@@ -70,7 +77,7 @@ class LeaderAdapter:
     Attributes:
         to_leader, to_learner: The pending output for each side, which the caller takes.
         epoch: The leader's epoch, once it is known.
-        arriving: A snapshot that the owner must convert, pass to the learner, and then reset to None.
+        arriving: A snapshot that the caller must convert, pass to the learner, and then reset to None.
         is_exact: Whether each txn gets its own segment, so that the digest can be compared after each.
         members: The leader's ensemble as in /zookeeper/config, or b"" if it is not sent (ZooKeeper 3.4).
         barrier_zxid: The end of the log when the reply to `send_barrier` arrived, or None before that.
@@ -91,8 +98,8 @@ class LeaderAdapter:
         """Start the connection as an observer or, with `follows`, as a non-voting follower.
 
         `ensemble_id` is used if this server has no id for the ensemble yet. `expect` is called with each txn's zxid and
-        the tree's digest after it. `wants_all` requests a full snapshot. `keeps_zxid` returns the zxid up to which the
-        leader of an epoch must not discard this server's log.
+        the tree's digest after it. `wants_all` requests a full snapshot. `keeps_zxid` takes a leader's epoch and
+        returns a zxid. That leader may not roll this server's log back to before that zxid.
         """
         self.to_leader: list[bytes] = []
         self.to_learner: deque[messages.LinkMessage] = deque()
@@ -258,7 +265,8 @@ class LeaderAdapter:
         elif kind == packets.SNAP:
             self._zxid = packet.zxid
         elif kind == packets.TRUNC:
-            # The leader's log may have a gap after a snapshot. Its tree will show if it belongs to another ensemble.
+            # The leader's log may just have a gap after a snapshot. After this error, this server reconnects and asks
+            # for the whole tree, which shows whether the leader belongs to another ensemble.
             raise ProtocolError(
                 f"the leader asks this server to drop the txns after {packet.zxid:#x}, but all up to"
                 f" {self._end_zxid:#x} was committed here"
@@ -287,7 +295,10 @@ class LeaderAdapter:
             self._confirm(self._uncommitted.take_all())
 
     def _ping(self, zxid: int) -> None:
-        """Pass a ping to the learner once it has the whole history, because it knows which sessions were active."""
+        """Pass the leader's ping to the learner, once the learner has the whole history.
+
+        The reply must list the sessions that were active, and only the learner knows them.
+        """
         if self._has_sent_new_leader:
             self._pings.append(zxid)
             self.to_learner.append(messages.Ping(messages.PING, 0, 0))
@@ -312,7 +323,10 @@ class LeaderAdapter:
         self._learn(data)
 
     def _confirm_early(self, zxid: int) -> None:
-        """Acknowledge a txn before the snapshot is on disk. The leader will not wait, and this ACK is not a vote."""
+        """Acknowledge a txn at once, although the snapshot that precedes it is not on disk yet.
+
+        The leader would not wait that long for the ACK. This is safe, because the ACK does not count towards a quorum.
+        """
         if self._follows:
             self._uncommitted.proposed(zxid)
             self._confirm(self._uncommitted.take_all())
@@ -404,7 +418,10 @@ class LeaderAdapter:
     # --- the end of synchronisation ---------------------------------------------------------------
 
     def _publish_snapshot(self) -> None:
-        """Publish the received snapshot. Installing it is irreversible, so this waits until a quorum has it too."""
+        """Hand the received snapshot to the caller, in `arriving`.
+
+        Installing a snapshot is irreversible. So this is called only at UPTODATE, when a quorum has the same history.
+        """
         if self._tree is not None:
             self.arriving = ReceivedSnapshot(self._tree, self._zxid)
             self._tree = None

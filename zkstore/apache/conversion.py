@@ -1,7 +1,7 @@
 """Converts Apache's tree to zkstore's: the records, the session passwords and the built-in znodes.
 
-Apache stores how many children a znode has ever had, and shows cversion = 2 x created - present. zkstore stores the
-value that clients see.
+Apache stores how many children were ever created under a znode. The cversion that it shows to clients is twice that
+number, minus the current number of children. zkstore stores the cversion that clients see.
 """
 
 from __future__ import annotations
@@ -25,8 +25,9 @@ from zkstore.model.tree import READ_ONLY_ACL, RecordTotals, SessionRecord
 EXPORT_SKIPPED_EPOCHS: Final = 100_000
 """How far an export's epoch is ahead of its source's.
 
-Elections after the export show clients higher zxids, and an Apache server refuses a client that has seen a higher zxid
-than its own. The gap also shows whether an Apache server runs on an export, or on its own data from before a takeover.
+The source ensemble may hold more elections after the export, and its clients then see zxids of later epochs. The export
+must stay ahead of those, because an Apache server refuses a client that has seen a higher zxid than its own. The gap
+also shows whether an Apache server runs on an export, or on its own data from before a takeover.
 """
 
 # What follows a znode's data in a snapshot: the key of its ACL, and a Stat that is all zeros except for aversion.

@@ -19,7 +19,7 @@ class ConvertedSnapshot:
 
     Attributes:
         tree: The tree to be written to disk. It must not change until then.
-        begin, end: The messages that the learner gets before and after the rows.
+        begin, end: The messages that the learner gets before and after the znodes.
     """
 
     def __init__(self, arriving: ReceivedSnapshot) -> None:
@@ -29,7 +29,8 @@ class ConvertedSnapshot:
         records, self._paths, children, sums = conversion.convert(apache_tree)
         self.tree = tree = Tree.of(records, children, sums, sessions, zxid)
 
-        # Derive the CRC as an import does, so that equal trees at equal zxids continue as the same log.
+        # The log's chain of checksums starts from this CRC. Derive it from the digest, as `zkstore import` does, so
+        # that servers with the same tree at the same zxid start the same chain.
         crc = crc32(tree.digest.to_bytes(8, "big")) if zxid else 0
         self.begin = SnapshotBegin(SNAPSHOT_BEGIN, zxid, crc, tree.digest)
         passwords = [(number, one.timeout_ms, one.password) for number, one in sessions.items()]

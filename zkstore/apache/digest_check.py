@@ -1,8 +1,9 @@
 """Verifies this server's tree against the Apache leader's digest after every txn.
 
 Apache's servers send their tree's digest with nearly every txn. It is the sum of one CRC-32 per znode, over the path,
-data and Stat. In that Stat, pzxid is the third field, cversion is the number of children ever created, and the owner is
-the stored one. ACLs and everything below /zookeeper are excluded.
+data and Stat. In that Stat, pzxid is the third field, and cversion is the number of children ever created. The owner is
+the ephemeralOwner as it is stored, which also marks containers and TTL znodes. ACLs and everything below /zookeeper are
+excluded.
 """
 
 from __future__ import annotations
@@ -22,7 +23,10 @@ from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, MultiTxn, 
 from zkstore.replica.state import ReplicaState
 
 _EXPECTED_MAX: Final = 1 << 20
-"""There are never this many txns in flight. Any excess digests belong to txns that a later leader discarded."""
+"""The most digests that may wait for their txns to be applied.
+
+There are never this many txns in flight. Digests pile up only for txns that a later leader has discarded.
+"""
 
 
 _KEPT_EVERY_TXNS: Final = 128
@@ -83,7 +87,7 @@ class DigestCheck:
         """Compare the digests after a txn. A mismatch is reported once, and not again for every later txn."""
         found = self._digest.after(txn)
         expected = self._expected.pop(zxid, None)
-        if not zxid % _KEPT_EVERY_TXNS:  # the same interval as Apache's, so that operators can compare them
+        if not zxid % _KEPT_EVERY_TXNS:  # Apache keeps the digests of the same txns, so operators can compare them.
             self.digests.append((zxid, found))
         if expected is None:
             return

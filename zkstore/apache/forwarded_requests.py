@@ -38,7 +38,10 @@ from zkstore.replica.state import ReplicaState
 _SYNC_ROOT: Final = b"\0\0\0\1/"  # the body of a sync request for the path "/"
 _NO_SESSION: Final = 0
 PROBE_SESSION: Final = 1
-"""The session id that `apache.lag` revalidates to time the leader's reply. Real ids differ: they contain the time."""
+"""The session id that `apache.lag` revalidates to time the leader's reply.
+
+No real session has this id, because real ids contain a timestamp.
+"""
 
 
 _DECODERS: Final[dict[int, Callable[[Reader], object]]] = {
@@ -54,7 +57,10 @@ _DECODERS: Final[dict[int, Callable[[Reader], object]]] = {
 }
 
 REJECTED_DELETE: Final = records.DeleteRequest(b"/", -1).encode()
-"""A delete that every leader rejects. It replaces a malformed request, so that a zxid is used and order is kept."""
+"""A delete that every leader rejects. It is forwarded in place of a malformed request.
+
+The leader answers it with an error txn, which takes a zxid and arrives in order with the other replies.
+"""
 
 
 class ForwardedRequests:
@@ -119,12 +125,13 @@ class ForwardedRequests:
         return claims
 
     def take_notes(self) -> list[OriginNote] | tuple[()]:
-        """Remove and return the origin notes for the segment that is about to be sealed."""
+        """Remove and return the notes for the segment that is about to be sealed. They say where clients write from."""
         return self._origins.take_records() if self._origins.notes else ()
 
     def logged(self, size: int) -> None:
         """Record that a segment of `size` bytes was sealed."""
-        # The call also counts the bytes. Once a repeat is due, each client's origin is noted again at its next write.
+        # This is called for its side effect: it counts the bytes. After enough of them, it forgets which clients'
+        # origins are in the log, so that each origin is logged again at that client's next write.
         self._origins.is_repeat_due(size)
 
     # --- syncs ------------------------------------------------------------------------------------

@@ -1,9 +1,13 @@
-"""Measures how far this server is behind Apache's leader, which queues everything unsent in its heap, without a limit.
+"""Measures how far this server is behind Apache's leader.
 
-A probe is a no-op request that this server sends to the leader twice a second.
-The lag is the age of the oldest unanswered probe, because a reply waits in that queue like a txn. If data keeps
-arriving while the lag exceeds syncLimit, or initLimit just after joining, this server hangs up. It then waits, twice as
-long each time, and asks for a snapshot, because the leader would load all the missed txns into its heap at once.
+The lag matters because the leader keeps all unsent data in a queue in its heap, and that queue has no limit.
+
+A probe is a no-op request that this server sends to the leader twice a second. Its reply waits in the leader's queue
+like a txn, so the lag is the age of the oldest unanswered probe.
+
+This server hangs up if data keeps arriving while the lag exceeds syncLimit. Just after it has joined, the limit is
+initLimit. After hanging up, the server pauses, twice as long each time. When it reconnects, it asks for a snapshot,
+because the leader would otherwise load all the missed txns into its heap at once.
 
 This module is pure.
 """
@@ -35,7 +39,10 @@ class LagMeter:
     """
 
     def __init__(self, now_ms: int, *, sync_ms: int, init_ms: int, refetched_znodes: int | None = None) -> None:
-        """`refetched_znodes` is the size of the tree, if this server fetches it because it was too slow."""
+        """Pass `refetched_znodes` if this server was too slow on its last connection, and now fetches the tree again.
+
+        It is the number of znodes in the tree, and determines how long the snapshot may take.
+        """
         self.age_ms = 0
         self._now_ms = now_ms
         self._sync_ms = sync_ms
@@ -66,7 +73,10 @@ class LagMeter:
 
     @property
     def is_far_behind(self) -> bool:
-        """Whether the lag would explain the end of the connection. The leader may be the first to hang up."""
+        """Whether the lag is large enough to explain a lost connection.
+
+        The leader may hang up on a slow server before `must_hang_up` becomes true.
+        """
         return self._queue_ms > self._limit_ms // 2
 
     @property
@@ -95,12 +105,15 @@ class LagMeter:
         return True
 
     def on_snapshot_progress(self, znodes: int) -> None:
-        """Allow time for all znodes that have arrived. The writes that left this server behind may have added many."""
+        """Extend the snapshot's time limit if more znodes have arrived than were expected.
+
+        The writes that left this server behind may have created many znodes.
+        """
         if self._refetched_znodes is not None:
             self._refetched_znodes = max(self._refetched_znodes, znodes)
 
     def on_data(self, size_bytes: int, *, replies: int, is_serving: bool) -> None:
-        """Note data from the leader, which has contained this many replies to probes."""
+        """Record that data has arrived from the leader. `replies` is the number of replies to probes in that data."""
         self._received_bytes += size_bytes
         if replies and is_serving and self.lag_ms < self._sync_ms // 2:
             self._limit_ms = self._sync_ms  # This server has caught up, so initLimit no longer applies.

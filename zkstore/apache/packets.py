@@ -118,7 +118,10 @@ class PacketStream:
         return self._window.rest()
 
     def _identities(self, data: bytes, at: int) -> tuple[tuple[tuple[str, str], ...] | None, int]:
-        """Return the identities at `at` and their end offset. If incomplete, return None and the offset needed."""
+        """Return the identities at `at`, and the offset of their end.
+
+        If they are incomplete, return None, and the offset that `data` must reach before parsing can go further.
+        """
         (count,) = unpack_int32(data, at)
         end_max = at + 4 + self._bytes_max
         if not 0 <= count <= self._bytes_max // 8:  # Each identity has at least two 4-byte lengths.

@@ -29,7 +29,7 @@ class Failure(NamedTuple):
 
 
 class AclCache:
-    """Apache's ReferenceCountedACLCache, with the key of each znode.
+    """Apache's ReferenceCountedACLCache, together with the ACL key of each znode.
 
     Attributes:
         failure: the first lookup of a missing key. It stops those Apache releases that check ACLs for watches.
@@ -81,7 +81,7 @@ class WatchedTree(ApacheTree):
     """A tree that notes where Apache would fail. Load a snapshot into it, call `begin`, and apply the txns.
 
     Attributes:
-        caches: two ACL caches. The first behaves like Apache before 3.8.5 and 3.9.4, the second like Apache since.
+        caches: two ACL caches. The first imitates Apache before 3.8.5 and 3.9.4, and the second Apache since then.
         quota_failure: the first failure in the quota accounting. It stops every Apache release.
     """
 
@@ -141,7 +141,10 @@ class WatchedTree(ApacheTree):
         super().set_acl(path, acl, aversion)
 
     def _check_quota(self, path: bytes) -> None:
-        """Record a failure if Apache cannot update the usage of the nearest quota above `path`, as each write does."""
+        """Record a failure if Apache cannot update the usage of the nearest quota above `path`.
+
+        Apache updates that usage at each write.
+        """
         if ROOT_LIMITS in self.nodes:
             self.quota_failure = self.quota_failure or Failure("Invalid path:", ROOT_LIMITS)
         if not self._bad_usage or not path:

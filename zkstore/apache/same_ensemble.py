@@ -22,8 +22,8 @@ def has_user_znodes(tree: Tree) -> bool:
 def check_same_ensemble(local: Tree, arriving: ReceivedSnapshot, *, is_known: bool = False) -> None:
     """Raise ForeignEnsembleError unless there is evidence that the snapshot continues this server's tree.
 
-    If the ensemble `is_known`, the snapshot only has to be at least as new, because it may have been requested to
-    repair a difference.
+    `is_known` means that this process has already synced with the ensemble. The snapshot then only has to be at least
+    as new as the tree. Its znodes are not compared, because it may have been requested to repair a difference.
     """
     remote, zxid = arriving
     if zxid < local.zxid:

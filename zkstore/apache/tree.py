@@ -42,8 +42,9 @@ class RawStat(NamedTuple):
     """The Stat that follows a raw znode's length-prefixed data.
 
     It has the layout of zkstore's Stat, so that nearly every raw znode is already a valid record. Two fields differ.
-    `created`, the number of children ever created, replaces cversion. The ACL's key replaces dataLength and
-    numChildren, except for the open ACL, where they have the values of a childless znode.
+    `created`, the number of children ever created, replaces cversion. `acl_or_lengths` replaces dataLength and
+    numChildren, and holds the ACL's key. If the znode has the open ACL, this field instead holds the real dataLength,
+    and a numChildren of 0.
 
     For speed, this module slices most fields out of a raw znode. These are their offsets from its end:
 
@@ -64,7 +65,10 @@ class RawStat(NamedTuple):
 
     @property
     def acl_key(self) -> int:
-        """The ACL's key, or `OPEN_ACL_KEY`. The two lengths end with 32 zero bits, which a key never does."""
+        """The ACL's key, or `OPEN_ACL_KEY`.
+
+        With the open ACL, the field's low 32 bits are a numChildren of 0. A key's low 32 bits are never all zero.
+        """
         return self.acl_or_lengths if self.acl_or_lengths & 0xFFFFFFFF else OPEN_ACL_KEY
 
     def encode(self) -> bytes:
@@ -270,7 +274,10 @@ class ApacheTree:
         return {path: int.from_bytes(owner, signed=True) for owner, paths in self._owned.items() for path in paths}
 
     def missing_acl_keys(self) -> set[int]:
-        """Return the keys that znodes refer to, but that `acls` lacks. The replay of a fuzzy snapshot removes them."""
+        """Return the keys that znodes refer to, but that `acls` lacks.
+
+        A fuzzy snapshot can have such keys. Replaying the later txns removes the references to them.
+        """
         fields = {self.nodes[path][-16:-8] for path in self.odd}
         return {int.from_bytes(each, signed=True) for each in fields if not each.endswith(_NO_KEY)} - self.acls.keys()
 

@@ -38,7 +38,11 @@ HEADER: Final = Struct(">qiqqi")
 HEADER_BYTES: Final = HEADER.size
 _DIGEST: Final = Struct(">iQ")  # version, digest
 DIGEST_VERSION: Final = 2
-"""The digest format. A closeSession's list of two paths also starts with a 2, but is always longer than a digest."""
+"""The version of the digest format, with which a TxnDigest starts.
+
+A closeSession's list of two paths also starts with a 2. It cannot be mistaken for a digest, because it is always
+longer.
+"""
 
 
 class Header(NamedTuple):
@@ -64,7 +68,11 @@ class TxnVisitor(Protocol):
         owner: int,
         parent_cversion: int,
     ) -> None:
-        """Create a znode. `parent_cversion` is the parent's total of created children, or -1 for one more."""
+        """Create a znode.
+
+        `parent_cversion` is how many children the parent has ever had, including this one. The value -1 means that the
+        parent's current count goes up by one.
+        """
 
     def delete(self, zxid: int, path: bytes) -> None:
         """Delete a znode."""
@@ -219,7 +227,11 @@ def _create_session(tree: TxnVisitor, header: Header, reader: Reader) -> None:
 
 
 def _close_session(tree: TxnVisitor, header: Header, reader: Reader) -> None:
-    """The list of paths is absent before 3.6, or if it is disabled. A digest may follow in either case."""
+    """Close a session.
+
+    The txn lists no ephemerals before 3.6, or if `closeSessionTxn.enabled` is false. A digest may follow, with or
+    without the list.
+    """
     paths = None
     if reader.remaining and not _is_digest(reader):
         paths = [path for path in reader.vector(Reader.buffer) or () if path is not None]

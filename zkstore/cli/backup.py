@@ -120,7 +120,8 @@ def _back_up(options: argparse.Namespace, report: Report) -> Result:
             )
     if report.findings:
         report.warn("this backup does not count as the last backup")
-    # Data that `zkstore forget` has erased does not fail a backup, which is an exact copy. It fails the restore.
+    # A backup is an exact copy, so it succeeds even if `zkstore forget` has erased some data. A restore does treat the
+    # erased data as a failure.
     written.forgotten.add_to(report, is_failure=False)
 
     done = "the backup was made"

@@ -46,7 +46,10 @@ def observers(view: ServerView, _: object) -> Mapping[str, object]:
 
 
 def _observer(ensemble: EnsembleStats, learner: LearnerStatus) -> Mapping[str, object]:
-    """Describe one observer. Each learner reads the log at its own pace, so the queue sizes are always 0."""
+    """Describe one observer.
+
+    The queue sizes are always 0, because nothing is queued: each learner is sent txns from the log at its own pace.
+    """
     member = ensemble.members.by_id.get(learner.server_id)
     return {
         "remote_socket_address": "" if member is None else f"/{_peer_addresses(member)[0]}",

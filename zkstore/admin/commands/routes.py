@@ -26,7 +26,10 @@ from zkstore.server.runtime import late_imports, report_thread
 from zkstore.server.view import ServerView
 
 _FOR_OPERATORS: Final = (*limiting.COMMANDS, *moves.COMMANDS, *scrub.COMMANDS)
-"""The commands for super and the owner. See `server.commands.operator_commands`."""
+"""The commands that only the user super may run. See `server.commands.operator_commands`.
+
+The server's owner, a caller who presents the token from the data directory, counts as super.
+"""
 
 _SHED_BYTES_MAX: Final = 4096
 _RESTORE_BYTES_MAX: Final = 1 << 50  # Effectively unlimited: free disk space is the real limit.
@@ -128,7 +131,7 @@ async def _health(view: ServerView, request: Request) -> Response:
 
 
 async def _top(view: ServerView, request: Request) -> Response:
-    """Run `top`, which `zkstore top` calls. It needs no leader, because load may be why there is none."""
+    """Run `top`, which `zkstore top` calls. It works without a leader, because overload may prevent an election."""
     if view.is_recovering:
         return not_serving("top", view)
     rights = HttpRights(view, request)
@@ -144,7 +147,7 @@ async def _top(view: ServerView, request: Request) -> Response:
 async def _warnings(view: ServerView, request: Request) -> Response:
     """Run `warnings`. Any caller may run it, but sees only the names of znodes that the caller may read.
 
-    The command needs no leader, because an expired certificate may be why there is none.
+    The command works without a leader, because an expired certificate may be what prevents an election.
     """
     if view.is_recovering:
         return not_serving("warnings", view)

@@ -168,7 +168,7 @@ class _Snapshots:
                     stale = _DAMAGED
                 if stale and request.query.get("allow_stale", "false").lower() != "true":
                     logger.error("a snapshot requested over HTTP was refused: %s", stale)
-                    self._limit.reset()  # The caller may follow the advice now.
+                    self._limit.reset()  # Let the caller retry at once with allow_stale=true.
                     advice = "Use another member, or add allow_stale=true to take what this one has"
                     return command_response("snapshot", {}, f"{stale}. {advice}", status=503)
 
@@ -212,7 +212,7 @@ class _Snapshots:
 
 async def _export(data_dir: Path, log_dir: Path | None, temp_path: Path) -> Mapping[str, Any]:
     """Run `zkstore export` into `temp_path`, and return its report."""
-    await trio.to_thread.run_sync(_remove, temp_path)  # A crash may have left one behind.
+    await trio.to_thread.run_sync(_remove, temp_path)  # A crash may have left an earlier export behind.
     log_flags = [] if log_dir is None else ["--log-directory", str(log_dir)]
     command = [*memory.child_command(), "export", "--json", "--allow-stale", "--format", "apache", *log_flags]
     done = await trio.run_process(
@@ -373,12 +373,14 @@ def _restore_identities(rights: HttpRights) -> tuple[Identity, ...]:
     """Return the identities that a restore writes as.
 
     Unless the caller is an admin, the leader still checks ACLs, so it rejects writes to znodes that were locked down in
-    the meantime. The restore briefly grants its own identities access to the snapshot's protected znodes. A random
-    password ensures that this grants nobody else access.
+    the meantime.
+
+    To write the snapshot's protected znodes, the restore briefly adds its own identities to their ACLs. The identity
+    `own` has a random password, so nobody else can use it to gain access.
     """
     own = Identity("digest", digest_id(b"restore:" + secrets.token_hex().encode()))
     if rights.is_admin:
-        # Without a second identity, the audit log would name the server's owner as the writer.
+        # The audit log would attribute the writes to the server's owner if SUPER were their only identity.
         return (SUPER, *(rights.authenticated or (own,)))
     return (*rights.authenticated, own)
 

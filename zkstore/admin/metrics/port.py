@@ -26,8 +26,9 @@ logger = logging.getLogger(__name__)
 async def opened(config: Config, names: Collection[str]) -> AsyncIterator[Callable[[ServerView], None]]:
     """Keep the port open within the context. Raises ConfigError.
 
-    Yields a callback, to be called with the server's view once it has recovered. For `names`, see `HttpServer`. If the
-    port cannot be opened, the server logs a warning and runs without it.
+    Yields a callback, to be called with the server's view once it has recovered. `names` are the host names, besides
+    localhost, by which callers may address the server. If the port cannot be opened, the server logs a warning and runs
+    without it.
     """
     certificates = _certificates(config)
     listeners = _listen(config)

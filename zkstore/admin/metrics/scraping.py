@@ -32,7 +32,7 @@ async def still_recovering(_: Request) -> Response:
 
 
 class _Rendered(NamedTuple):
-    """A response to `/metrics`. `number` says how many renderings had begun, including this one."""
+    """A rendered response to `/metrics`. Responses are numbered from 1, in the order in which their rendering began."""
 
     number: int
     response: Response
@@ -52,7 +52,8 @@ class _ScrapeHandler:
             return await still_recovering(request)
         has_names = self._is_for_scraping or HttpRights(self._view, request).is_local
 
-        # Callers that wait together share one response, so a burst renders at most twice.
+        # A caller reuses a response whose rendering began after the caller arrived. So a burst of requests causes at
+        # most two renderings of the same text.
         count_at_arrival = self._count
         async with self._render_lock:
             if has_names not in self._newest or self._newest[has_names].number <= count_at_arrival:

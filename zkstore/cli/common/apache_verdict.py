@@ -55,7 +55,7 @@ def startup_text(source: Source, options: argparse.Namespace) -> str:
 def _cure(problem: Problem, source: Source, options: argparse.Namespace) -> str:
     """Return a problem's cure, with the real arguments in place of SOURCE.
 
-    They include the dataLogDir, because a repair without it would leave out the newest writes.
+    The arguments include the dataLogDir, because a repair without it would leave out the newest writes.
     """
     size = getattr(options, "jute_maxbuffer", None)
     limit = f" --jute-maxbuffer {size}" if size else ""
@@ -63,7 +63,7 @@ def _cure(problem: Problem, source: Source, options: argparse.Namespace) -> str:
 
 
 def startup_fields(source: Source, options: argparse.Namespace) -> dict[str, Any]:
-    """Return the JSON field `apache`, or nothing for anything but Apache's directories."""
+    """Return the JSON field `apache`. The result is empty unless the source is one of Apache's directories."""
     if not isinstance(source, ApacheSource) or (startup := source.startup) is None:
         return {}
     problems = [

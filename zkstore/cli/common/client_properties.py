@@ -165,7 +165,7 @@ class _PropertyTable:
     def reject_unknown_tls_settings(self, *, is_silent: bool) -> None:
         """Raise ConfigError for an unknown setting that may have been meant to configure TLS.
 
-        `is_silent` means that no known TLS setting was given. Then any mention of TLS in an unknown setting counts.
+        `is_silent` means that no known TLS setting was given. Then every unknown setting that mentions TLS is an error.
         """
         known = {name.lower(): name for name in _KNOWN}
         for name, line in self._lines.items():

@@ -42,9 +42,9 @@ def open_for_copy(
 ) -> Iterator[CopyPoint]:
     """Open `options.source`, include its report in `report`, and yield it with the zxid to copy.
 
-    The zxid is that of `options.at`, or else a running member's last committed txn, or else the newest txn. With
-    `takes_any`, Apache's files and archives are opened too. With `must_be_current`, a stopped member, a snapshot and a
-    backup count as stale.
+    `options.at` selects the zxid. The default is the last committed txn for a running member, and the newest txn for
+    any other source. With `takes_any`, Apache's files and archives are opened too. With `must_be_current`, a stopped
+    member, a snapshot and a backup count as stale.
 
     Raises StorageError. A stale member is such an error, unless `options.allow_stale` is set.
     """

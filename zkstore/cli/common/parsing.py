@@ -41,7 +41,8 @@ _HINTS: Final = {
 }
 """Maps an option that has no equivalent to (argument, hint).
 
-Only a command that has an argument with that `dest` shows the hint. With "", every command does.
+`argument` is an argparse `dest`, and only the commands that have it show the hint. If it is "", every command shows the
+hint.
 """
 
 
@@ -92,8 +93,9 @@ class Parser(argparse.ArgumentParser):
             read(self)
         self._short_usage = self._short_usage or self._needed()
         arity = [action.nargs for action in self._actions if not action.option_strings]
-        # Plain parsing treats an optional argument as omitted if an option precedes it. These lists are the `nargs` of
-        # the commands that have one: None is a required argument, "?" an optional one, and "*" any number.
+        # `parse_known_args` treats an optional positional argument as omitted if an option precedes it. So commands
+        # with such an argument need intermixed parsing. They are recognised by the `nargs` of their positional
+        # arguments: None is a required argument, "?" an optional one, and "*" any number.
         is_mixed = arity in ([None, "?"], [None, "?", "*"], ["*"]) or (
             arity in (["?", None], [None, "*"]) and "--" not in arguments
         )

@@ -24,8 +24,9 @@ T = TypeVar("T")
 def run(work: Callable[[], Awaitable[T]], way_to_finish: Callable[[], str]) -> T:
     """Run the writes. If they fail halfway, the error's notes tell the user how to finish them.
 
-    `way_to_finish` returns that advice, or "" for a preview, which writes nothing. Ctrl-C raises StorageError. It
-    reaches only the main task, so the connection is still there to put back ACLs that were changed for the writes.
+    `way_to_finish` returns that advice, or "" for a preview, which writes nothing. Ctrl-C raises StorageError. The
+    interrupt reaches only the main task, so the connection stays open. `work` can therefore still put back the ACLs
+    that it has changed temporarily.
     """
 
     async def explained() -> T:

@@ -33,9 +33,9 @@ VERIFY_STEPS: Final = {"step 1/3": 1.0, "step 2/3": 1.0, "step 3/3": 1.0}
 class ProgressMeter:
     """Shows one command's progress reports.
 
-    `steps` maps a phrase from each step's reports, in order, to that step's relative duration. For these reports, the
-    percentage and remaining time cover all steps. For any other report, they cover only its own step.
-    Nothing is shown during the first `patience_s`.
+    `steps` lists the steps of the work, in order. Each key is a phrase that occurs in a step's reports, and its value
+    is that step's relative duration. If a report contains such a phrase, the percentage and remaining time cover all
+    steps. For any other report, they cover only its own step. Nothing is shown during the first `patience_s` seconds.
     """
 
     def __init__(

@@ -49,8 +49,8 @@ def selection_words(selection: Selection) -> list[str]:
 def warnings_of(missing: Sequence[Deletion], zxid: int, verb: str, command: Callable[[list[str]], str]) -> list[str]:
     """Return warnings that the tree at `zxid` already lacks znodes, because of the deletions in `missing`.
 
-    The warnings say how to `verb` those znodes, such as "bring back". `command` turns the result of `selection_words`
-    into the whole command line for that.
+    Each warning suggests a command that recovers those znodes. `verb` names that action, such as "bring back".
+    `command` turns the result of `selection_words` into the whole command line.
     """
 
     def advice(deletion: Deletion) -> str:
