@@ -80,7 +80,7 @@ _LEFT_ALIGNED: Final = frozenset({"SERVER", "MODE", "DIGEST", "HISTORY"})
 _DROPPED_FIRST: Final = ("HISTORY", "EPOCH", "SESSIONS", "DISK", "CLIENTS", "PID", "ZXID")
 """The columns that a narrow terminal loses, in this order."""
 _OF_ZNODES: Final = (WarningKind.LARGE_VALUE, WarningKind.LARGE_LIST)
-_ZNODES_BESIDE_FAULTS: Final = 2  # More would push the faults off the screen.
+_ZNODES_BESIDE_FAULTS: Final = 2  # More warnings about large znodes would push the faults off the screen.
 _EVENTS: Final = 5
 _EVENTS_BESIDE_FAULTS: Final = 2
 _COLOURED: Final = re.compile(
@@ -181,7 +181,7 @@ def _wait(named: Sequence[Address], options: argparse.Namespace) -> tuple[list[S
         left_s = deadline_s - time.monotonic()
         if wanted is not None and len(surveys) == 1:
             verdict = ok_to_stop.verdict(surveys[0], wanted)
-        elif wanted is not None:  # For a moment, a member that starts looks like another program's server.
+        elif wanted is not None:  # Try again, because a starting member briefly looks like an unrelated server.
             verdict = Verdict(False, "servers of several ensembles run on this machine; name one of them as HOST:PORT")
             if left_s <= 0:
                 raise ConfigError(verdict.reason)
@@ -248,7 +248,7 @@ def _findings(surveyed: Survey) -> Iterator[str]:
 
 
 def _unlisted(surveyed: Survey) -> Iterator[str]:
-    """Yield the lags of the members that have no row."""
+    """For the members that have no row in the table, yield a line that says how far they are behind the leader."""
     shown = {each.server_id for each in surveyed.servers}
     lags = {key: lag for key, lag in lags_of(surveyed.reports.values()).items() if key not in shown}
     if lags:
@@ -286,7 +286,7 @@ def _wrapped(lines: Iterable[str], columns: int | None) -> Iterator[str]:
 
 
 def _table(servers: Sequence[MemberStatus], columns: int | None) -> Iterator[str]:
-    """Yield the table's lines, without the columns that do not fit. A server's trouble spans all columns."""
+    """Yield the table's lines, without the columns that do not fit. A server's error message spans the columns."""
     headings = list(_HEADINGS)
     if any(each.server_id is not None and not each.trouble for each in servers):
         headings.append("ID")
@@ -318,7 +318,7 @@ def _row(server: MemberStatus) -> tuple[str, ...]:
         _lag(server),
         _AGREEMENT[server.agrees],
         _text(server.sessions),
-        _text(None if server.connections is None else server.connections - 1),  # not counting this command's own
+        _text(None if server.connections is None else server.connections - 1),  # minus this command's connection
         "-" if server.disk_bytes is None else size_text(server.disk_bytes),
         _history(server),
         _text(server.server_id),
@@ -372,7 +372,7 @@ def _whitelist_advice(servers: Sequence[MemberStatus]) -> Iterator[str]:
 
 
 def _warnings(surveyed: Survey) -> Iterator[str]:
-    """Yield each warning once, with the servers that have it, unless all servers do."""
+    """Yield each warning once. If only some of the servers report it, name those servers."""
     servers = surveyed.servers
     faults = () if surveyed.health is None else surveyed.health.faults
     has_fork = any(fault.kind is FaultKind.FORK for fault in faults)
@@ -383,7 +383,8 @@ def _warnings(surveyed: Survey) -> Iterator[str]:
             is_fault = any(warning["message"] == fault.cause for fault in faults)
             if is_fault or (has_fork and warning["kind"] == WarningKind.FORK):
                 continue
-            key = warning["kind"], warning.get("path") or warning["message"]  # A znode's size differs as servers lag.
+            # Group by path if possible. The message includes the znode's size, which may differ on a lagging server.
+            key = warning["kind"], warning.get("path") or warning["message"]
             _, addresses = reports.setdefault(key, (warning["message"], []))
             addresses.append(server.address)
 
@@ -412,7 +413,10 @@ def _versions(servers: Sequence[MemberStatus], *, is_asked: bool) -> Iterator[st
 
 
 def _spoken_text(servers: Sequence[MemberStatus], version: int) -> str:
-    """Describe the versions that all servers speak, or else name the servers whose newest is not `version`."""
+    """Describe the range of ensemble versions that the servers support, if there are several servers and all agree.
+
+    Otherwise, name the servers whose newest supported version is not `version`.
+    """
     ranges = {
         each.address: Versions(each.version_least, each.version_most)
         for each in servers
@@ -424,7 +428,7 @@ def _spoken_text(servers: Sequence[MemberStatus], version: int) -> str:
 
 
 def _version_text(servers: Sequence[MemberStatus], version: int, *, can_go_back: bool) -> str:
-    """Describe the ensemble's version, which decides the formats that it writes, and whether 0.1.0 can read them."""
+    """Describe the ensemble's version, and whether release 0.1.0 can read the formats that this version uses."""
     holding = [each.address for each in servers if each.version_held]
     held = f", and {', '.join(holding)} keeps it there (zkstore.upgradeHold)" if holding else ""
     # Without an address, the command would go to localhost:2181, which may belong to another ensemble.
@@ -438,7 +442,7 @@ def _version_text(servers: Sequence[MemberStatus], version: int, *, can_go_back:
 
 
 def _extension(servers: Sequence[MemberStatus]) -> Iterator[str]:
-    """Yield lines on which servers use the C extension, and why others do not. Older releases do not report it."""
+    """Describe which servers use the C extension, and why the others do not. Older releases do not report this."""
     by_meaning: dict[str, list[str]] = {}
     for server in servers:
         if server.extension is not None:
@@ -451,9 +455,9 @@ def _extension(servers: Sequence[MemberStatus]) -> Iterator[str]:
 
 
 def _ensemble_version(servers: Sequence[MemberStatus]) -> tuple[int | None, bool | None]:
-    """Return the highest reported ensemble version, since a server may lag, and whether all servers can go back.
+    """Return the ensemble's version, and whether all servers can be downgraded to release 0.1.0.
 
-    Both are None if no server reports a version.
+    The highest reported version counts, because a server may lag. Both values are None if no server reports a version.
     """
     reporting = [server for server in servers if server.ensemble_version is not None]
     version = max((server.ensemble_version or 0 for server in reporting), default=None)
@@ -463,7 +467,8 @@ def _ensemble_version(servers: Sequence[MemberStatus]) -> tuple[int | None, bool
 def as_json(*groups: Survey, verdict: Verdict | None = None) -> str:
     """Format surveys as one JSON object with `servers`, `findings` and ensemble-wide fields. Zxids are hex strings.
 
-    The field `groups` lists the addresses of each ensemble or standalone server, and `health` has its judgement.
+    The field `groups` lists the addresses of each ensemble or standalone server. The field `health` lists the health
+    of each of these groups.
     """
     surveyed = [server for group in groups for server in group.servers]
     findings = [str(finding) for group in groups for finding in group.findings]

@@ -1,4 +1,4 @@
-"""`zkstore sweep`: runs a program once for each of its requests and each fault."""
+"""`zkstore sweep`: tests a program by running it repeatedly, to inject each kind of fault at each of its requests."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def main(arguments: list[str]) -> int:
         parser.error(str(error))
     if options.junit_xml:
         options.junit_xml.parent.mkdir(parents=True, exist_ok=True)
-        options.junit_xml.write_bytes(b"")  # Fail now, and not after the sweep.
+        options.junit_xml.write_bytes(b"")  # If the file cannot be written, fail now and not after the sweep.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with _servers_of(options) as servers:
@@ -90,7 +90,7 @@ def main(arguments: list[str]) -> int:
 def _sweep(command: list[str], servers: Servers, plan: Plan, options: argparse.Namespace) -> int:
     results = sweep(partial(run, command, options.check, servers), plan, progress_to_stderr(_NAME))
     terminal.clear_status()
-    # `wait` is the advice to use --check.
+    # The field `wait` holds the advice to use --check. Leave that advice out if --check is already given.
     wording = _WORDING._replace(wait="") if options.check else _WORDING
     void = report.why_void(results, plan, wording)  # why the sweep proves too little even if no run failed
     if options.junit_xml:

@@ -115,7 +115,7 @@ def _is_command(text: str) -> bool:
 async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
     ensembles = await preflight.find_ensembles(servers)
     access = MachineAccess(options.run, options.listen, _locator(options))
-    # A plan suspends no server, so the time for which it may hold one is 0.
+    # `plan` suspends no old server, so pass 0 as the time limit for a suspension.
     async with old_machines.open_all(ensembles.old, access, 0, terminal.print_text) as machines:
         found = await preflight.run_checks(servers, ensembles, machines)
     terminal.print_text(_plan_text(ensembles, access.locator, options.hold_ms or plan.hold_ms(ensembles.new)))

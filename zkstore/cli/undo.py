@@ -61,8 +61,8 @@ def main(arguments: list[str]) -> int:
     parser = _parser()
     options = parser.parse(arguments)
     _check_selection(parser, options)
-    # A command that is printed as advice consists of `words`, which name the source and the server, and of `pinned`,
-    # which select the txns. `_pin` fills in the latter.
+    # The output may suggest another `zkstore undo` command. Its arguments come from two lists: `words` names the source
+    # and the server, and `pinned` selects the txns. `_pin` fills in `pinned` later.
     options.words = _without_selection(arguments, options)
     options.pinned = []
     if options.source is None and options.log_directory is not None:
@@ -125,7 +125,7 @@ def _deletion(options: argparse.Namespace) -> Selection:
 
 
 def _pin(options: argparse.Namespace, reverted: undo.Undo) -> None:
-    """Note the arguments that select the same txns at any later time, whatever is written meanwhile."""
+    """Set `options.pinned` to arguments that will select the same txns later, whatever is written meanwhile."""
     if options.deleted:
         options.pinned = put_back.selection_words(_deletion(options))
     elif options.txn:
@@ -140,7 +140,10 @@ def _command(options: argparse.Namespace, *words: str) -> str:
 
 
 def _how_to_finish(options: argparse.Namespace) -> str:
-    """Return how to finish an interrupted undo. By then, programs may have changed the znodes that are back."""
+    """Return advice on how to finish an interrupted undo.
+
+    The suggested command has --merge, because other programs may meanwhile change the znodes that are already restored.
+    """
     if not (options.apply and options.pinned):
         return ""
     flags = ["--apply"] if options.merge else ["--merge", "--apply"]
@@ -159,7 +162,7 @@ def _take_znode(options: argparse.Namespace) -> None:
 
 
 def _use_local_server(parser: Parser, options: argparse.Namespace) -> None:
-    """Find the server if none is named. If it is this user's and there is no login, log in as its owner."""
+    """Find a local server if none is named. If this user runs the server and gave no login, log in as its owner."""
     if options.server is None:
         source = options.source and options.source.resolve()
         groups = local_servers.by_ensemble(each for each in local_servers.running() if source in (None, each.data_dir))

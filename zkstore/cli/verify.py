@@ -92,7 +92,11 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
 
 
 def _advice(options: argparse.Namespace, for_standalone: str) -> str:
-    """Return what to do next. That is `for_standalone` only where it cannot split a member from its ensemble."""
+    """Return advice on what to do next.
+
+    Return the text `for_standalone` only if following it cannot split a member from its ensemble. Otherwise, return the
+    advice for a member.
+    """
     first = ""
     with suppress(StorageError), open_source(options.directory, log_directory=options.log_directory) as source:
         info = source.info

@@ -1,6 +1,6 @@
 """Validates the user's arguments in the call that receives them.
 
-Otherwise a mistake would surface in the session's background task and end it, far from the line that caused it.
+Otherwise a mistake would surface in the session's background task and end that task, far from the line that caused it.
 """
 
 from __future__ import annotations

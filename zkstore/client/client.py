@@ -83,7 +83,7 @@ class Client(AsyncOnly, Operations):
         self._session = session
         self._connect_timeout_ms = connect_timeout_ms
         self._lease: SessionLease | None = None
-        self._is_awaited = False  # `async with await connect(...)` must not open it twice.
+        self._is_awaited = False  # `async with await connect(...)` must not open the client twice.
 
     def __repr__(self) -> str:
         return f"<Client of {self._servers}, {self.state.value}>"
@@ -116,11 +116,11 @@ class Client(AsyncOnly, Operations):
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    if not TYPE_CHECKING:  # A type checker should still find a wrong name.
+    if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would stop reporting misspelt attributes.
         __getattr__ = mistakes.missing_attribute
 
     def __await__(self) -> Generator[Any, None, Self]:
-        # It must not raise, because frameworks await whatever a factory returns, if that can be awaited.
+        # Awaiting a client must not be an error, because frameworks await any awaitable object that a factory returns.
         return self._opened().__await__()
 
     async def _opened(self) -> Self:
@@ -582,7 +582,8 @@ class Client(AsyncOnly, Operations):
 
     async def _remove_unwanted(self, server_path: bytes) -> None:
         """Remove the watch of a cancelled `add_watch` from the server, unless that would remove other watches too."""
-        # Servers before 3.9 can only remove all watches of a path, and an outstanding request may be about to add one.
+        # ZooKeeper before 3.9 can remove a persistent watch only together with all other watches of its path. An
+        # outstanding request may be about to add another watch there, so wait until the session is idle.
         for _ in range(_IDLE_POLLS_MAX):
             if self._watches.is_watched(server_path):
                 return

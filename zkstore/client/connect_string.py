@@ -91,7 +91,7 @@ def _split(bare: str, text: str) -> tuple[list[str], str]:
     if is_repeated:
         return servers + [word.partition("/")[0] for word in later], f"/{first}".rstrip("/")
 
-    # A znode's name may also contain commas and spaces, so the later words count as servers only if they look like it.
+    # A znode's name may also contain commas and spaces, so later words count as servers only if they look like hosts.
     has_port_after_chroot = any(map(_WITH_PORT.fullmatch, later))
     # For example, "one:2181/app,two/other" or "one/app,two".
     has_host_after_chroot = "," in path and ("/" in later[-1] or ":" not in servers[-1])

@@ -213,7 +213,7 @@ class History:
         except (TypeError, ValueError, LookupError, AttributeError, StructError, ProtocolError) as error:
             if reply.code == 0:
                 raise HistoryError(_UNREADABLE_REPLY) from error
-            response = None  # An error from outside the server's history code has only a code, and no text.
+            response = None  # If the error arose outside the server's history handler, the reply has no text.
         if reply.code in _CODES_WITH_MESSAGE and isinstance(response, str) and response:
             raise HistoryError(response)
         raise error_for(reply.code, path)

@@ -1,4 +1,6 @@
-"""ClickHouse Keeper's requests, which save round trips. Each function returns None if the server lacks its request.
+"""Sends the extra requests that ClickHouse Keeper adds to ZooKeeper's protocol. They save round trips.
+
+A function that sends such a request returns None if the server does not support it.
 
 The server's feature flags are read when a connection first needs them, so connecting costs nothing more.
 """
@@ -46,7 +48,10 @@ async def remove_recursive(sender: RequestSender, path: bytes, version: int) -> 
 
 
 async def count_descendants(sender: RequestSender, path: bytes) -> int | None:
-    """Return the number of readable znodes below `path`, or None after any error. Keeper lacks getAllChildrenNumber."""
+    """Return the number of readable znodes below `path`, or None after any error.
+
+    This stands in for the request getAllChildrenNumber, which Keeper lacks.
+    """
     if not await has(sender, Feature.GET_CHILDREN_RECURSIVE):
         return None
     reply = await sender.request(Opcode.GET_CHILDREN_RECURSIVE, SubtreeRequest(path, _NO_LIMIT).encode())

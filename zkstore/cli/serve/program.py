@@ -80,14 +80,14 @@ def main(
     except ZkStoreError as error:
         logger.critical("%s", error)
         return 1
-    was_compiled_allowed = not native.is_switched_off()  # by the environment variable, at the first import
+    was_compiled_allowed = not native.is_switched_off()  # The first import obeyed the environment variable.
     if config.compiled != was_compiled_allowed:
         return _run_after_new_import(config)
     return run(config)
 
 
 def _check(command: str, config_path: Path | None, flags: dict[str, str]) -> int:
-    """Load what a start would load, except for the data, which a running server may own."""
+    """Load the settings and the files that they name. Do not open the data, which a running server may be using."""
     logs.configure(sys.stderr, "warning", os.environ)
     try:
         config, warnings = loading.load(config_path, flags, os.environ)
@@ -106,8 +106,9 @@ def _check(command: str, config_path: Path | None, flags: dict[str, str]) -> int
 def _run_after_new_import(config: Config) -> int:
     """Import zkstore again, with or without the C extension as `config` says, and run the server.
 
-    The first import went by the environment variable alone, because the flags and the configuration file were not read
-    yet. An exec would have to read that file again, which may be a pipe, and would change the process's name.
+    The first import obeyed only the environment variable, because the flags and the configuration file had not been
+    read yet. Restarting with exec would change the process's name. It would also mean reading the configuration file
+    a second time, which is impossible if the file is a pipe.
     """
     import pickle
 
@@ -155,7 +156,7 @@ def run(config: Config) -> int:
 
 
 def _is_refused_thread(error: BaseException) -> bool:
-    return str(error) == "can't start new thread"  # Python has no class for it.
+    return str(error) == "can't start new thread"  # Python has no specific exception class for this error.
 
 
 def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, str]) -> int:
@@ -189,7 +190,7 @@ def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, s
 
 
 def _announce(line: str) -> None:
-    """Print that the server is ready, in one write, so that no line of the log comes in between."""
+    """Print that the server is ready. A single write keeps log output from separating the line from its newline."""
     print(f"{line}\n", end="", flush=True)
 
 

@@ -3,7 +3,7 @@
 This package parses input and formats output; `zkstore.client` talks to the server. Read it in this order:
 
 - `program` parses the arguments and runs a single command; `repl` runs many.
-- `shell` and `live_shell` hold the state that these two pass to commands.
+- `shell` and `live_shell` hold the state that `program` and `repl` pass to commands.
 - `syntax` parses command lines, and `formatting` formats results.
 - `commands` lists the commands. Most are in `znodes`, `access`, `watches`, `quotas`, `membership`, `history` and
   `recipes`.

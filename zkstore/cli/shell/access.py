@@ -54,7 +54,8 @@ async def _addauth(shell: Shell, line: CommandLine) -> CommandResult:
 def _without_own_password(shell: Shell, scheme: str, full_id: str) -> str:
     """Hide a digest user name that equals one of this shell's credentials, because it may be a bare password.
 
-    A reply to whoAmI has no hash by which such a name could be recognised.
+    If a client logs in with "password" in place of "user:password", the password becomes its user name. Such a name
+    can normally be recognised by the hash that follows it, but a reply to whoAmI does not include the hash.
     """
     user, colon, digest = full_id.partition(":")
     logins = [*shell.settings.auth, *shell.added_logins]
@@ -205,7 +206,8 @@ def match_acl(acl: tuple[Acl, ...], identities: list[Identity]) -> MatchedAcl:
     # A redacted ACL shows that the client lacks admin, so no entry that grants admin can match it.
     possible = [entry for entry in named if not (is_redacted and entry.perms & acls.ADMIN)]
 
-    # The server has shown the ACL, so some entry grants that. If only one entry can, its password is right.
+    # The server has shown the ACL, so some entry gives this client the permission to see it. If only one entry can
+    # have done so, the client's password matches that entry.
     shown_for = acls.READ if is_redacted else acls.ADMIN
     reasons = [entry for entry in possible if entry.perms & shown_for]
     if len(reasons) == 1 and not any(entry.perms & shown_for for entry in certain):

@@ -120,13 +120,13 @@ COMMANDS: Final[dict[str, Command]] = {
 
 
 def is_offline(words: list[str]) -> bool:
-    """Return whether a command can run without a server. An unknown command can."""
+    """Return whether a command can run without a server. The result is True for an unknown command."""
     command = COMMANDS.get(words[0])
     return command is None or not command.needs_connection or help_pages.wants_help(words[1:])
 
 
 def is_one_shot(words: list[str]) -> bool:
-    """Return whether a plain `Shell` can run a command, which then needs neither watches nor an event loop."""
+    """Return whether a plain `Shell` can run a command: the command must need neither watches nor an event loop."""
     command = COMMANDS.get(words[0])
     if command is None or help_pages.wants_help(words[1:]):
         return True

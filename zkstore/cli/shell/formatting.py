@@ -88,7 +88,7 @@ def error_line(error: errors.ZkStoreError) -> str:
     """Format an error as one line for stderr."""
     if type(error) in _ERRORS and isinstance(error, errors.RequestError):
         return _ERRORS[type(error)].format(on_a_line(error.path or "null", sys.stderr))
-    # A TicketError says why a Kerberos login failed, which is not one of the server's error codes.
+    # A TicketError says why a Kerberos login failed. It is not a server's error code, so it gets no prefix.
     if isinstance(error, errors.RequestError) and not isinstance(error, errors.TicketError):
         return f"KeeperErrorCode = {on_a_line(str(error), sys.stderr)}"
     if isinstance(error, errors.ConnectionLossError):

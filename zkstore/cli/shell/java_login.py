@@ -14,7 +14,7 @@ Kerberos works too, with a ticket from `kinit` or from a keytab:
     };
 
 As in zkCli.sh, an unusable file is reported and the shell continues unauthenticated. A file without a client section is
-ignored silently, because these variables are often set for a server.
+ignored silently, because the environment variables with the JVM options are often set for a server.
 """
 
 from __future__ import annotations

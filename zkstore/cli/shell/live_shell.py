@@ -30,8 +30,8 @@ _NO_LISTENER_MS: Final = 3_000
 class _NotifyingWatch(Watch):
     """A watch that signals new events without dequeuing them.
 
-    A task that waited by receiving would hold its event until it is next scheduled. Meanwhile, another task could print
-    later events first.
+    A task that waited by receiving from the queue would take an event out, but could not print it until the task next
+    runs. Meanwhile, another task could print later events first.
     """
 
     def __init__(self) -> None:
@@ -63,7 +63,7 @@ class LiveShell(Shell):
         self.last_status: int | None = None
         """The exit status of the last command that ran to its end."""
         self._given_up_s = inf
-        """The trio time from which the lost session counts as expired, or `inf` while there is no such deadline."""
+        """The trio time at which a disconnected session counts as expired, or `inf` if there is no such deadline."""
         self._client: Client | None = None
         self._release = trio.Event()  # tells `_run_client` to close the client
         self._released = trio.Event()  # says that it has done so
@@ -123,8 +123,8 @@ class LiveShell(Shell):
     def _connect_timeout_ms(self) -> float | None:
         """Return how long to try to connect, or None for the client's default.
 
-        A script gets the full time, because it may have just started its server. An interactive user gets less if
-        nothing listens there, because the port is probably mistyped.
+        A script gets the full time, because it may have just started its server. An interactive user waits less long
+        if nothing listens at the server's address, because the port is probably mistyped.
         """
         if self.settings.wait:
             return inf

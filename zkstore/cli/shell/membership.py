@@ -18,7 +18,7 @@ _RECONFIG_USAGE: Final = (
 )
 _ANY_HOST: Final = ("", "0.0.0.0", "[::]", "[0:0:0:0:0:0:0:0]")
 _MEMBER: Final = re.compile(r"[^;]+:\d+:\d+[^;]*(;.*)?")
-"""Matches the value of a server line, such as `zk1:2888:3888:participant;2181`. The server checks it exactly."""
+"""Matches the value of a server line, such as `zk1:2888:3888:participant;2181`. The server does the full check."""
 
 
 async def _config(shell: Shell, line: CommandLine) -> CommandResult:
@@ -41,7 +41,7 @@ def _client_config(config: str) -> str:
         elif name.startswith("server.") and ";" in value:
             server, *clients = value.split(";")  # The second client address is for TLS, and may be the only one.
             host, _, port = next(filter(None, clients), "").rpartition(":")
-            if host in _ANY_HOST:  # Use the host of its quorum address instead.
+            if host in _ANY_HOST:  # Use the host of the server's quorum address instead.
                 host = server.partition("]")[0] + "]" if server.startswith("[") else server.partition(":")[0]
             addresses.append(f"{host}:{port}")
     return f"{version} {','.join(addresses)}"

@@ -65,7 +65,7 @@ def main(arguments: list[str]) -> int:
         terminal.drop_output()
     except* OSError as group:
         unwritable = group
-    # Raise the OSError without its groups, because `cli.main` explains only a plain one.
+    # Unwrap the OSError from its exception groups, because `cli.main` explains only a plain OSError to the user.
     while isinstance(unwritable, BaseExceptionGroup):
         unwritable = unwritable.exceptions[0]
     if unwritable is not None:
@@ -88,13 +88,13 @@ def decode_argument(word: str) -> str:
 
 
 def identities_of(options: argparse.Namespace) -> credentials.Identities:
-    """Return the credentials from the flags or the variable, or else those that zkCli.sh would use."""
+    """Return the credentials from the flags or ZKSTORE_AUTH, or else those that zkCli.sh would use."""
     given: credentials.Identities = options.auth
     return given if len(given) else java_login.from_variables(os.environ)
 
 
 def add_server_arguments(parser: Parser, is_online: Callable[[argparse.Namespace], bool] = lambda _: True) -> None:
-    """Add zkCli.sh's `-server` and `-timeout` options, and those to log in."""
+    """Add zkCli.sh's `-server` and `-timeout` options, and the options for logging in."""
     server_options.add_arguments(parser, server_options.LOCALHOST, has_chroot=True, is_online=is_online)
     parser.add_timeout(
         "-timeout", "--timeout", default_ms=30_000, text="session timeout, and how long to try to connect"

@@ -35,7 +35,7 @@ COMPLETION_S_MAX = 1.0
 
 
 async def read_lines(shell: LiveShell) -> AsyncGenerator[str, None]:
-    """Yield the user's lines until Ctrl-D. Ctrl-C discards the line, and Enter continues it inside a quote."""
+    """Yield the user's lines until Ctrl-D. Ctrl-C discards the line. Enter does not end it while a quote is open."""
     history, notice = open_history()
     session: PromptSession[str] = PromptSession(
         history=history,

@@ -1,4 +1,7 @@
-"""The shell's `locks` and `services` commands, which search a subtree for the layouts in `client.recipes.detection`."""
+"""The shell's `locks` and `services` commands.
+
+They search a subtree for the patterns of znodes that `client.recipes.detection` recognises as locks or services.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ class _ZnodeCache:
     """A caching `VisibleZnodes`. It records cache misses, so that `fetch` can load them in batches.
 
     Attributes:
-        listings: the sorted names of each znode's children, or None if it is gone or may not be listed.
+        listings: the sorted names of each znode's children, or None if the znode is gone or may not be listed.
         closed: the znodes whose ACLs do not let this client list them.
     """
 
@@ -110,7 +113,7 @@ async def _walk(source: _ZnodeCache, top: str, limit: int) -> bool:
 async def _recognise(
     source: _ZnodeCache, recognise: Callable[[str, VisibleZnodes], DetectedRecipe | None]
 ) -> list[DetectedRecipe]:
-    """Run `recognise` on each znode that has children. After a cache miss, fetch what it lacked, and run it again."""
+    """Run `recognise` on each znode that has children. After a cache miss, fetch the missing znodes and try again."""
     uses: dict[str, DetectedRecipe] = {}
     paths = [path for path, names in source.listings.items() if names]
     while paths:
@@ -155,7 +158,10 @@ async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
 
 
 def _lines(use: DetectedRecipe, rows: int | None) -> Iterator[str]:
-    """Yield the table for one lock or service. Names are escaped even in a pipe: a line break could forge a row."""
+    """Yield the table for one lock or service.
+
+    Names are escaped even if the output goes to a pipe, because a line break in a name could forge a row.
+    """
     yield escape_line(f"{use.path}: {use.recipe} ({use.style}); {use.summary}")
     is_service = use.participants[0].instance is not None
     head = ["STATE", "ADDRESS" if is_service else "NAME", "SESSION", "SINCE", "DETAILS" if is_service else "FENCE"]

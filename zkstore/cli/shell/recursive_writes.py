@@ -24,12 +24,14 @@ from zkstore.protocol.keeper import Feature
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
 
-_SEARCHED_PARENTS_MAX: Final = 100  # Each parent costs a request, while the whole atomic delete costs only one.
+# Limits the search for ephemerals before an atomic delete. The search costs one request for each znode with children,
+# while the whole delete costs only one request.
+_SEARCHED_PARENTS_MAX: Final = 100
 _DELETE_FAILED: Final = "Failed to delete some node(s) in the subtree!"  # as in zkCli.sh
 
 
 async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_run: bool) -> CommandResult:
-    """Delete a subtree: in one txn if the server can, unless `batch` limits the deletes per transaction."""
+    """Delete a subtree. Use a single txn if the server supports that, unless `batch` limits the deletes per txn."""
     client = shell.client
     warned: list[str] = []
     with _reporting(shell) as progress:

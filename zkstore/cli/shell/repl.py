@@ -25,8 +25,9 @@ _NO_TIMEOUT_COMMANDS: Final = frozenset({"close", "watch"})
 
 
 def run(settings: Settings, command: list[str]) -> int:
-    """Run `command`, or the commands on stdin if it is empty, and return the exit status."""
-    # The client warns about a blocked event loop. Here the cause can only be Ctrl-Z or a pager that is not reading.
+    """Run `command`, or the commands on stdin if `command` is empty, and return the exit status."""
+    # Silence the client's warning about a blocked event loop. In the shell, the loop can only be blocked by Ctrl-Z or
+    # by a pager that is not reading.
     with terminal.quiet_client_log():
         return trio.run(_in_nursery, settings, command)
 

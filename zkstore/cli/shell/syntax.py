@@ -20,7 +20,7 @@ from zkstore.model.escaping import escape_line
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
 
-# Matches one word: "a b", 'a b' or ab. A quote is special only at its beginning, and there is no escape character.
+# Matches one word: "a b", 'a b' or ab. Quoting can begin only at the start of a word. There is no escape character.
 _WORD: Final = re.compile(r"""\s*(?:"(?P<double>[^"]*)"|'(?P<single>[^']*)'|(?P<plain>[^\s"']\S*))""")
 
 _BLANK: Final = re.compile(r"\s")
@@ -31,9 +31,9 @@ _NUMBER: Final = re.compile(r"-\d+(\.\d+)?")  # A negative number, such as -1 or
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,4000}")  # `int` raises for more than 4,300 digits.
 
 _LEGACY_ARGUMENTS: Final = {"-w": re.compile("watch|true|1", re.IGNORECASE), "-v": re.compile(r"-?\d+")}
-"""The last words that can stand for each option. See `Command.legacy_option`."""
+"""For each option, the pattern of an extra final argument that can stand for it. See `Command.legacy_option`."""
 _ACL_SEPARATOR: Final = r"(?<!\\),(?!\s*[\w.]+\s*=)"
-"""A comma that separates ACL entries. One after a backslash or before `name=`, as in `CN=a,O=b`, is part of an id."""
+"""Matches a comma between ACL entries. A comma after a backslash or before `name=` (`CN=a,O=b`) is part of an id."""
 
 _PERMS: Final = {"r": 1, "w": 2, "c": 4, "d": 8, "a": 16}
 

@@ -141,7 +141,7 @@ async def subtree(
 
     If `watch` is given, it is set as a one-time child watch on each znode. Znodes that are deleted during the walk may
     be left out. Raises NoNodeError if `path` does not exist, and NoAuthError if a znode's children may not be listed.
-    If `closed` is given, such znodes below `path` are appended to it instead.
+    If `closed` is given, a znode below `path` that may not be listed is appended to `closed`, and raises no error.
     """
     below: dict[str, list[str]] = {}
     level = {path: await client.children(path, watch=watch)}
@@ -176,7 +176,7 @@ async def children_of_each(
 
 
 def _batches(paths: list[str]) -> Iterator[list[str]]:
-    """Split the paths into batches. A terminal shows the progress; scripts expect only zkCli.sh's output."""
+    """Split the paths into batches. Show the progress only on a terminal, because scripts expect zkCli.sh's output."""
     progress = progress_to_stderr("zkstore shell")
     count = 0
     for some in in_batches(paths, lambda path: len(path.encode()), LISTS_AT_ONCE):
@@ -231,7 +231,7 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
 async def _get_ephemerals(shell: Shell, line: CommandLine) -> CommandResult:
     prefix = line.word(0, "/")
     if not prefix.startswith("/"):
-        check_path(prefix)  # This raises. Otherwise, a prefix need not be a valid path.
+        check_path(prefix)  # This raises. A prefix must start with a slash, but need not be a valid path.
     paths = await shell.client.ephemerals(prefix)
     return CommandResult(f"[{', '.join(map(on_a_line, paths))}]", paths)
 

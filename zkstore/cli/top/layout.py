@@ -34,9 +34,12 @@ class Line(NamedTuple):
 
 @dataclass(slots=True)
 class Choices:
-    """What the user wants to see. `minute_ms` is None for the last seconds, and `first_row` scrolls a table.
+    """What the user wants to see.
 
-    `server_words` are the options with which another command reaches the same servers.
+    Attributes:
+        minute_ms: the start of the minute to show, or None to show the last few seconds.
+        first_row: the index of the first visible row of a scrolled table.
+        server_words: the options that a suggested command needs to reach the same servers.
     """
 
     view: str = "overview"
@@ -120,7 +123,7 @@ def _notes(load: Row, width: int) -> list[Line]:
 
 
 def _advice(load: Row, choices: Choices, width: int) -> list[Line]:
-    """Return the command that slows the busiest session, if that causes much load."""
+    """Suggest the command that slows down the busiest session, if that session causes much load."""
     client = load["standout"]
     if client is None or client["kind"] != "session" or _is_delayed(client):
         return []
@@ -140,11 +143,13 @@ def _clients(load: Row, choices: Choices, width: int, count: int) -> list[Line]:
     if not is_by_session:
         field = "host" if choices.group == "address" else "identity"
         rows = grouped(rows, lambda row: row[field] if row["host"] else None)
-    elif width < _WIDE:  # Without the column SERVER, each server's sum of an address would look like the same row.
+    elif width < _WIDE:
+        # Several servers may each report a total for the same client address. A narrow table has no SERVER column, so
+        # those rows would look like duplicates. Merge them.
         rows = grouped(rows, lambda row: (row["kind"], row["session"], row["address"], row["identity"]))
 
     rows = _sorted(rows, choices)
-    if is_by_session:  # A sum of many light sessions must not hide the heaviest one.
+    if is_by_session:  # Rows that sum up many light sessions go last, so that they do not hide the busiest session.
         rows.sort(key=lambda row: row["kind"] == "others")
     rows = _scrolled(rows, choices, count)
     names = [_marked_name(row, choices.group) for row in rows]
@@ -259,7 +264,7 @@ def _marked_name(row: Row, group: str) -> str:
 
 
 def _target(row: Row, width: int | None = None, *, has_operation: bool = True) -> str:
-    """Return an operation and its path. Where space is short, the path matters more."""
+    """Return an operation and its path. If space is short, return only the path, which matters more."""
     operation = row["operation"] or ""
     path = row["path"] or ""
     text = f"{operation} {path}".strip()
@@ -302,7 +307,7 @@ def _table(rows: Sequence[Sequence[str]], sides: str, width: int, flexible: Sequ
 
 
 def fit(text: str, width: int, *, keeps_end: bool = True) -> str:
-    """Escape text, and cut it to a number of columns. A path loses its middle, because both of its ends matter."""
+    """Escape text, and cut it to a number of columns. `keeps_end` cuts the middle, as both ends of a path matter."""
     text = escape_line(text)
     if _width(text) <= width:
         return text

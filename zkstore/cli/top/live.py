@@ -46,7 +46,7 @@ _LEAVE: Final = "\x1b[?7h\x1b[?25h\x1b[?1049l"
 
 
 def press(key: str, choices: Choices, load: Row) -> None:
-    """Change the choices for one key."""
+    """Update `choices` for one key press."""
     minutes = [minute["time_ms"] for minute in load["minutes"]]
     if key in ("j", "k"):
         choices.first_row += 1 if key == "j" else -1
@@ -76,7 +76,7 @@ def _after(name: str, names: tuple[str, ...]) -> str:
 
 
 class LiveView:
-    """Shows the load until the user quits. Keys work even while a server keeps the thread waiting."""
+    """Shows the load until the user quits. Keys work even while the background thread waits for a server."""
 
     def __init__(self, collector: Collector, choices: Choices) -> None:
         self._collector = collector
@@ -117,7 +117,7 @@ class LiveView:
             self._is_wanted.clear()
             try:
                 self._load = self._collector.collect(self._choices.minute_ms)
-            except Exception as error:  # noqa: BLE001 - A traceback from here would vanish with the screen.
+            except Exception as error:  # noqa: BLE001 - A traceback printed here would vanish with the live view.
                 self._error = error
 
     def _draw(self) -> None:
@@ -132,7 +132,7 @@ class LiveView:
             lines = layout.lines(self._load, self._choices, width, height - 1, 0)
         lines += [Line("")] * (height - 1 - len(lines))
         lines.append(Line(layout.fit(_FOOTER, width, keeps_end=False), ("dim",)))
-        # Each line is erased first. Erasing after a full line would take its last character.
+        # Erase each line before writing it. Erasing afterwards would remove the last character of a full-width line.
         text = "\n".join(f"\x1b[K{self._screen.colour(line.text, *line.colours)}" for line in lines)
         sys.stdout.write(f"\x1b[H{text}")  # ESC [ H moves to the top left corner.
         sys.stdout.flush()
@@ -147,7 +147,7 @@ def _whole_terminal() -> Iterator[int]:
     try:
         tty.setcbreak(keyboard)
         modes = termios.tcgetattr(keyboard)
-        modes[tty.CC][termios.VSUSP] = b"\0"  # Ctrl-Z would leave the shell on this screen.
+        modes[tty.CC][termios.VSUSP] = b"\0"  # Ctrl-Z would leave the user's shell on the alternate screen.
         termios.tcsetattr(keyboard, termios.TCSANOW, modes)
         sys.stdout.write(_ENTER)
         yield keyboard
