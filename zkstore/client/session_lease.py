@@ -80,7 +80,7 @@ class SessionLease:
 
     @property
     def _is_closed(self) -> bool:
-        """Whether the program has closed the client. Losses that follow need no warning."""
+        """Whether the program has closed the client. If so, a recipe need not warn that it has lost the session."""
         return self._session.is_closed
 
     def on_end(self, callback: Callable[[], object]) -> Callable[[], None]:
@@ -108,7 +108,8 @@ class SessionLease:
         life = self._life
         while self.is_over or not life.deadline.is_confirmed(life.now()):
             with suppress(ConnectionLossError):
-                # A probe is a write that changes nothing. PROBE is their interval, as a fraction of the timeout.
+                # A probe is a write that changes nothing.
+                # PROBE is the interval between probes, as a fraction of the session timeout.
                 await self._session.probe(life)
                 if not life.deadline.is_confirmed(life.now()):
                     await anyio.sleep(life.deadline.timeout_s * PROBE)
@@ -128,7 +129,8 @@ class SessionLease:
         try:
             yield
         finally:
-            session.check_deadline()  # Otherwise the laxer deadline would revive a lease that has expired.
+            # Check first: `stop_relying` may move the deadline later, which would revive a lease that has expired.
+            session.check_deadline()
             deadline.stop_relying()
 
 

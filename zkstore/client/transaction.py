@@ -70,7 +70,7 @@ def create_operation(
     server_path = chroot.to_server(path, is_beginning=sequential)
     data = arguments.data_of(data)
     if sequential and path == "/" and chroot.prefix:
-        server_path += b"/"  # Otherwise the number would extend the chroot's own name, and create a sibling of it.
+        server_path += b"/"  # Otherwise the sequence number would extend the chroot's name, creating a sibling.
     if ttl_ms is not None:
         arguments.check_ttl_ms(ttl_ms, path)
         mode = CreateMode.TTL_SEQUENTIAL if sequential else CreateMode.TTL
@@ -120,7 +120,7 @@ class Transaction(AsyncOnly):
         self._is_in_block = True
 
     def _leave_block(self) -> None:
-        """Discard the writes. Otherwise the end of an enclosing lock's block would commit writes of a failed body."""
+        """Discard the writes. Otherwise the end of an enclosing lock's block would commit them after a failure."""
         self._ops = []
         self._paths = []
         self._is_in_block = False

@@ -85,7 +85,7 @@ class WatchTable:
 
     Attributes:
         fragile: recursive watches, with their paths, that must fail when another kind of watch is set on the same
-            znode's data. Before 3.9, Apache's servers silently replace the one with the other.
+            znode's data. Before 3.9, Apache's servers silently replace the recursive watch with the new watch.
     """
 
     def __init__(self, to_user: Callable[[bytes], str]) -> None:
@@ -97,9 +97,10 @@ class WatchTable:
         self._recursive = PathTrie()  # the paths that have a recursive watch
         # every receiver, including those whose one-shot watch has fired
         self._receivers: WeakSet[EventReceiver] = WeakSet()
-        # The `set_watches` requests in flight. Until their replies, the server sends the events that were missed.
+        # Before it replies to a `set_watches` request, the server sends the events that the client missed.
         self._set_watches_in_flight = 0
-        # Deletions seen in that time. The server reports each twice: for the data watch and for the children watch.
+        # The paths that were reported as deleted while such a request was in flight. They serve to drop duplicates: the
+        # server reports a missed deletion once for the data watch, and again for the children watch.
         self._gone: set[bytes] = set()
 
     def add(self, kind: PathWatch, path: bytes, watch: EventReceiver) -> None:
@@ -107,8 +108,8 @@ class WatchTable:
         watches = self._watches[kind][path]
         if kind is PathWatch.PERSISTENT_RECURSIVE:
             self._recursive.add(path)
-        # Prune closed receivers whenever their number reaches a power of two, because a caller that waits with a
-        # timeout adds a new Watch each time.
+        # Prune closed receivers whenever the size of the set reaches a power of two. They would otherwise pile up,
+        # because a caller that waits with a timeout adds a new Watch for each wait.
         if len(watches).bit_count() < 2:
             watches -= {each for each in watches if each.closed}
         watches.add(watch)

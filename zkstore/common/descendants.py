@@ -1,4 +1,4 @@
-"""Finds and signals all processes below one process, also those that have left its group or session."""
+"""Finds and signals all processes below one process, including those that have left its process group or session."""
 
 from __future__ import annotations
 
@@ -48,7 +48,10 @@ class Descendants:
         return bool(pids)
 
     def kill(self) -> None:
-        """Send SIGKILL until none is left. Give up on a process that another user owns, or that hangs in the kernel."""
+        """Send SIGKILL until no descendant is left.
+
+        Give up after `_KILL_S_MAX`, because a process may belong to another user, or hang in the kernel.
+        """
         give_up_s = time.monotonic() + _KILL_S_MAX
         while self.signal(signal.SIGKILL) and time.monotonic() < give_up_s:
             time.sleep(_POLL_S)

@@ -24,7 +24,7 @@ def parse(text: str, unit: str = "ms") -> float:
     if len(lowered) > _CHARACTERS_MAX or not re.fullmatch(f"(?:{_PART})+", lowered):
         raise ValueError(f"{text!r} is no duration")
     total_ms = sum(float(number) * _ms_of(name) for number, name in re.findall(_PART, lowered))
-    return round(total_ms, 6) / _ms_of(unit)  # In binary, 1.1 times 1000 is not a whole number.
+    return round(total_ms, 6) / _ms_of(unit)  # Without rounding, `2.01s` would be 2009.9999999999998 ms.
 
 
 def _ms_of(unit: str) -> int:

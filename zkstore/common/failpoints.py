@@ -12,7 +12,8 @@ variable ZKSTORE_FAILPOINTS:
 By default, an action triggers on every hit. With @5 it triggers only on the fifth hit, with @5-9 on the fifth to the
 ninth, and with @5+ from the fifth on. The same name may be armed several times.
 
-A test server that shares its process has a `Scope` of its own, which can be armed while it runs.
+A server that runs inside a test's process has its own set of failpoints, a `Scope`. The test can arm those failpoints
+while the server runs.
 
 If nothing is armed, a hit costs one call that returns at once. Failpoints are hit per segment, per commit or more
 rarely, and never per request. Each name appears at exactly one place in the source.
@@ -323,7 +324,8 @@ _scope: Final = ContextVar("failpoints", default=_PROCESS)
 def release_after_crash(release: Callable[[], object]) -> None:
     """Register `release` to be called after this server has crashed within its `Scope`.
 
-    It frees a resource that a real crash would free, such as a lock. It must be harmless if that is free already.
+    `release` frees a resource that a real crash would free, such as a lock. Calling it must be harmless if the resource
+    is already free.
     """
     if (scope := _scope.get()) is not _PROCESS:
         scope._releases.append(release)

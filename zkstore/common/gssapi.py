@@ -27,7 +27,8 @@ _PRIVATE_CCACHE: Final = "MEMORY:zkstore"
 _FAILED: Final = 0xFFFF0000
 """The bits of a major status that indicate failure. The lower bits are supplementary information."""
 
-# These have the prefix GSS_S_ or GSS_C_ in RFC 2744: a status bit, two kinds of status code, three flags, a lifetime.
+# Constants from RFC 2744, where their names start with GSS_S_ or GSS_C_. In order, they are a status bit, two kinds of
+# status code, three flags for a security context, and the lifetime of a credential.
 _CONTINUE_NEEDED: Final = 1
 _GSS_CODE: Final = 1
 _MECH_CODE: Final = 2
@@ -282,7 +283,7 @@ class InitiatingContext(_Context):
     """The client's side of a security context. A step may block while it requests a ticket from the KDC."""
 
     def __init__(self, credential: Credential, target: str) -> None:
-        """`target` is the server's principal, or SERVICE@HOST, which the Kerberos configuration maps to one."""
+        """`target` is the server's principal, or SERVICE@HOST, which the Kerberos configuration maps to a principal."""
         super().__init__(credential)
         self._target = _name(target, _PRINCIPAL_NAME if "/" in target else _SERVICE_NAME)
 

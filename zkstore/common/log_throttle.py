@@ -39,7 +39,8 @@ class LogThrottle:
     def should_log(self, what: str, now_ms: int, client: object = None, every_ms: int = 0) -> bool:
         """Return whether to log the line now. Otherwise count it as suppressed.
 
-        A few repeats are logged if each is about another `client`. `every_ms` overrides the interval for this line.
+        Within one interval, a line is logged once for each `client`, up to `_CLIENTS_MAX` clients.
+        `every_ms` overrides the interval for this line.
         """
         if what not in self._intervals and len(self._intervals) >= _EXACT_KINDS_MAX:
             # Merge a flood of similar lines into one kind, so that there is room left for lines with other causes.
@@ -58,7 +59,7 @@ class LogThrottle:
     def due(self, now_ms: int) -> list[tuple[str, int]]:
         """Return the suppressed lines whose interval has passed, with their counts.
 
-        Call this periodically, and log them.
+        Call this periodically, and log the lines that it returns.
         """
         lines = []
         for what, interval in list(self._intervals.items()):
@@ -66,7 +67,8 @@ class LogThrottle:
                 if interval.suppressed:
                     lines.append((what, interval.suppressed))
                 if interval.suppressed and None in interval.named:
-                    # A line about no client is logged once per interval, and this report counts as that line.
+                    # A line that names no client may be logged only once per interval. The report of its count is
+                    # logged now, so the line stays suppressed for the next interval.
                     interval.start_ms = now_ms
                     interval.suppressed = 0
                 else:

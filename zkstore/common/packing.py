@@ -10,7 +10,10 @@ from zkstore.native.primitives import packed
 
 @compiled
 def pack(value: object) -> bytes:
-    """Return what `msgpack.packb` does. Compiled, it is several times faster for tuples, and copies bytes only once."""
+    """Return the same bytes as `msgpack.packb`.
+
+    With the C extension, this is several times faster for tuples, and copies each `bytes` value only once.
+    """
     return packed(value, packb)
 
 

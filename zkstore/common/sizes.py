@@ -11,7 +11,10 @@ _UNITS: Final = "BKMGT"
 
 
 def parse(text: str) -> int:
-    """Return a size such as `4096`, `512MB`, `1.5G` or `2Gi` in bytes, by binary units. Raises ValueError."""
+    """Return a size such as `4096`, `512MB`, `1.5G` or `2Gi` in bytes. Raises ValueError.
+
+    All units are powers of 1024.
+    """
     size_bytes = 0
     if match := _SIZE.fullmatch(text):
         whole, fraction, unit = match.groups("")

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 T = TypeVar("T")
 
 SLICE_ITEMS: Final = 512
-"""The items of one step. At a microsecond or two for each, that is about a millisecond."""
+"""The number of items in one step. At a microsecond or two per item, a step takes about a millisecond."""
 _RUN_SIZE: Final = 4096
 
 

@@ -15,7 +15,7 @@ from zkstore.native import compiled, i64, use_compiled
 QUANTILES: Final = (0.5, 0.9, 0.95, 0.99)
 """The exported quantiles: all that any ZooKeeper release exports."""
 
-_STEPS: Final = 1024  # The smallest bucket is 1/1024 wide. A power of two makes integers start a bucket.
+_STEPS: Final = 1024  # The smallest bucket is 1/1024 wide. With a power of two, small integers fall on bucket edges.
 _BITS: Final = 5  # This many bits after a value's highest bit select its bucket.
 _WINDOW_MS: Final = 300_000
 _NEW_MAX: Final = 64
@@ -26,8 +26,8 @@ _NEW_MAX: Final = 64
 class Summary:
     """Summarises durations in ms, sizes or counts, like ZooKeeper's summaries.
 
-    Most values repeat, so `add` only counts each distinct value. They are moved into the buckets once there are many,
-    or when the summary is read.
+    Most values repeat, so `add` only counts each distinct value. The counts are moved into the buckets once there are
+    many distinct values, or when the summary is read.
     """
 
     __slots__ = ("_before", "_count", "_max", "_min", "_new", "_recent", "_since_ms", "_sum")
@@ -80,7 +80,10 @@ class Summary:
         return self._max
 
     def quantiles(self, now_ms: int, shares: Sequence[float] = QUANTILES) -> tuple[float, ...]:
-        """Return quantiles of the last five to ten minutes, or since the last call if that is longer. NaN if empty."""
+        """Return the quantiles of recent values, or NaNs if there are no such values.
+
+        They cover the last five to ten minutes, or the time since the previous call if that is longer.
+        """
         self._flush()
         if not self._recent and not self._before:
             return (nan,) * len(shares)

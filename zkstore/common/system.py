@@ -120,7 +120,7 @@ class _SelectorPoller:
             reads = READABLE if events & selectors.EVENT_READ else 0
             writes = WRITABLE if events & selectors.EVENT_WRITE else 0
             ready[key.fd] = ready.get(key.fd, 0) | reads | writes
-        # Ignore `events_max`, which would starve the same descriptors each time.
+        # Ignore `events_max`. Truncating the list would leave out the same descriptors each time, and starve them.
         return list(ready.items())
 
     def close(self) -> None:
@@ -297,7 +297,7 @@ def secret_file(content: bytes) -> Iterator[str]:
     """Yield the path of a temporary file that only this user can read. Raises OSError.
 
     On Linux the file is anonymous and in memory. That does not work on macOS, where all users of a /dev/fd path share
-    one offset, and OpenSSL opens a key file twice.
+    one file offset. OpenSSL opens a key file twice, and its second read would not start at the beginning.
     """
     import tempfile  # Imported lazily, because most commands do not need it.
 
@@ -416,7 +416,7 @@ def can_hold_ports() -> bool:
 
 
 def claim(name: str) -> Callable[[], object] | None:
-    """Take an exclusive lock on a name, across processes. Return None if it is taken. Raises OSError.
+    """Take an exclusive lock on a name, across processes. Return None if it is already held. Raises OSError.
 
     Otherwise return a function that releases the lock; call it at most once. The lock is also released at process exit.
     """
@@ -501,7 +501,7 @@ _CLOCK: Final[int | None] = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK
 """On macOS, CLOCK_MONOTONIC counts suspended time, and time.monotonic does not. Windows has neither clock."""
 
 quick_clock_ns: Final = time.perf_counter_ns if _CLOCK is None else partial(time.clock_gettime_ns, _CLOCK)
-"""Times the work of each request, so it avoids a Python call. Like `clock_ns`, it runs on under freezegun."""
+"""A clock without the cost of a Python call, for timing each request. Like `clock_ns`, it ignores freezegun."""
 
 
 @cache
@@ -533,7 +533,10 @@ def raise_open_files_limit() -> None:
 
 
 def grow_descriptor_table() -> None:
-    """Make room for many descriptors now. Once a process has threads, Linux pauses it for 20 ms at each doubling."""
+    """Grow the kernel's table of this process's descriptors in advance.
+
+    Linux doubles the table whenever it is full. Once a process has threads, each doubling pauses it for 20 ms.
+    """
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     count = min(soft, _DESCRIPTORS_RESERVED)
     with suppress(OSError), Path(os.devnull).open("rb") as file:

@@ -6,8 +6,9 @@ Disk effects form a single queue, and they are carried out even if the role that
 where the log will end once the queue is drained, and `durable` is where it ends on disk now. A server votes only
 when the queue is empty, so that a vote or a promise describes a log that is on disk.
 
-A committed txn is on the disks of a quorum, which need not include this server. So a server whose disk is late applies
-such txns before it has written them. If it crashes then, it gets them from the leader again.
+A committed txn is on the disks of a quorum, which need not include this server. So a server may apply such txns before
+it has written them. It does that while its disk is *late*, which means that a write takes `LATE_DISK_MS` or longer. If
+it crashes before writing them, it gets them from the leader again.
 
 Invariants:
 
@@ -74,7 +75,7 @@ class PendingConfig(NamedTuple):
 
 
 class LastStall(NamedTuple):
-    """The lack of progress for which a server has left its role, and when that stall began."""
+    """The kind of stall that made a server stop leading or following, and when that stall began."""
 
     kind: StallKind
     since_ms: int
@@ -96,19 +97,21 @@ class Core:
         committed_zxid: The commit point reported to the state machine. It is past `durable` only if the disk is late.
         config: The committed configuration.
         pending: The reconfiguration that is logged but not known to be committed, if any.
-        local_members: The members in the local configuration while that applies (see `local_config`), else None.
+        local_members: The members in this server's `server.N` lines. None if those do not apply (see `local_config`).
         given_up_zxid: Reconfigurations up to this zxid are ignored. `force_members` sets it.
         leaving: Why the role ends after the current event, as the text of a `Reason`. None if the role continues.
         verdict: What that `Reason` concludes about the leader that this server leaves.
         first_choice: The server to vote for first in the next election.
         znode_count: The size of the tree. It decides whether a learner gets txns or a snapshot.
-        is_memory_tight: Whether the server is at its memory limit. It then keeps no backlog.
+        is_memory_tight: Whether the server is at its memory limit. The backlog then counts as full as soon as one
+            applied txn waits for the disk.
         slow_disk_handovers: How often this server has handed over its leadership because of its disk.
-        established_peers: The other servers that belong to an ensemble. They prevent founding one.
+        established_peers: The other servers that belong to an ensemble. If there are any, a quorum of new servers
+            may not start a new ensemble.
         abilities: The protocol versions of the other servers by id.
         epoch_starts: Where each epoch starts in the log, including the disk queue (see `lineage`).
         forked: The servers whose history has forked from this one.
-        highest_promise: The highest epoch that other servers may have used. This server must lead a higher one.
+        highest_promise: The highest epoch that other servers may have used. To lead, this server needs a higher epoch.
         evidence: What this server knows about whether its peers are alive.
         last_stall: The stall that has cost this server its role. None once it has a role again.
     """
@@ -317,7 +320,7 @@ class Core:
         owner keeps a copy of the old data.
         """
         is_proved = not self.committed_zxid or bool(source and lineage.has_commits_of(source, self.lineage))
-        # An Apache leader sends no lineage. A server that learns from one has already saved its history at this point.
+        # An Apache leader sends no lineage. Its learner needs no proof, because it has already saved its old history.
         continues = is_proved or not self.settings.ability.takes_lineages
         self._incoming_starts = lineage.up_to(source.starts if source else (), point.zxid)
         self.end = point
@@ -333,8 +336,8 @@ class Core:
         self._disk.popleft()
         self.backlog_bytes -= size
 
-        # Effects that shared one write are reported one by one, with no time between the reports. The time spent in the
-        # queue keeps the later effects from making the disk look fast.
+        # Effects that shared one write are reported one by one, with no time between the reports. All but the first
+        # would seem to take 0 ms. So keep the previous duration, but cap it at this effect's time in the queue.
         waited_ms = self.running_ms - self._queued_ms.popleft()
         self._last_write_ms = max(self.running_ms - self.disk_requested_ms, min(self._last_write_ms, waited_ms))
         self.disk_requested_ms = self.running_ms
@@ -372,7 +375,7 @@ class Core:
     def fail(self, effect: DiskEffect) -> None:
         """Record that the oldest queued disk effect failed, and discard it and all later ones.
 
-        Applied txns cannot be taken back, so the effects up to the last of them stay queued for `retry`.
+        Applied txns cannot be taken back, so their appends, and all effects before those, stay queued for `retry`.
         """
         assert self._disk and self._oldest_queued() == effect, f"{effect!r:.60} is not what the disk was to do next"
         self.end = self.durable
@@ -450,7 +453,10 @@ class Core:
 
     @property
     def lineage(self) -> Lineage:
-        """The outline of this history. It leaves out the txns that a failure of the disk could still take back."""
+        """A summary of this server's history, which other servers compare with their own to detect a fork.
+
+        It leaves out the txns that would be discarded if the disk failed now.
+        """
         last_zxid = max(self.durable.zxid, self.committed_zxid)
         is_moving = local_config.is_moving(self.local_members, self.config)
         return Lineage(
@@ -504,7 +510,7 @@ class Core:
 
     @property
     def waits_to_join(self) -> bool:
-        """Whether this server is empty and may not found an ensemble, so that another server has to lead."""
+        """Whether this server is empty and may not start a new ensemble, so another server has to lead."""
         is_new = self.enrolment == FRESH and not self.adopted_epoch and self.end == BEGINNING
         return is_new and not self.settings.is_founder
 
@@ -583,7 +589,7 @@ class Core:
 
     @property
     def keeps_connections(self) -> bool:
-        """Whether clients stay connected during an election. Any member's old release or setting can rule that out."""
+        """Whether clients stay connected during an election. Each member's release and settings must allow that."""
         members, abilities = self.config.by_id, self.abilities
         if len(members) < 2 or not self.settings.ability.keeps_connections:
             return False
@@ -608,7 +614,7 @@ class Core:
 
     @property
     def local_members_crc(self) -> int:
-        """The CRC of the locally configured members, for a Join; 0 if there are none."""
+        """The CRC of the locally configured members, for the Join message; 0 if there are none."""
         return self.local_members.members_crc if self.local_members is not None else 0
 
 

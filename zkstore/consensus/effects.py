@@ -8,7 +8,7 @@ each through `Peer.on_disk_done` only once it is durable. All other effects are 
 the disk.
 """
 
-# `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
+# `from __future__ import annotations` is omitted. With it, every NamedTuple would compile its annotations on import.
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, TypeAlias
@@ -85,7 +85,7 @@ class Adopt(NamedTuple):
     """Persist that this server has adopted the history of the epoch's leader. This is ZooKeeper's currentEpoch.
 
     With `enrols`, also persist that this server may vote from now on (ENROLLED in `protocol.messages`). With `settles`,
-    persist that every write of the epoch is committed, because this server decides on its own.
+    persist that every write of the epoch is committed, because this server is standalone.
     """
 
     epoch: int
@@ -141,7 +141,8 @@ class Install(NamedTuple):
 
     If the digest does not match, the old state is kept and the owner calls `Peer.on_disk_failed`.
 
-    Unless the snapshot provably `continues` the committed history, the owner keeps a copy of the old data, and warns.
+    `continues` means that the snapshot is known to contain every txn that this server has committed. If it is False,
+    the owner keeps a copy of the old data, and warns.
     """
 
     zxid: int
@@ -167,7 +168,7 @@ class Learned(NamedTuple):
 
 
 class Committed(NamedTuple):
-    """Everything up to `zxid`, the end of a segment, is committed and must be applied. A slow disk may lag behind."""
+    """Everything up to `zxid`, the end of a segment, is committed and must be applied. Our disk may still lack it."""
 
     zxid: int
 
@@ -214,7 +215,8 @@ class Look(NamedTuple):
 class SetEnsembleVersion(NamedTuple):
     """Before any later write, record the ensemble's new version in the file `format`, which older releases check.
 
-    The log contains, or is about to contain, the switch to this version. For `overflowed_zxid`, see `model.tree`.
+    The log contains, or is about to contain, the txn that switches the ensemble to this version.
+    For `overflowed_zxid`, see `model.tree`.
     """
 
     version: int

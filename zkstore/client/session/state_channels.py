@@ -13,7 +13,8 @@ from zkstore.client.session.state import SessionState
 class StateChannels:
     """The open channels of one client. They are trio's memory channels under trio, and otherwise `Mailbox`es.
 
-    A channel is unbounded, but it gets few items per connection, and reconnects are paced.
+    A channel has no size limit. It grows slowly, because each connection adds only a few states, and the client limits
+    how often it reconnects.
     """
 
     def __init__(self) -> None:

@@ -15,7 +15,7 @@ from zkstore.client.threads.waiting import Mutex, ThreadNotifier, in_thread, sec
 from zkstore.common.system import clock_s
 
 STUCK_S = 2.0
-"""A callback that waits this long for its turn is logged. The running one may be waiting for it."""
+"""Warn when a callback has been queued this long. The running callback may be waiting for it, which is a deadlock."""
 
 log = logging.getLogger("zkstore.client")
 
@@ -31,7 +31,7 @@ class CallbackQueue:
 
     A feed is one source of calls, such as an iterator over a mirror's changes.
     Each feed's calls keep their order, and the feeds take turns, so that one feed's backlog does not delay the others.
-    The watches are one feed together, because ZooKeeper promises the order of their events.
+    All watches count as a single feed, because ZooKeeper promises the order of their events.
     """
 
     def __init__(self) -> None:
@@ -143,7 +143,8 @@ def call_back(callback: Callable[..., object], *arguments: object) -> None:
     try:
         callback(*arguments)
     except BaseException as error:
-        # Greenlets share the main thread, so signal handlers raise these in whichever one runs. The hub passes them on.
+        # Under gevent or eventlet, a signal handler raises these two exceptions in whichever greenlet is running.
+        # Re-raise them, so that the library's event loop passes them on to the main greenlet.
         if isinstance(error, KeyboardInterrupt | SystemExit) and green.is_patched("_thread"):
             raise
         log.exception("the callback %r failed", callback)

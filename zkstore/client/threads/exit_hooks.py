@@ -1,4 +1,4 @@
-"""Registers a function for each way in which a Python process exits normally. Not all of them run `atexit`."""
+"""Runs a function when the process exits normally, even in worker processes that skip the `atexit` handlers."""
 
 from __future__ import annotations
 
@@ -38,7 +38,9 @@ def call_at_exit_of_worker(function: Callable[[], None], _pid: int) -> None:
 
     if sys.modules["multiprocessing.process"].parent_process() is not None:
         register()
-    else:  # This may be a worker that is still importing the program. It clears its finalizers after that.
+    else:
+        # This may be a worker that is still importing the program. After the import, multiprocessing clears the
+        # worker's finalizers and then runs the after-fork hooks, so register in such a hook.
         util.register_after_fork(function, register)
 
 

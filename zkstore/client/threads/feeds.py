@@ -22,7 +22,7 @@ from zkstore.limits import WATCH_EVENTS_MAX
 _TIMED_OUT: Final = "no item arrived within the timeout"
 _ENDED: Final = "no more items will arrive"
 _AHEAD_MAX: Final = 64
-"""`on_each` takes only this many items ahead of its callback, so that a slow callback holds its source back."""
+"""`on_each` queues at most this many calls of its callback, so that a slow callback slows the source of the items."""
 
 T = TypeVar("T")
 
@@ -80,8 +80,8 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         self._events: deque[WatchEvent] = deque()
         self._arrival = ThreadNotifier()
         self._end: ClientError | None = None
-        self._calls = CallbackQueue()  # until it has a client
-        self._calls.close()  # Nobody else would end its thread.
+        self._calls = CallbackQueue()  # `bind` replaces this with the client's queue.
+        self._calls.close()  # The thread of a closed queue ends when idle. Nothing else would end it.
         self._loop: LoopThread | None = None
         self._reference: KeepAlive | None = None
 
@@ -90,7 +90,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         """For the client: validate the argument `watch`, and attach it to the loop that delivers its events."""
         if not isinstance(watch, BlockingWatch):
             raise TypeError(f"a blocking client's watch is a BlockingWatch() or BlockingWatch(callback), not {watch!r}")
-        # The parent's thread may have been in the callback at the fork.
+        # Start afresh in a forked child, because a thread of the parent may have been in the callback at the fork.
         if watch._loop is not None and watch._loop.is_inherited:
             watch._events = deque()
             watch._arrival = ThreadNotifier()
@@ -174,7 +174,8 @@ class BlockingIterator(BlockingFeed[T]):
     def _take(self, deadline: float | None) -> T:
         if self._taken and not self._is_closed:
             return self._taken.popleft()
-        # After a timeout the job is kept for the next call, because cancelling it would end a generator.
+        # After a timeout the job is kept for the next call, because cancelling it would end `_items` for good if that
+        # is an async generator.
         job = self._next
         if job is None:
             job = LoopJob(self._next_items)
@@ -208,7 +209,7 @@ class BlockingIterator(BlockingFeed[T]):
             if job is not None and job.task is not None:
                 job.task.cancel()
                 await asyncio.wait([job.task])
-            if aclose := getattr(self._items, "aclose", None):  # An open reader may hold a mirror back.
+            if aclose := getattr(self._items, "aclose", None):  # A mirror may wait for an iterator that is left open.
                 await aclose()
 
         if not self._loop.is_inherited:

@@ -1,8 +1,11 @@
-"""Supports gevent and eventlet, whose threads are greenlets that a hub schedules in one native thread.
+"""Supports gevent and eventlet, which replace threads with greenlets. Their scheduler is called the hub.
 
-The client's loop runs in a native thread there too. So it pings even while a greenlet blocks the hub, and the program
-sees no running asyncio loop. That thread uses nothing that is monkey-patched, and reaches greenlets only by `Hub.soon`.
-Neither library is imported here. Each call checks again, since a program may patch before or after it opens a client.
+Even under these libraries, the client's loop has a native thread of its own. So the client pings while a greenlet
+blocks the hub, and the program sees no running asyncio loop. The loop's thread uses nothing that is monkey-patched, and
+reaches greenlets only through `Hub.soon`.
+
+Neither library is imported here. The functions check for monkey-patching on every call, because a program may patch
+before or after it opens a client.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ def is_patched(module: str) -> bool:
 
 
 def original(module: str, name: str) -> Any:
-    """Return the unpatched attribute `name` of one of those modules. Raises AttributeError."""
+    """Return the unpatched attribute `name` of `_thread`, `socket` or `select`. Raises AttributeError."""
     if _is_patched_by_gevent(module):
         return _modules["gevent.monkey"].get_original(module, name)
     if _is_patched_by_eventlet(module):
@@ -95,7 +98,8 @@ class _EventletHub(Hub):
         self._reader, self._writer = _socket.socketpair()
         self._reader.setblocking(False)
         self._writer.setblocking(False)
-        # Drop any listener of a closed file that had this number. Then listen, without handlers for errors or a close.
+        # The hub may still have a listener for a closed file with the same descriptor number. Drop that listener.
+        # Then add ours, which needs no handlers for an error or for the closing of the socket.
         hub.mark_as_reopened(self._reader.fileno())
         hub.add(hub.READ, self._reader.fileno(), self._read, lambda *_: None, None)
 

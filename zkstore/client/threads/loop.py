@@ -46,14 +46,15 @@ T = TypeVar("T")
 log = logging.getLogger("zkstore.client")
 
 _running: set[LoopThread] = set()
-"""The loops whose threads run, which are closed at exit.
+"""The loops whose threads are running. They are closed when the process exits.
 
-A forked child keeps its parent's loops forever: collecting their tasks would run clean-up on the parent's socket.
+A forked child keeps its parent's loops in this set forever. If their tasks were garbage-collected, the tasks' clean-up
+code would act on the parent's socket.
 """
 
 
 def _clean_up_deadline() -> float:
-    """Return when to stop waiting for a clean-up: within the caller's time limit, but not before `_GRACE_S`."""
+    """Return when to stop waiting for a clean-up. A `time_limit` shortens the wait, but not below `_GRACE_S`."""
     return max(deadline_in(CLEAN_UP_S_MAX * 1000) or 0.0, clock_s() + _GRACE_S)
 
 
@@ -70,7 +71,7 @@ class LoopJob(Generic[T]):
     __slots__ = ("_error", "_function", "_latches", "_traceback", "_value", "done", "task")
 
     def __init__(self, function: Callable[[], Awaitable[T]], *latches: ThreadLatch) -> None:
-        """`latches` are those that the function would set. They are also set if the job is rejected."""
+        """`function` normally sets the `latches`. If the job is rejected, `reject` sets them, to wake their waiters."""
         self._function = function
         self._latches = latches
         self._error: BaseException | None = None
@@ -113,7 +114,7 @@ class LoopThread:
         callbacks: runs the callbacks of watches and changes.
         state_callbacks: runs the callbacks of `states`. They have a queue of their own, because another callback may
             be waiting for a connection.
-        opened_at_s: the `clock_s` time at which it began to connect.
+        opened_at_s: the `clock_s` time at which the client began to connect.
     """
 
     def __init__(self, client: Client) -> None:
@@ -137,7 +138,10 @@ class LoopThread:
 
     @property
     def is_inherited(self) -> bool:
-        """Whether this process is a fork, and the thread stayed in the parent. Some forks, as uWSGI's, run no hooks."""
+        """Whether this process is a forked child, and the loop's thread stayed in the parent.
+
+        This compares pids, because some programs, such as uWSGI, fork without running Python's at-fork hooks.
+        """
         return self._pid != 0 and self._pid != os.getpid()
 
     @property
@@ -180,7 +184,7 @@ class LoopThread:
             raise
 
     def close(self) -> None:
-        """Leave the block and let the thread end. This waits at most `CLEAN_UP_S_MAX`."""
+        """Leave the client's `async with` block and let the thread end. This waits at most `CLEAN_UP_S_MAX`."""
         if self._root is not None:
             self._root.ask_to_leave(is_failed=not self._root.is_entered)
             if not self.is_own_thread and not self.is_inherited:
@@ -319,7 +323,10 @@ class LoopThread:
                 self._loop.call_soon_threadsafe(function, context=Context())
 
     def begin_jobs(self) -> None:
-        """Start a task for each submitted job, in the loop. Once the loop has ended, reject them, in any thread."""
+        """Start a task for each submitted job, or reject the jobs if the loop has ended.
+
+        While the loop runs, only its own thread may call this. Afterwards any thread may.
+        """
         assert self._loop is not None
         self._is_woken = False
         with suppress(IndexError):
@@ -337,16 +344,19 @@ class LoopThread:
 
 
 class OpenBlock(Generic[T]):
-    """An `async with` block that a task holds open for a thread, since one task must enter and exit a cancel scope.
+    """An `async with` block that a task holds open on behalf of a thread.
+
+    Entering and exiting cannot be separate jobs, because a cancel scope must be exited by the task that entered it.
 
     Attributes:
         settled: set once the block is entered, or never will be.
         body_over: set once the block's body has ended, also if the manager cancelled it, as a lost lock does.
-        unattended: the block's name, once no thread waits for it to be entered. A failure to enter is then logged.
+        unattended: the name under which a failure to enter the block is logged. It is empty while a thread waits to
+            enter, because that thread gets the error instead.
     """
 
     def __init__(self, loop: LoopThread, manager: AbstractAsyncContextManager[T], *, keeps_client: bool = True) -> None:
-        """With `keeps_client`, this block keeps the client open even if the program has dropped both."""
+        """With `keeps_client`, the client stays open during this block, even if the program drops all references."""
         self.loop = loop
         self.is_entered = False
         self.is_leaving = False
@@ -387,7 +397,11 @@ class OpenBlock(Generic[T]):
             self._job.result()
 
     def leave(self, *, is_failed: bool) -> None:
-        """Exit the block and raise its error, unless the thread's body `is_failed`: that error takes precedence."""
+        """Exit the block, and raise any error from the context manager.
+
+        `is_failed` means that the thread's `with` body has raised an error. That error takes precedence, so the
+        manager's error is not raised.
+        """
         if self.loop.is_inherited:
             if not is_failed:
                 raise ParentsLockError

@@ -253,9 +253,10 @@ class BlockingLock(ContextWrapper[Lock]):
 def _current_owner() -> object:
     """Return the identity that is used to detect a caller that takes its own lock again.
 
-    A pool's thread may take a lock for one request and then serve another, as with FastAPI's dependencies, so there
-    each context is an owner. The main thread and an event loop's thread also have many contexts, but those cannot wait
-    for each other, so there the thread is the owner.
+    A pool's thread may take a lock for one request and then serve another, as with FastAPI's dependencies, so in
+    such a thread each `contextvars` context is a separate owner. In the main thread or an event loop's thread, a
+    context that waited for another context's lock would block the thread that has to release it. So in those threads,
+    the thread itself is the owner.
     """
     thread = threading.get_ident()
     if (thread == threading.main_thread().ident or loops.running()) and green.current_hub() is None:
@@ -564,7 +565,7 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
                 held._give_up("its partition goes to another member")
                 over.set()
                 with anyio.CancelScope(shield=True) as waiting:
-                    undo = held._lease.on_end(waiting.cancel)  # Without a session, nothing is left to hand over.
+                    undo = held._lease.on_end(waiting.cancel)  # If the session ends, the partition is released anyway.
                     await ended.wait()
                 undo()
                 raise

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import _socket
 import asyncio
-import encodings.idna  # noqa: F401 - A child that is forked while a look-up imports it could never import it.
+import encodings.idna  # noqa: F401 - Import it now: a fork during its lazy import would leave it locked in the child.
 import logging
 import math
 import selectors
@@ -21,8 +21,9 @@ T = TypeVar("T")
 
 
 class _PollSelector(selectors.SelectSelector):
-    """A selector on poll, which has no kernel state. A forked child could unregister sockets from a shared epoll.
+    """A selector that uses poll, which keeps no state in the kernel.
 
+    An epoll instance would be shared with a forked child, which could then unregister the parent's sockets.
     The standard library's PollSelector cannot be used, because gevent patches it and eventlet deletes it.
     """
 
@@ -78,7 +79,7 @@ class PrivateLoop(asyncio.SelectorEventLoop):
         super().__init__(selector)
 
     def time(self) -> float:
-        """Read a clock that freezegun leaves alone. Otherwise a program's test would stop the client's pings."""
+        """Read a clock that freezegun does not patch, so that the client still pings in a test that freezes time."""
         return clock_s()
 
     def use_hub(self, hub: green.Hub) -> None:

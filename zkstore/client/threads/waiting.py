@@ -57,7 +57,7 @@ def time_limit(timeout_ms: float | None) -> Iterator[None]:
 class ThreadLatch:
     """A flag that is set once, by any thread. A greenlet that waits for it lets the others run.
 
-    It is cheaper than threading.Event, and Ctrl-C cannot leave its setter stuck.
+    It is cheaper than threading.Event, and a Ctrl-C in a waiting thread cannot make `set` block.
     """
 
     __slots__ = ("_greenlets", "_lock", "is_set")
@@ -138,7 +138,7 @@ class Mutex:
 def in_thread(function: Callable[[], object]) -> threading.Thread | None:
     """Run user code in a thread or a greenlet that does not keep the program from exiting. Return the thread.
 
-    For a greenlet, which the hub (scheduler) of gevent or eventlet runs, the result is None.
+    If gevent or eventlet has patched threads, the code runs in a greenlet, and the result is None.
     """
     if (hub := hub_of_running_loop()) is not None:
         hub.soon(partial(hub.spawn, function))

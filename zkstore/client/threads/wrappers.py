@@ -11,7 +11,8 @@
 The wrapper of a recipe that is used with `async with` derives from `ContextWrapper` or `OpenableWrapper`.
 
 In a forked child, a wrapper recreates its async object on first use, by repeating the call that created it in the
-parent. That call recreates the wrapper on which it was made, and so on up to the client, which opens a new session.
+parent, such as `client.counter(path)`. That call uses another wrapper, which recreates its own object in the same way.
+The chain ends at the client, which opens a new session.
 """
 
 from __future__ import annotations
@@ -140,7 +141,7 @@ class ContextWrapper(BlockingWrapper[A]):
     def _note_failure(self, value: Any, error: BaseException) -> None:
         """A hook that is called if the body of a block raises `error`. `value` is what entering the block returned.
 
-        The task that holds the block open in the loop sees only a cancellation.
+        The hook is needed because the async context manager never sees `error`. It sees only a cancellation.
         """
 
     def __exit__(self, kind: type[BaseException] | None, error: object = None, *_: object) -> None:
@@ -236,7 +237,10 @@ class OpenableWrapper(BlockingWrapper[A]):
         return OpenBlock(self._loop_thread, once_connected(), keeps_client=self._keeps_client)
 
     def _wait_while_connectable(self, block: OpenBlock[Any]) -> None:
-        """Wait for a block while the client is connected or has just begun to connect. Raises if entering fails."""
+        """Wait until `block` is entered, and raise the error if entering fails.
+
+        The wait lasts only while the client is connected or has just begun to connect.
+        """
         client = self._loop_thread.client
         limit = deadline_in(None)
         timeout_s = client._connect_timeout_ms / 1000 if client._session.waits else FIRST_CONNECTION_S
@@ -282,10 +286,11 @@ class OpenableWrapper(BlockingWrapper[A]):
 
 
 class LiveWrapper(OpenableWrapper[A]):
-    """Wraps a copy that is kept up to date. If it was open at a fork, it reopens in the child.
+    """Wraps a live local copy of znodes, such as a mirror. If it was open at a fork, it reopens in the child.
 
     Attributes:
-        _fallback: what it shows while it waits for its first copy: the parent's last content, or else a default.
+        _fallback: the content to show until the first copy arrives from a server. In a forked child, this is the last
+            content that the parent process had. Otherwise it is a default.
     """
 
     _keeps_client = False

@@ -3,7 +3,7 @@
 Each server dials every other one and sends on its own connection, so two servers need not agree on which to keep. While
 its own connection is missing or slow to answer, a server uses the connection that the other side has dialled.
 
-TCP cannot tell whether a connection lives: a proxy acknowledges what it will never deliver. So both ends send
+TCP cannot tell whether a connection works: a proxy may acknowledge data that it never delivers. So both ends send
 heartbeats, which also keep firewalls from forgetting the connection. Silence is counted in heartbeats, not in seconds,
 so that a server that was paused does not blame the others. The links between a leader and its learners are separate
 connections, which the leader's Pings check.
@@ -23,12 +23,12 @@ Connection_contra = TypeVar("Connection_contra", contravariant=True)
 HEARTBEAT: Final = Query(QUERY, 1 << 62, b"")
 """An empty query whose request number, `ticket`, is higher than that of any real query.
 
-Release 0.4.0 refuses it, and that counts as a reply.
+A server of release 0.4.0 answers it with a refusal, which serves as the heartbeat's reply.
 """
 
 _HEARTBEAT_REPLY: Final = QueryReply(QUERY_REPLY, HEARTBEAT.ticket, "", b"")
 _BEATS_PER_SYNC_LIMIT: Final = 10
-_SILENT_BEATS_MAX: Final = 5  # If all connections die at once, gossip is back before the links time out.
+_SILENT_BEATS_MAX: Final = 5  # Half the sync limit, so that gossip reconnects before a link to the leader times out.
 _PAUSE_S_MIN: Final = 0.05
 _PAUSE_S_MAX: Final = 2.0
 
@@ -135,7 +135,7 @@ class GossipState(Generic[Connection]):
     # --- dialling ---------------------------------------------------------------------------------
 
     def add_member(self, server_id: int) -> None:
-        """Dial a server at the next tick, which is due now, and whenever its connection ends."""
+        """Schedule an immediate dial to a server. The server is dialled again whenever its connection ends."""
         self._backoffs[server_id] = Backoff(self._chance)
         self._dial_at_s[server_id] = 0.0
 
@@ -160,7 +160,7 @@ class GossipState(Generic[Connection]):
         if is_dialled and server_id in self._backoffs:
             self._backoffs[server_id].reset()
         elif server_id in self._dial_at_s:
-            self._dial_at_s[server_id] = now_s  # The server is up.
+            self._dial_at_s[server_id] = now_s  # The server has dialled us, so it is up. Dial it without a pause.
         self.send_pending(server_id)
         return replaced
 
@@ -182,7 +182,7 @@ class GossipState(Generic[Connection]):
     # --- heartbeats -------------------------------------------------------------------------------
 
     def heard(self, connection: Connection) -> None:
-        """Record that bytes have arrived. On a slow link, a heartbeat's reply may wait behind a long message."""
+        """Record that bytes have arrived. Any bytes count, as a heartbeat's reply may wait behind a long message."""
         if (health := self._health.get(connection)) is not None:
             health.silent_beats = 0
 
@@ -222,7 +222,10 @@ class GossipState(Generic[Connection]):
     # --- votes ------------------------------------------------------------------------------------
 
     def connection_to(self, server_id: int) -> Connection | None:
-        """Return the connection on which to send to a server: one that is not in doubt if possible, and ours first."""
+        """Return the connection on which to send to a server.
+
+        Prefer a connection whose heartbeat reply is not late. Between equals, prefer the one that this server dialled.
+        """
         return min(self._connections(server_id), key=self.is_in_doubt, default=None)
 
     def send_vote(self, to: int, vote: Vote) -> None:

@@ -34,7 +34,7 @@ class HostEntry(NamedTuple):
 
 
 class HostCache:
-    """The entries of the names that were looked up most recently. An IP address stands for itself."""
+    """The entries of the names that were looked up most recently. An IP address resolves to itself."""
 
     def __init__(self) -> None:
         self.entries: dict[str, HostEntry] = {}

@@ -1,7 +1,8 @@
-"""One dial of a server: a staggered race between its addresses, which the first to connect wins.
+"""One dial of a server. Attempts on its addresses start at short intervals, and the first to connect wins the race.
 
 Every dial looks the names up again, because servers move. But it waits only briefly for the name servers, and then
-tries the last good addresses. An answer that comes meanwhile joins the race. The delays are those of RFC 8305.
+tries the last good addresses. If DNS answers during the race, the new addresses are tried too.
+The delays are those of RFC 8305.
 """
 
 from __future__ import annotations
@@ -74,7 +75,9 @@ class Destination:
 
 
 class Race:
-    """One dial. The owner starts the look-ups, and calls `step` at once, after each event, and at `due_s`.
+    """One dial. The caller starts the DNS look-ups.
+
+    It then calls `step` immediately, again whenever a look-up ends or an attempt fails, and at `due_s`.
 
     Attributes:
         failure: why the dial has failed, or "" while it goes on.
