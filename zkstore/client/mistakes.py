@@ -44,7 +44,7 @@ def missing_attribute(client: object, name: str) -> Any:
 
 
 def explains_timeout(method: Callable[P, T]) -> Callable[P, T]:
-    """Decorate a function that has `timeout_ms`, where kazoo's has `timeout` in seconds."""
+    """Make a function that takes `timeout_ms` raise a helpful TypeError if it is given kazoo's `timeout` argument."""
 
     @functools.wraps(method)
     def checked(*args: P.args, **kwargs: P.kwargs) -> T:

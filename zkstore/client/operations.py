@@ -132,7 +132,7 @@ class Operations:
 
     async def _with_parents(self, create: Callable[[], Awaitable[T]], op: Op, acl: tuple[Acl, ...]) -> T:
         without_chroot = Operations(self._sender, Chroot(""), self._watches)  # The chroot may be missing, too.
-        for _ in range(_MAKE_PARENTS_TRIES_MAX):  # Another client may delete them again.
+        for _ in range(_MAKE_PARENTS_TRIES_MAX):  # Another client may delete the parents again.
             with suppress(NoNodeError):
                 return await create()
             await make_parents(without_chroot, (op.request.path or b"").decode(), acl)
@@ -433,7 +433,7 @@ class Operations:
         """
         request = PathRequest(self._chroot.to_server(prefix, is_beginning=True))
         response = await self._request(Opcode.GET_EPHEMERALS, request.encode(), prefix, ChildrenResponse.decode)
-        # The server compares strings, so with the chroot /app it also finds those below /apple.
+        # The server compares strings, so with the chroot /app it also finds znodes below /apple.
         return sorted(self._chroot.to_user(path) for path in response.children if self._chroot.contains(path))
 
     async def descendant_count(self, path: str) -> int:
@@ -466,7 +466,8 @@ class Operations:
                 self._watches.remove(kind, server_path)
 
         if self._watches.is_abandoned(server_path, kind):
-            # Errors do not matter: the watch has fired, or the server is too old. A new connection starts without it.
+            # An error reply does not matter: it means that the watch has fired, or that the server is too old.
+            # Nor does a lost connection, because the client does not set this watch again when it reconnects.
             with suppress(ConnectionLossError):
                 body = RemoveWatchesRequest(server_path, kind).encode()
                 await self._sender.request(Opcode.REMOVE_WATCHES, body, forget)
@@ -523,7 +524,7 @@ class Operations:
     def _watch_on_success(
         self, kind: PathWatch, path: bytes, watch: EventReceiver | None
     ) -> Callable[[int], None] | None:
-        """Return a callback for the reply's error code, which registers `watch` on success; None without a watch."""
+        """Return a callback that registers `watch` if the reply's error code is 0. Return None if `watch` is None."""
         arguments.check_watch(watch)
         if watch is None:
             return None

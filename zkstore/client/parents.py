@@ -24,10 +24,11 @@ class PathMaker(Protocol):
 
 
 def acl_of_parents(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
-    """Return the ACL for the parents of a znode with `acl`: anybody may list and add children, and owners may do all.
+    """Return the ACL for the parents of a znode with `acl`.
 
-    The owners are the identities that may administer the znode. If there are none, they are those that may write it, or
-    else all that `acl` names. Other identities in `acl` keep their permissions.
+    Anybody may list and add children, and the znode's owners get all permissions. The owners are the identities that
+    may administer the znode. If there are none, the owners are the identities that may write it. If there are none of
+    those either, every identity in `acl` is an owner. Other identities in `acl` keep their permissions.
     """
     named = [each for each in acl if each.scheme != "world"]
     if not named or any(each.perms & ADMIN for each in acl if each.scheme == "world"):
@@ -48,7 +49,7 @@ async def make_parents(ops: PathMaker, path: str, acl: tuple[Acl, ...], *, conta
 async def make_within(ops: PathMaker, home: str, path: str, acl: tuple[Acl, ...], *, container: bool = False) -> None:
     """Create `path`, which is a recipe's `home` or below it. `home` is the path that the user gave to the recipe.
 
-    `home` and the znodes below it get `acl` itself. Its ancestors, whose paths are shorter, get `acl_of_parents`.
+    `home` and the znodes below it get `acl` itself. The ancestors of `home` get `acl_of_parents(acl)`.
     """
     shared = acl_of_parents(acl)
     home_length = len(ops._chroot.to_server(home).decode())

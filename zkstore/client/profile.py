@@ -75,7 +75,7 @@ def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
 
 
 def load(name: str | os.PathLike[str]) -> Profile:
-    """Read a profile, or the one in a folder. Raises ConfigError, whose message never has a password."""
+    """Read a profile, given its file or its folder. Raises ConfigError, whose message never contains a password."""
     path = Path(os.path.expanduser(name))  # noqa: PTH111 - pathlib raises if it does not know the user
     try:
         path = path / FILE_NAME if path.is_dir() else path
@@ -83,7 +83,7 @@ def load(name: str | os.PathLike[str]) -> Profile:
             content = file.read(_BYTES_MAX + 1)
     except OSError as error:
         advice = "name a client's folder that `zkstore init` wrote, or its profile"
-        # Do not advise opening up the folder above, which may be /etc or hold the ensemble's keys.
+        # Do not advise loosening the parent folder's permissions: it may be /etc, or hold the ensemble's keys.
         if isinstance(error, PermissionError):
             advice = "run this as its owner, or give this user a copy of the profile and the files that it names"
         raise ConfigError(f"{path.absolute()}: cannot be read ({error.strerror}); {advice}") from None

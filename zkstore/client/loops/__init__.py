@@ -34,7 +34,7 @@ class Latch(Protocol):
 
 
 def release(latch: Latch | None) -> None:
-    """Wake the task that awaits `latch`, unless it is done already."""
+    """Wake the task that awaits `latch`, unless the latch is done already."""
     if latch is not None and not latch.done():
         latch.set_result(None)
 
@@ -150,7 +150,7 @@ class Task:
 
 
 def wants_trio() -> bool:
-    """Return whether to use trio's channels and errors. Outside of a loop, that is so if trio is imported."""
+    """Return whether to use trio's channels and errors. Outside of a loop, use them if trio is imported."""
     return "trio" in sys.modules and running() != "asyncio"
 
 

@@ -58,7 +58,7 @@ class _TransportStream(asyncio.Protocol):
 
     async def send_all(self, data: bytes) -> None:
         if self._end is not None:
-            # `receive_some` reports the end, after it has returned the replies that arrived earlier.
+            # `receive_some` reports that the connection has ended, after it has returned the earlier replies.
             return
         self.transport.write(data)
         if self._is_full:

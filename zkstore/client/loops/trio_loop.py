@@ -52,7 +52,7 @@ class TrioLoop:
     def __init__(self, clock_s: Callable[[], float]) -> None:
         self._token = current_trio_token()
         clock = trio.lowlevel.current_clock()
-        # Keep a test's mock clock. trio does not export the class of its real one, so compare the name.
+        # Use trio's clock only if it is a test's mock. trio does not export its real clock's class, so check the name.
         self.now = clock_s if type(clock).__name__ == "SystemClock" else clock.current_time
 
     def is_current(self) -> bool:

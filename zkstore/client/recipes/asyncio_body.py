@@ -9,9 +9,9 @@ A lost session ends all of a task's locks. Nested bodies therefore share one can
 outermost cancelled body.
 
 Unlike asyncio's own cancellation, the cancellation of a body respects anyio's shields. asyncio would pass a
-cancellation from a task to the tasks that it waits for, straight through their shields. So a task in a shield is
-cancelled after that shield, a task that waits for such a task is cancelled when its wait ends, and all other tasks are
-cancelled at once.
+cancellation from a task to the tasks that it waits for, straight through their shields. This module instead cancels a
+shielded task when it leaves its shield. A task that waits for a shielded task is cancelled when that wait ends. All
+other tasks are cancelled at once.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class AsyncioBody:
             self._interrupt()
 
     def note_error(self) -> None:
-        """Record that the body is about to get an error for its loss.
+        """Record that the body is about to get LockLostError.
 
         The first such error ends the body in place of a cancellation. A second one shows that the body has caught the
         first, so the body is then cancelled.
@@ -163,7 +163,10 @@ class AsyncioBody:
         self._timer = loop.call_later(self._grace_s, self._cancel_again)
 
     def _cancel_again(self) -> None:
-        """Cancel the body and the tasks that it has waited for. A task group cancels its tasks only once."""
+        """After a grace period, cancel the body again.
+
+        The tasks that it has waited for are cancelled directly, because a task group cancels its tasks only once.
+        """
         task = None if self._task is None or self._task.done() else self._task
         own = set() if task is None else {task}
         running = with_descendants(self._awaited | own)
@@ -199,7 +202,7 @@ class AsyncioBody:
             self._interrupt()
 
     def _cancel(self, task: Task) -> None:
-        """Cancel a task as soon as that cuts through no shield."""
+        """Cancel a task as soon as that is possible without interrupting shielded code."""
         if task.done():
             return
         if not self._leads_to_shield(task):
@@ -232,7 +235,7 @@ class AsyncioBody:
             self._cancels += 1
 
     def _leads_to_shield(self, task: Task) -> bool:
-        """Return whether to cancel this task would cut a shielded step short, or hand a partition over during one."""
+        """Return whether cancelling this task would interrupt shielded code, or hand a partition over while it runs."""
         tasks = with_descendants([task])
         if self._is_handover and self._is_overdue:
             if any(map(asyncio_tasks.awaits_unstoppable_work, tasks)):

@@ -63,7 +63,8 @@ def with_descendants(tasks: Iterable[Task]) -> set[Task]:
 
 def awaits_unstoppable_work(task: Task) -> bool:
     """Return whether the task waits for a thread or for `asyncio.shield`. Both run on if the task is cancelled."""
-    # Each adds a local function to the future's callbacks. `_chain_future` ties it to the future of a thread.
+    # Both are recognised by the callback that asyncio adds to the awaited future. For a thread, that callback is
+    # defined in `_chain_future`.
     return any(
         getattr(callback, "__qualname__", "").startswith(("shield.<locals>", "_chain_future.<locals>"))
         for future in _ungathered([_waiter_of(task)])
@@ -85,7 +86,7 @@ def call_before_next_step(task: Task, function: Callable[[], object]) -> None:
     if waiter is None or waiter.done():
         function()
         return
-    # A future calls back in order, and one of the earlier callbacks runs the task.
+    # A future runs its callbacks in order, and one of the existing callbacks runs the task. So put ours first.
     earlier = list(waiter._callbacks or ())
     for callback, _ in earlier:
         waiter.remove_done_callback(callback)
@@ -97,7 +98,8 @@ def call_before_next_step(task: Task, function: Callable[[], object]) -> None:
 def must_take_outcome(task: Task) -> bool:
     """Return whether a task whose wait has just ended has to run before it is cancelled.
 
-    A cancellation would replace the wait's error. And Python 3.11's `wait_for` swallows one if it has a result.
+    If the wait has failed, a cancellation would replace its error. If the task is in a `wait_for` whose work has
+    finished, Python 3.11 would swallow the cancellation.
     """
     waiter = _waiter_of(task)
     if waiter is not None and _has_outcome(waiter) and isinstance(waiter.exception(), Exception):
@@ -123,7 +125,7 @@ def _variables_in_asyncio(task: Task) -> Iterator[dict[str, Any]]:
 
 
 def _ungathered(futures: Iterable[object]) -> Iterator[asyncio.Future[Any]]:
-    """Yield the unfinished futures, with the arguments of each `gather` in its place."""
+    """Yield the unfinished futures. A `gather` is replaced by the futures that it gathers."""
     for each in futures:
         if hasattr(each, "_children"):
             yield from _ungathered(each._children)

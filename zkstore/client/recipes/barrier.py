@@ -238,7 +238,7 @@ class _RoundMember:
         return error
 
     async def _read_members(self) -> tuple[dict[str, int], int]:
-        """Return all members with their sequence numbers, oldest first, and this member's state, read after them."""
+        """Return all members with their sequence numbers, oldest first, and our own state, which is read last."""
         names = await self._znode.without_duplicates(await self._watches.children(self._path) or [])
         found = await self._watches.get(self._znode.path)
         if found is None:
@@ -253,7 +253,10 @@ class _RoundMember:
         return None if stat is None else stat.version == _WAITING
 
     async def _advance(self, names: list[str], state: int, data: bytes) -> None:
-        """Advance all `names` from `state`. Nothing happens if one is gone or in another state, as on a resend."""
+        """Move all the members in `names` from `state` to the next state.
+
+        Nothing happens if one of them is gone or in another state, so it is safe to resend the transaction.
+        """
         transaction = self._ops.transaction()
         for name in names:
             transaction.set(child_of(self._path, name), data, version=state)
@@ -289,14 +292,17 @@ class _RoundMember:
             raise self._broken("your session ended") from error
 
     async def _form_rounds(self, line: list[str], numbers: dict[str, int]) -> None:
-        """Form a round if enough members wait. The newest member does this; the waiting ones are the end of `line`."""
+        """Form a round if enough members are waiting. Only the newest member calls this.
+
+        `line` lists the members oldest first, so the waiting members are at its end.
+        """
         start = len(line) - self._count
         if start < 0 or not await self._is_waiting(line[start]):
             return
         while start:
             is_waiting = await self._is_waiting(line[start - 1])
             if is_waiting is None:
-                return  # A member is gone, so the children watch has fired.
+                return  # A member is gone, so the children watch will wake `enter`, which lists them again.
             if not is_waiting:
                 break
             start -= 1

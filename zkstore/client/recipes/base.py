@@ -37,10 +37,13 @@ T = TypeVar("T")
 
 _CLEAN_UP_S_MAX: Final = 1.0
 SENDS_MAX: Final = 20
-"""Resends are limited, because a server closes the connection every time on a request that is too large."""
+"""Resends are limited, because a request that is too large makes the server close the connection on every try."""
 
 _undeletable: Final[WeakKeyDictionary[Operations, dict[str, str]]] = WeakKeyDictionary()
-"""Commit markers that a session may not delete, by parent. They are reused, or each rejected write would leak one."""
+"""The commit markers that each session lacks the permission to delete, keyed by their parent's path.
+
+They are reused, because otherwise each rejected write would leak a marker.
+"""
 
 
 class RecipeBase:
@@ -68,7 +71,10 @@ class RecipeBase:
             await retry(partial(make_within, ops, self.path, path, self._acl))
 
     async def _write_once(self, parent: str, write: Callable[[CommitMarker], Awaitable[T]]) -> T:
-        """Call `write` with a commit marker below `parent`. Retry in the next session if it certainly wrote nothing."""
+        """Call `write` with a commit marker below `parent`.
+
+        If the session is lost and `write` has certainly written nothing, try again in the next session.
+        """
         while True:
             ops = (await self._client.session_lease(is_patient=False)).client
             path = _undeletable.get(ops, {}).pop(parent, None) or child_of(parent, f"ticket-{uuid.uuid4().hex}")
@@ -99,7 +105,7 @@ class RecipeBase:
 
 
 class CommitMarker:
-    """An ephemeral znode that a transaction deletes. After a lost reply, it shows whether that was committed.
+    """An ephemeral znode that a transaction deletes. If the reply is lost, the znode's absence reveals the commit.
 
     Somebody else may delete the marker too, so `commit` also checks other znodes before it trusts the marker's absence.
     If no other znode can confirm the commit, pass the marker's data as `kept_with`. The transaction then raises the
@@ -144,8 +150,9 @@ class CommitMarker:
     ) -> None:
         """Commit the writes that `fill` adds, exactly once. After a RequestError the marker can be used again.
 
-        `agrees` says whether the Stat of the znode `witness` fits a commit. Raises ConnectionLossError, and leaves
-        `is_in_doubt` set, if the outcome is unknown.
+        `witness` is the path of another znode to check if the reply is lost and the marker is gone. `agrees` gets that
+        znode's Stat, and returns whether it is consistent with a commit. If the outcome is unknown, this method raises
+        ConnectionLossError and leaves `is_in_doubt` set.
         """
         sends = 0
         refusal = None
@@ -205,7 +212,7 @@ class CommitMarker:
                 stat = await self.ops.set(self.path, self.kept_with or b"", version=version)
         except BadVersionError:
             stat = await self.ops.exists(self.path)
-        if stat is not None and self.czxid in (0, stat.czxid):  # With another czxid, it only has the same name.
+        if stat is not None and self.czxid in (0, stat.czxid):  # Another czxid means that it is not our marker.
             is_committed = self.kept_with is not None and stat.version == self._version + 2
             self._version = stat.version
             return is_committed
@@ -235,7 +242,7 @@ class WatchGroup:
         self._woken.set()
 
     async def wait(self) -> None:
-        """Return once something has changed since the last return."""
+        """Return once something has changed since `wait` last returned."""
         await self._woken.wait()
         self._woken = anyio.Event()
 
@@ -308,7 +315,7 @@ async def clean_up(client: RecipeClient, function: Callable[[], Awaitable[object
 
 
 async def delete_if_exists(ops: Operations, path: str) -> None:
-    """Delete a znode unless it is gone. This retries, so its name must never be reused."""
+    """Delete a znode unless it is gone. The delete may be resent, so the znode's name must never be reused."""
     with suppress(NoNodeError):
         await retry(partial(ops.delete, path))
 

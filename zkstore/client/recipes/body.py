@@ -39,7 +39,7 @@ class Body(Protocol):
     async def wait_for_tasks(self, *, is_lost: bool) -> None:
         """After the block, wait for the tasks that were cancelled with it. `gather` waits only for the first of them.
 
-        If the lock `is_lost`, waiting keeps no other holder out, so only the tasks in a shield are awaited.
+        If the lock `is_lost`, only shielded tasks are awaited, because waiting can no longer delay the next holder.
         """
 
 

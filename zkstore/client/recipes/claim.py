@@ -29,7 +29,10 @@ from zkstore.model.acl import Acl
 from zkstore.model.watches import EventType
 
 _WATCH_OWN_AFTER_S: Final = 0.02
-"""A contender watches its own znode only after this delay. Until then, a listing or delete reveals a deletion."""
+"""A contender watches its own znode only after this delay.
+
+If it waits or holds the lock for less time, its next listing or its own delete shows whether the znode was deleted.
+"""
 
 _LONG_LINE: Final = 8
 """The queue position from which release markers are used. Shorter queues are cheap to list."""
@@ -38,7 +41,7 @@ _log = logging.getLogger(__name__)
 
 
 class _TurnProof(NamedTuple):
-    """The watch and the event, if any, that prove a waiter's turn without another listing."""
+    """The watch and the event, if any, that prove that a waiter's turn has come, without another listing."""
 
     watch: OneShotWatch | None = None
     event: EventType | None = None
@@ -265,7 +268,10 @@ class Claim:
         return path in self._one_shots and not self._one_shots[path].closed
 
     async def _watch(self, path: str) -> bool:
-        """Watch `path`, or return False if it is gone. `exists` would leak a watch on a name that is never reused."""
+        """Watch `path`, or return False if it is gone.
+
+        This avoids `exists`, which also watches a missing znode. That watch would leak, because names are never reused.
+        """
         if self._is_watched(path):
             return True
         watch = OneShotWatch(self._wake)

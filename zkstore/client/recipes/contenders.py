@@ -58,7 +58,7 @@ def new_prefix(kind: Kind, leases: int, naming: Naming) -> str:
 async def in_order(ops: Operations, path: str, names: Iterable[str], czxids: dict[str, int]) -> list[ContenderName]:
     """Return the contenders among `names`, oldest first. `czxids` caches the czxids that were read, across calls.
 
-    At 2^31 a server's counter turns negative or stops. From then on, only the czxids give the order.
+    At 2^31, sequence numbers turn negative or stop rising. From then on, only the czxids give the order.
     """
     places = parse_contenders(names)
     if len(places) < 2:

@@ -61,7 +61,8 @@ class Counter(RecipeBase):
         if not isinstance(amount, int) or isinstance(amount, bool):
             raise TypeError(f"amount is a whole number, not {amount!r}")
 
-        # The marker is a child of the counter that the write deletes, which shows the outcome after a lost reply.
+        # The marker is a child of the counter that the write deletes. If the reply is lost, the marker shows whether
+        # the write was committed.
         async def with_marker(marker: CommitMarker) -> int:
             async def swap(data: bytes, version: int) -> None:
                 def has_changed(stat: Stat | None) -> bool:

@@ -26,7 +26,8 @@ class NamingScheme(NamedTuple):
         mark: a regular expression for the text before the sequence number.
         recipe: the recipe that uses such names.
         style: the clients that use such names.
-        is_common: whether unrelated znodes may have such a name. If so, at least one must be ephemeral to count.
+        is_common: whether unrelated znodes may have such a name. If so, znodes with such names count as contenders
+            only if at least one of them is ephemeral.
     """
 
     mark: str
@@ -62,7 +63,7 @@ _SCHEMES: Final = (
 
 
 class SemaphoreLayout(NamedTuple):
-    """The layout of a semaphore that keeps its leases below one znode, and its waiters at a lock in another.
+    """The layout of a semaphore that keeps its leases below one znode, and uses another as a lock for its waiters.
 
     `leases` and `waiters` are suffixes of the semaphore's path. `lease` is a regular expression for a lease's name.
     """
@@ -85,8 +86,8 @@ _INSTANCE_NAME: Final = r"(?:member|instance)_|[0-9a-f]{8}-[0-9a-f]{4}-"
 # How the path of a contender or a lease ends: in a sequence number, or in a name of 32 hex digits.
 _PATH_END: Final = r"[_-][0-9]{9,10}\Z|/[0-9a-f]{32}\Z"
 _PATH_END_CHARS_MAX: Final = 33
-_PROBES: Final = 4  # how many of the first, of the last and of the typically named children `_probes_of` picks
-_SAMPLE: Final = 1000  # how many names at an end of a long listing get a first check
+_PROBES: Final = 4  # `_probes_of` picks this many names from each end of a listing, and this many typical names.
+_SAMPLE: Final = 1000  # A quick first check of a long listing looks at no more than this many names at each end.
 DATA_BYTES_MAX: Final = 64 << 10
 """A znode with more data than this is not treated as a service instance."""
 _NAME_BYTES_MAX: Final = 200
@@ -132,7 +133,8 @@ def holder_count(line: Sequence[ContenderName]) -> int:
     for count, place in enumerate(line):
         first = line[0]
         shares = place.kind != "exclusive" and (place.kind, place.leases) == (first.kind, first.leases)
-        # The first always holds. Others join it while they can share, until a semaphore's leases are used up.
+        # The first contender always holds the lock. Later ones hold it too if they can share it with the first,
+        # until a semaphore's leases are used up.
         if count and (not shares or count == place.leases):
             return count
     return len(line)
@@ -204,7 +206,7 @@ class DetectedRecipe(NamedTuple):
 
 
 def _owners_of(path: str) -> list[str]:
-    """Return the paths of the semaphores that a znode may be part of, and then its own."""
+    """Return the paths of the semaphores that a znode may be part of, followed by the znode's own path."""
     owners = []
     for layout in _SEMAPHORE_LAYOUTS:
         for suffix in (layout.leases, layout.waiters):
@@ -262,7 +264,7 @@ def _contenders_at(path: str, source: VisibleZnodes) -> list[tuple[ContenderName
     line = [(place, _contender(each, "waits", znodes[each])) for each, place in places.items() if each in znodes]
     if all(place.shape.is_common and not _is_ephemeral(each.stat) for place, each in line):
         return []
-    if all(each.stat for _, each in line):  # The czxids give the right order even after the counter has overflowed.
+    if all(each.stat for _, each in line):  # The czxids give the right order even if sequence numbers have overflowed.
         line.sort(key=lambda pair: _czxid(pair[1]))
     return line
 
@@ -290,7 +292,7 @@ def _semaphore_at(path: str, layout: SemaphoreLayout, source: VisibleZnodes) -> 
         data, _ = source.read([path]).get(path) or (None, None)
         leases = int(data) if data and data.isdigit() and len(data) < 10 else 0
     elif waiters and len(holders) > 1:
-        # Curator's first waiter creates its lease at once, and then waits until few enough are left.
+        # Curator's first waiter creates its lease at once, and waits until the number of leases is within the limit.
         newest, first = holders[-1].stat, waiters[0].stat
         if newest and first and newest.ephemeral_owner == first.ephemeral_owner and newest.czxid > first.czxid:
             waiters[0] = holders.pop()._replace(state="waits")

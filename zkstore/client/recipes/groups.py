@@ -258,7 +258,7 @@ class LiveService(Members[Instance]):
         return list(self.values())
 
     def _read(self, name: str, znode: Znode) -> Instance | None:
-        key = name, znode.data  # Not the zxid, which may repeat after the servers' data is wiped.
+        key = name, znode.data  # The key has no zxid, because zxids may repeat after the servers' data is wiped.
         if key not in self._versions:
             if len(self._versions) > 2 * len(self._mirror):  # Over half of the cache is outdated, so prune it.
                 present = {(path.rpartition("/")[2], each.data) for path, each in self._mirror.items()}
@@ -275,8 +275,8 @@ class LiveService(Members[Instance]):
 class _Membership(Registration):
     """A group member.
 
-    If the member has to create the group's znode, it gives that znode its own ACL. With the usual ACL of a parent,
-    anybody could join a private group.
+    If the member has to create the group's znode, that znode gets the member's ACL. The usual ACL of a parent lets
+    anybody add children, so anybody could join a private group.
     """
 
     _owns_parent = True

@@ -1,9 +1,9 @@
 """Commits a lock holder's transaction exactly once, however many replies are lost.
 
 The transaction also creates a marker, an ephemeral znode beside the holder's. After a lost reply the holder tries to
-create that marker itself, with other data. Only one of the two can succeed, so the marker's data tells the outcome, and
-a request that is still in flight can no longer commit. Unlike a `CommitMarker`, it also tells the transaction's zxid,
-by which the lost results are found.
+create that marker itself, with other data. Only one of the two creates can succeed, so the marker's data tells the
+outcome, and a request that is still in flight can no longer commit. Unlike a `CommitMarker`, this marker also tells the
+transaction's zxid. The holder uses that zxid to find the lost reply's results in the tree.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _SEQUENTIAL: Final = (CreateMode.PERSISTENT_SEQUENTIAL, CreateMode.EPHEMERAL_SEQ
 
 
 class GuardedCommits:
-    """The commits of the holder of `znode`, a child of `path`."""
+    """Commits the transactions of one lock holder. `path` is the lock's path, and `znode` is the holder's znode."""
 
     def __init__(self, ops: Operations, path: str, znode: str, acl: tuple[Acl, ...]) -> None:
         self._ops = ops
@@ -46,7 +46,7 @@ class GuardedCommits:
         The outcome is unknown if this raises SessionLostError, or NoNodeError because the holder's znode is gone.
         """
         for _ in range(SENDS_MAX):
-            # Curator takes every child for a contender, and sorts this name behind all real ones.
+            # Curator treats every child as a contender. It sorts this name after all real contenders.
             marker = child_of(self._path, f"ticket-{uuid.uuid4().hex}")
             self._markers.add(marker)
             head = self._marking(marker, b"")

@@ -31,7 +31,7 @@ P = ParamSpec("P")
 
 _NAME_BYTES_MAX: Final = 65_536
 _LEASES_MAX: Final = 10**100 - 1
-"""The number is part of each contender's name, and other contenders parse at most 100 digits."""
+"""The number of leases is part of each contender's name, and other contenders parse at most 100 digits."""
 _RELEASE_S_MAX: Final = 1.0
 """How long a release waits for the server's reply. After that it continues in the background."""
 
@@ -225,7 +225,8 @@ class Lock(AsyncOnly, RecipeBase):
     ) -> AsyncIterator[Held]:
         """Acquire the lock, hold it during the block, and release it.
 
-        With `cancels`, a loss cancels the block. With `commits`, its end commits the holder's pending transactions.
+        With `cancels`, losing the lock cancels the block. With `commits`, the holder's pending transactions are
+        committed when the block ends without an error.
         """
         key = (self._client, self.path, owner)
         claim, held = await self._acquire(_holdings.get(key, []), timeout_ms)
@@ -268,10 +269,10 @@ class Lock(AsyncOnly, RecipeBase):
     async def _acquire(self, own: list[Lock], timeout_ms: float | None) -> tuple[Claim, Held]:
         """Contend until the lock is held, across sessions. `own` has the locks that this owner holds at the path."""
         tries_once = timeout_ms == 0
-        # A single try through another object cannot hang, so it just finds the lock taken.
+        # A single try cannot hang. If it uses another `Lock` object, let it go ahead and find that the lock is taken.
         if self._waits_for_itself(own) and (self in own or not tries_once):
             raise self._reentry_error()
-        # An owner's second read lock must not wait: a writer in between may be waiting for the first one.
+        # An owner's second read lock must not wait: a writer ahead of it may be waiting for the owner's first one.
         waits = not tries_once and not (own and self._kind == "read")
         # A single try still needs a reply. Without a server, it gives up after the session timeout.
         limit_ms = self._client.timeout_ms if tries_once else timeout_ms
@@ -407,7 +408,7 @@ class Election(Lock):
 
 
 def _current_task() -> Hashable:
-    # Not the task's id: a lock may outlive its task, and ids are reused.
+    # Identify the task by its coroutine instead of its id, because a lock may outlive its task, and ids are reused.
     return cast("Hashable", anyio.get_current_task().coro)
 
 

@@ -308,7 +308,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
             _log.warning("the %s of %s is behind, and keeps trying: %s", self._noun, self.path, problem)
 
     def _publish(self, changes: list[Change]) -> None:
-        # This is the first copy. Readers exist already only if the mirror was entered without a server.
+        # `_lease` is None until the first copy. Readers exist that early only if the mirror was entered with no server.
         if self._lease is None:
             self._change_count += 1
             changes = list(_initial(self._znodes, self.zxid)) if self._readers else []
@@ -374,7 +374,7 @@ class Changes:
         return change
 
     def _take_ready(self) -> list[Change]:
-        """Return a batch of the changes that have arrived. This saves a blocking caller a thread switch for each."""
+        """Return a batch of changes that have arrived. This saves a blocking caller a thread switch per change."""
         return list(islice(self._batch, _YIELD_EVERY))
 
     async def aclose(self) -> None:

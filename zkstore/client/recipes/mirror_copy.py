@@ -91,7 +91,7 @@ class Change(NamedTuple):
     is_last: bool = False
 
 
-# These run for each znode and each change, and a NamedTuple's own constructor takes twice as long.
+# These constructors run for each znode and each change. They are twice as fast as a NamedTuple's own constructor.
 _stat: Final = partial(tuple.__new__, Stat)
 _znode: Final = partial(tuple.__new__, Znode)
 _change: Final = partial(tuple.__new__, Change)

@@ -1,7 +1,8 @@
 """Keeps a mirror's copy up to date on one connection: by a zkstore server's stream, or else by watches and reads.
 
-Each new connection is probed for the stream, because an ensemble may mix both kinds of server. All requests are pinned
-to that connection, so that none reaches a server that would close the connection on it.
+The stream is the sequence of changes that a zkstore server sends to a mirror. Other servers do not offer it, and an
+ensemble may mix both kinds of server, so each new connection is probed. All requests are then pinned to that
+connection. Otherwise a request could reach a server that does not know it, and that server would close the connection.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ from zkstore.protocol.responses import ChildrenResponse, DataResponse
 _POLL_INTERVAL_S: Final = 0.25
 _READS_IN_FLIGHT_MAX: Final = 250
 _PASSES_MAX: Final = 4  # After this many passes of reads, a `_WatchSource` publishes even an inconsistent view.
-_DUE_MANY: Final = 100  # It gives up earlier only if more paths than this have to be read again.
+_DUE_MANY: Final = 100  # It publishes such a view earlier only if more paths than this have to be read again.
 _ABSENT: Final = (NoNodeError.code, NoAuthError.code)
 _NO_PERSISTENT_WATCH: Final = (
     UnimplementedError.code,
@@ -78,7 +79,10 @@ class Notifier:
 
 
 async def while_worth_waiting(client: RecipeClient, wait: Callable[[], Awaitable[object]]) -> bool:
-    """Await `wait`, which needs a server. With `wait=False` and no server, cancel it and return False."""
+    """Await `wait()`, which needs a server, and return True.
+
+    If the client has the option `wait=False` and no server is reachable, cancel the call and return False.
+    """
     while client._is_worth_waiting:
         with anyio.move_on_after(_POLL_INTERVAL_S):
             await wait()
@@ -98,7 +102,7 @@ class MirrorUpdater:
     Attributes:
         is_held: returns whether the mirror must pause, because a reader has too many unread changes.
         notifier: wakes the current source.
-        lease: the session in which the copy is being updated. Zxids are surely comparable only within one session.
+        lease: the session in which the copy is being updated. Zxids can be safely compared only within one session.
     """
 
     def __init__(
@@ -204,7 +208,7 @@ class _Source:
         return await self._session.request(opcode, body, on_reply, connection=self.connection)
 
     async def _sync(self) -> None:
-        """Let the server catch up with its leader. A read-only server has none, and may stay behind the copy."""
+        """Let the server catch up with its leader. A read-only server has no leader, and may lag behind the copy."""
         copy = self._copy
         zxids = []
         with suppress(NotReadOnlyError):
@@ -223,7 +227,10 @@ class _Source:
                 copy.is_exact = False
 
     async def _wait_for_work(self, *, is_held: bool) -> None:
-        """Wait for work. While a reader holds the mirror back, poll, because a dropped reader wakes nobody."""
+        """Wait for work.
+
+        While a slow reader pauses the mirror, poll. That reader may be garbage-collected, which sends no notification.
+        """
         with anyio.move_on_after(_POLL_INTERVAL_S if is_held else None):
             await self._updater.notifier.wait()
 
@@ -249,7 +256,7 @@ class _StreamSource(_Source):
         self.needs_undoing = True
         await self._send_verb(MirrorRequest(Verb.OPEN, self.number, copy.zxid, 0, updater.top, copy.ticket))
         while not self.closed:
-            # The server sends one window of bytes ahead. Acknowledge them, with MORE, once half of it has arrived.
+            # The server pauses after one window of unacknowledged bytes. Send MORE to acknowledge each half window.
             is_due = self._taken_bytes >= wire.WINDOW_BYTES // 2
             if is_due and not updater.is_held():
                 taken_bytes, self._taken_bytes = self._taken_bytes, 0
@@ -406,7 +413,7 @@ class _WatchSource(_Source):
             if not code:
                 watches.remove(WatchKind.ANY, top)
 
-        if not watches.is_watched(top):  # Before 3.9, a server can only remove all watches of the path.
+        if not watches.is_watched(top):  # Before 3.9, a server removes this watch only with all others on the path.
             await self._request(Opcode.REMOVE_WATCHES, RemoveWatchesRequest(top, WatchKind.ANY).encode(), forget)
 
     def lose(self) -> None:

@@ -182,7 +182,7 @@ class Partitioner(RecipeBase):
     ) -> None:
         """Keep the plan up to date, and follow it. Returns if somebody deletes this member's znode."""
         await znode.create()
-        # Create `locks` with the recipe's ACL. A lock would create it as a mere parent, to which anybody may add.
+        # Create `locks` with the recipe's ACL. If a lock created it as a missing parent, anybody could add children.
         await self._ensure(lease.client, child_of(self.path, "locks"))
         while True:
             # Read the plan first, so that the member list is never older than the one that the plan was made for.

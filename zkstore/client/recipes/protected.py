@@ -77,7 +77,7 @@ async def retry(request: Callable[[], Awaitable[T]], *, waits_for_room: bool = T
         try:
             return await request()
         except ConnectionLossError:
-            pass  # No pause is needed: the next request waits for a connection, and the session paces those.
+            pass  # No pause is needed: the next request waits for a connection, and the session paces reconnects.
         except TRANSIENT_REJECTIONS as error:
             if isinstance(error, SystemFailureError) and not waits_for_room:
                 raise
@@ -187,7 +187,8 @@ class ProtectedZnode:
                         return stat
             if not is_wanted():
                 return None
-            # Finish even if it is no longer wanted: a server never deletes a container that has had no child.
+            # From here on, create the znode even if it is no longer wanted. Otherwise a new parent could stay forever,
+            # because a server never deletes a container that has had no child.
             while True:
                 with suppress(NoNodeError):
                     return await self._create_and_list()
@@ -229,7 +230,10 @@ class ProtectedZnode:
         return [name for name in await children_or_empty(self._ops, self._parent) if name.startswith(self._prefix)]
 
     async def without_duplicates(self, names: list[str]) -> list[str]:
-        """Delete duplicates from creates that were applied after the search for them. Returns the other `names`."""
+        """Delete any duplicates of this znode among `names`, and return the remaining names.
+
+        A duplicate arises if a create loses its reply, and is applied only after `_search` has looked for its znode.
+        """
         if not self._lost_a_reply:
             return names
         duplicates = [name for name in names if name.startswith(self._prefix) and name != self.name]

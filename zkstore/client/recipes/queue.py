@@ -47,9 +47,15 @@ _DATA_BYTES_MAX: Final = 1_000_000
 _ERROR_CHARS_MAX: Final = 2000
 _WATCH_CLAIM_AFTER_S: Final = 0.5
 _UNSEEN_MAX: Final = 100
-"""An item gets a child `unseen-N` for each claim that does not count as a try. This many are merged into one."""
+"""An item gets a child `unseen-N` for each claim that does not count as a try.
+
+Once it has this many such children, they are merged into one.
+"""
 _RELIST_NAMES_MAX: Final = 500
-"""Up to this many names, the queue is listed again for each returned item. In a long queue that is quadratic."""
+"""Returning an item makes consumers list the queue again, unless the last listing had more names than this.
+
+In a long queue, a listing for each returned item would take quadratic time.
+"""
 
 _log = logging.getLogger("zkstore.client.queue")
 
@@ -314,11 +320,11 @@ class Queue(QueueBase):
 
         async def read(ops: Operations) -> list[DeadItem]:
             await retry(ops.sync)
-            # Read the errors first, so that the listing of the dead items has the item of each error.
+            # Read the errors first, so that each error's item already exists when the dead items are listed.
             errors = await read_children_or_empty(ops, folders.errors, items_among)
             items = await read_children_or_empty(ops, folders.dead, items_among)
             orphans = errors.keys() - items.keys()  # Somebody has deleted the item, but not its error.
-            # One txn creates a dead item and its error, so this looks for items whose error is missing.
+            # Look for items whose error is missing. One txn creates a dead item and its error, so they share a czxid.
             if {stat.czxid for _, stat in items.values()} - {stat.czxid for _, stat in errors.values()}:
                 # An item may have used up its tries between the two reads.
                 errors |= await read_children_or_empty(ops, folders.errors, items_among)
@@ -411,7 +417,10 @@ class _TakeAttempt:
         return self._item
 
     async def guard(self, item: QueueItem) -> None:
-        """Cancel the body if somebody deletes the claim. A short body needs no watch, since its finish would fail."""
+        """Cancel the body if somebody deletes the claim.
+
+        The watch is set only after a delay. A short body needs no watch, because `finish` fails if the claim is gone.
+        """
         await self._search.end()
         with anyio.move_on_after(_WATCH_CLAIM_AFTER_S):
             await self._body_over.wait()
@@ -514,13 +523,13 @@ class _TakeAttempt:
         if not is_try:
             path = child_of(folders.items, found.name)
             unseen = f"unseen-{found.stat.version + 1}"
-            # Merge the markers, or an item that is requeued for days would outgrow a transaction.
+            # Merge the `unseen` children, or an item requeued for days would have too many to delete in one txn.
             if len(found.unseen) >= _UNSEEN_MAX:
                 unseen += f".{found.unseen_count + 1}"
                 for name in found.unseen:
                     transaction.delete(child_of(path, name))
             transaction.create(child_of(path, unseen), acl=acl)
-        # Clear the shared index of free items (`Cursor`), so that consumers list the queue and find this one again.
+        # Clear the shared index of free items (`Cursor`), so that consumers list the queue and find this item again.
         if self._search.claim_data and (cursor is None or cursor.size <= _RELIST_NAMES_MAX):
             transaction.set(folders.waiting, b"")
         with suppress(NoNodeError):

@@ -32,7 +32,7 @@ ITEM: Final = re.compile(f"item-(?P<number>{NUMBER})")
 DEAD_ITEM: Final = re.compile(f"{ITEM.pattern}(?:-{NUMBER})?")
 
 CURSOR_MS = 2000
-"""How long a cursor is trusted. It misses the item of any consumer that has died since the listing."""
+"""How long a cursor is trusted. If a consumer dies, its item is free again, but an existing cursor omits it."""
 
 _MS_PER_NAME: Final = 0.2  # Long queues are listed less often, so that listing takes a small share of the time.
 _RANGES_MAX: Final = 200
@@ -87,7 +87,10 @@ def item_name(number: int) -> str:
 
 
 def time_left_ms(since_ms: int, length_ms: int, now_ms: int) -> int:
-    """Return what is left of a period that began by another machine's clock. Clock skew can at most double it."""
+    """Return how much is left of a period of `length_ms` that began at `since_ms`.
+
+    `since_ms` may come from another machine's clock. Clock skew can at most double the period.
+    """
     return since_ms + length_ms - now_ms if abs(now_ms - since_ms) < length_ms else 0
 
 
@@ -118,7 +121,7 @@ class Cursor:
         size: how many names the listing had.
         claims_zxid: the pzxid of `claims` at the time of the listing.
         since_ms, length_ms: from when, by the wall clock, and for how long the cursor may be trusted.
-        waiter: the name of the first waiter, if that one stored the cursor.
+        waiter: the name of the first waiter, if that waiter stored the cursor.
     """
 
     free: list[list[int]]
@@ -148,7 +151,7 @@ class Cursor:
         # `created` is right only modulo 2^31, so count on from the newest item to get the next sequence number.
         following = wrap32(newest + steps(newest, created)) if len(free) <= _RANGES_MAX else None
         size = len(names) + len(delays)
-        # The cursor expires early if a delay ends, but a long queue is not listed again sooner than its size allows.
+        # The cursor expires early if a delay ends, but it lasts at least `_MS_PER_NAME` for each listed name.
         length_ms = max(min([CURSOR_MS, *delays.values()]), int(size * _MS_PER_NAME))
         return cls(free[:_RANGES_MAX], following, size, claims_zxid, now_ms, length_ms)
 

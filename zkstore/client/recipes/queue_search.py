@@ -4,8 +4,8 @@ The cursor is an index of the free items, which all consumers share. A claim is 
 item, and its czxid is the consumer's fencing token, or fence.
 
 A consumer reads the cursor and claims the item that it points at. If there is none, or another consumer was faster, it
-joins the waiters, of which only the first one tries. So an item costs a few requests, however many consumers and items
-there are. A consumer that finds the cursor stale lists the queue, and its claim stores the new cursor for all.
+joins the waiters. Only the first waiter tries to claim an item. So an item costs a few requests, however many consumers
+and items there are. A consumer that finds the cursor stale lists the queue, and its claim stores the new cursor.
 
 Waiters, the cursor and a claim's data all count towards a byte quota. At a full quota a consumer does without them.
 """
@@ -46,10 +46,13 @@ from zkstore.model.stat import Stat
 from zkstore.model.watches import WatchKind
 
 STUCK_S = 1.0
-"""The waiters count as stuck if the oldest free item stays unclaimed this long. The first one may have been killed."""
+"""Waiters count as stuck if the oldest free item stays unclaimed this long. The first waiter may have been killed."""
 CHECK_IDLE_S = 4.0
 CHECK_BUSY_S = 0.5
-"""Roughly how often any one of the waiters checks whether those ahead are stuck."""
+"""Roughly the time between two checks for stuck waiters, in an idle queue and in a busy one.
+
+This counts the checks of all waiters together: the longer the line, the less often each waiter checks.
+"""
 
 POSTPONE_MS = 10_000
 """How long a consumer skips an item for which there is no room among the dead items."""
@@ -94,7 +97,7 @@ class ConsumerState:
         had_others: whether other consumers were waiting, too.
         was_idle: whether it had to wait for its item to be put.
         line_length: how many consumers were waiting.
-        postponed: when it failed to move each of these items to the dead items.
+        postponed: the items that it failed to move to the dead items, each with the time of that failure.
     """
 
     def __init__(self) -> None:
@@ -128,7 +131,7 @@ class ItemSearch:
         self._queue_paths = queue._queue_paths
         self._ops = ops
         self._consumer = consumer
-        # Identifies our znodes. The session id cannot, since tasks share a session.
+        # Identifies our znodes. The session id cannot do that, since tasks share a session.
         self._token = uuid.uuid4().hex.encode()
         self.claim_data = self._token
         self._receipt = ""  # the path of a znode whose name has our token, if a full quota forbids data in the claim
@@ -166,14 +169,15 @@ class ItemSearch:
     async def _run_in_line(self, *, waits: bool) -> int | None:
         consumer = self._consumer
         now_s = anyio.current_time()
-        # Look directly at half the timeout, so that neither other waiters nor a stale cursor hide a free item.
+        # Once half of the timeout has passed, look for an item without waiting for our turn. Otherwise other waiters or
+        # a stale cursor could hide a free item.
         if waits:
             self._direct_check_at_s = (now_s + anyio.current_effective_deadline()) / 2
         was_idle = consumer.was_idle
         had_others = consumer.had_others
         consumer.was_idle = consumer.had_others = False  # These values remain if no item comes.
 
-        # Skip the direct try if the last take suggests that it would fail.
+        # Try to claim an item before joining the waiters, unless the last take suggests that this would fail.
         if waits:
             joins_at_once = was_idle or had_others
         else:
@@ -202,7 +206,7 @@ class ItemSearch:
         return fence
 
     async def end(self) -> None:
-        """Leave the waiters, and remove the watches and the claim's receipt."""
+        """Leave the waiters, and remove the watches and the znode `_receipt`, if there is one."""
         await self._waiter.leave()
         if self._receipt:
             await delete_if_exists(self._ops, self._receipt)
@@ -213,7 +217,8 @@ class ItemSearch:
     async def _wait_until_first(self, *, waits: bool, is_idle: bool, expects_others: bool) -> tuple[bool, int | None]:
         """Wait until this is the first waiter, or until a direct look at the items ends the search.
 
-        Returns whether other consumers were waiting, and the fence if the direct look has claimed an item.
+        Returns whether other consumers were waiting, and the fence if the direct look has claimed an item. A direct
+        look is a search for a free item that does not wait for this consumer's turn.
         """
         consumer = self._consumer
         waiter = self._waiter
