@@ -1,9 +1,9 @@
 """Fast leader election. Its result is only a hint that speeds up consensus; safety never depends on it.
 
-A looking server sends its vote to all voters. It first votes for itself, then switches to any better candidate.
-Candidates are compared by adopted epoch, then by last zxid, then by id. Within a round a server's vote only improves,
-so votes may be lost, duplicated, reordered or delayed. The best vote from each sender counts, and all connected servers
-converge on one candidate.
+A *looking* server, which has no leader, sends its vote to all voters. It first votes for itself, then switches to any
+better candidate. Candidates are compared by adopted epoch, then by last zxid, then by id. Within a round a server's
+vote only improves, so votes may be lost, duplicated, reordered or delayed. The best vote from each sender counts, and
+all connected servers converge on one candidate.
 
 For example, servers 1 and 2 have both adopted epoch 4, but the log of server 1 is one txn longer. Each votes for
 itself. Server 2 receives the better vote, and switches to server 1. That makes two of three voters, so both wait
@@ -41,7 +41,7 @@ _OVERDUE_FACTOR: Final = 8
 """An election is overdue once the resend interval has grown by this factor: the vote was sent four times in vain."""
 
 NON_VOTERS_MAX: Final = 64
-"""The most servers unknown as voters that receive our votes. A newer configuration adds only a few."""
+"""The most non-voters that get our votes. They may be voters in a newer configuration, which adds only a few."""
 
 
 class Candidate(NamedTuple):
@@ -413,7 +413,7 @@ class FastLeaderElection:
         self._send_vote(self._voters | self._non_voters)
 
     def _reply_once(self, vote: Vote) -> None:
-        """Send our vote once to a server that is behind. Its repeats are covered by our periodic resend."""
+        """Send our vote once to a server that is behind. If it repeats its vote, our periodic resend answers it."""
         reply = (vote, self._own_vote())
         if self._last_replies.get(vote.sender) != reply:
             self._last_replies[vote.sender] = reply
@@ -438,7 +438,10 @@ class FastLeaderElection:
         )
 
     def _candidate(self, vote: Vote) -> Candidate:
-        """Return a vote's candidate, even if it has no vote or weight here: it then has a newer configuration."""
+        """Return a vote's candidate.
+
+        A candidate that cannot lead in our configuration is accepted too, because it has a newer configuration.
+        """
         if vote.adopted_epoch < 0:
             return NOBODY
         return Candidate(vote.adopted_epoch, vote.last_zxid, vote.leader)

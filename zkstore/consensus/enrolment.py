@@ -4,9 +4,11 @@ A new server and a wiped one both have an empty disk, and a wiped server's vote 
 acknowledged (ZOOKEEPER-261). So a server is trusted only once its disk records that it is *enrolled*:
 
     FRESH      a new or wiped server, or one whose data never belonged to an ensemble
-    LEARNING   like FRESH, but it is no founder, or an ensemble's history has started to arrive (never stored)
+    LEARNING   a FRESH server that may not found an ensemble, or has begun to receive an ensemble's history
     LOST       the server's data was corrupt and has been set aside
     ENROLLED   the server has everything that it has promised and acknowledged since its enrolment
+
+LEARNING is only reported to the leader, and is never stored on disk.
 
 Discovery starts with one of three kinds of quorum, and only the servers in it count:
 
@@ -19,9 +21,9 @@ In cases 2 and 3, every participant is enrolled when the epoch is adopted. Every
 promises no longer matter.
 
 In case 1, the remaining servers are enrolled later, when no leader of another epoch can still use a promise that they
-have lost. That is the case once a quorum of other servers holds something that started after the server joined: an
-epoch chosen after its Join, or a txn proposed after its Join. Any other would-be leader needs a member of that quorum,
-finds that member's history more recent than its own, and gives up.
+have lost. A server reaches that point once a quorum of other servers holds an epoch that was chosen after its Join
+message, or a txn that was proposed after that message. Any other would-be leader needs a member of that quorum, finds
+that member's history more recent than its own, and gives up.
 
 Founding cannot distinguish a first start with one slow server from an ensemble whose only server with data is down. So
 the operator can name the *founders*. Any other empty server never leads, and counts in case 3 only for a leader that

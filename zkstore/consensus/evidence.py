@@ -1,4 +1,6 @@
-"""What a server knows about whether its peers are alive. The roles and `suspicion` both write and read this record.
+"""What a server knows about whether its peers are alive.
+
+The leader, the learner and `suspicion` all write and read this record.
 
 Like all times in this package, the times here come from the running clock, which stops while this process is paused.
 """
@@ -23,14 +25,14 @@ class Evidence:
     """One server's evidence.
 
     Attributes:
-        leader_heard_ms: When a learner has last heard its leader.
-        link_heard_ms: When a leader has last heard each of its open links.
-        looking_ms: When each voter has last said that it hears no leader.
+        leader_heard_ms: When this server, as a learner, last heard from its leader.
+        link_heard_ms: When this server, as the leader, last received anything on each open link.
+        looking_ms: When each voter last said that it hears no leader.
         failed_leader: The last leader that stalled or fell silent, perhaps this server. Others are preferred to it.
         silent_leaders: The leaders that this server has left because they were silent, each with the time at which it
             was last heard. A leader is removed when it is back.
-        patient_until_ms: Until when a leader may be silent for `sync_ms`; see `suspicion`.
-        led_ms: The last time at which this server had a leader, or as the leader, a quorum.
+        patient_until_ms: Until this time, a silent leader gets the full timeout, `sync_ms`; see `suspicion`.
+        led_ms: The last time at which this server heard from its leader, or from a quorum that it led.
         paused_ms: How long this process has been paused since `led_ms`.
         config_version: The version of the newest membership that another server's vote has named.
     """

@@ -89,8 +89,9 @@ class ForkNotices:
         """Return whether the other servers on our side of the fork will be able to give way too.
 
         A server that has a write, or runs a release before 0.7.0, cannot give way, and would be left without a quorum.
-        So the leader gives way first, because it has each write before its followers do. A server without a leader
-        waits for an election if its side has a quorum. Otherwise it waits one tick, to learn which servers are up.
+        The leader has each write before its followers do, so it knows whether any exists, and gives way first. A server
+        without a leader waits for an election if its side has a quorum. Otherwise it waits one tick, to learn which
+        servers are up.
         """
         state = self._state
         others = {each for each in possible_peers if self._has_epoch.get(each)} - state.forked.by_id.keys()

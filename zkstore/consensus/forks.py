@@ -8,8 +8,9 @@ For example, production is in epoch 5 when its disks are copied to staging, whic
 returns to production, plain Zab would elect it, and erase production's newer writes. Its lineage shows that it began
 epoch 6 without txns that production has committed, so production ignores that server.
 
-A side serves only with a quorum. An operator can *force* new members on some servers, which *omits* the others. Both
-sides can then have a quorum, and `ForkedPeer.makes_us_wait` chooses the side that serves.
+Each side of a fork serves only if it has a quorum. But an operator can *force* some servers to use a new list of
+members, which *omits* the other servers. Both sides can then have a quorum, and `ForkedPeer.makes_us_wait` chooses the
+side that serves.
 
 Invariants:
 
@@ -50,8 +51,8 @@ class ForkKind(IntEnum):
     RESTORED = 0  # One side's data was restored, imported or written standalone; the ensemble did not begin with it.
     FORCED = 1  # One side has forced new members, and the omitted servers cannot simply follow it.
     DIVERGED = 2  # One side has gone on without what the other has committed. The logs do not tell why.
-    FOREIGN = 3  # The ensemble ids differ, so the two meet only in handshakes.
-    COPIED = 4  # One side's ensemble has moved away as a whole, and its disk was put back among the original's.
+    FOREIGN = 3  # The ensemble ids differ, so the two sides get no further than the handshake.
+    COPIED = 4  # One side has run in a copy of the whole ensemble, and was then put back into the original.
 
 
 class Fork(NamedTuple):
@@ -237,7 +238,8 @@ class ForkedPeers:
         fork = Fork(ForkKind.FOREIGN) if is_foreign else find(own, other)
         known = self.by_id.get(server_id)
         if fork is None:
-            # Lineages do not show a fork that `add_diverged` has recorded. Only an emptied peer disproves that kind.
+            # Lineages do not show a fork that `add_diverged` has recorded. So keep such a fork, unless the peer's log
+            # is now empty.
             if known is None or known.lineage is not None or not other.last_zxid:
                 self.by_id.pop(server_id, None)
             return

@@ -1,7 +1,8 @@
 """A log's lineage: where each of its epochs starts. It outlives the log's purge, like Kafka's leader epoch cache.
 
 Within one history, an epoch has one leader and one first txn. So two lineages show whether a txn of one log is in the
-other. Each entry is a fact by itself: a missing one can leave the answer open, but never makes it wrong.
+other. Each entry of a lineage is true independently of the others. A missing entry can leave the answer unknown, but
+never makes it wrong.
 
 For example, let 4:7 be the seventh txn of epoch 4. The entry "epoch 6 starts after 4:7" proves that the log has neither
 4:8 nor any txn of epoch 5. If another server knows that 4:8 is committed, the two histories have forked.
@@ -37,7 +38,8 @@ def with_segment(starts: EpochStarts, segment: Segment) -> EpochStarts:
     epoch = epoch_of(segment.first_zxid)
     try:
         txn = segments.txns(segment)[0]
-        # Only an ensemble's first members, or forced ones, have the start of their epoch as their version.
+        # A membership's version is the start of its epoch only if it is the ensemble's first membership, or if an
+        # operator has forced it.
         sets_members = isinstance(txn, ReconfigTxn) and membership.parse(txn.data).version == zxids.make(epoch, 0)
     except (ConfigError, DamageError, FormatTooNewError):
         return starts  # The state machine reports such a segment.
@@ -86,7 +88,8 @@ def has_commits_of(log: Lineage, other: Lineage) -> bool | None:
     if any(ours.get(start.epoch, start) != start for start in theirs):
         return False
 
-    # Nothing disproves it. A proof needs both the start and the end of the txn's epoch in `log`.
+    # Nothing shows that `log` lacks the txn. To prove that it has the txn, its lineage must show both the start and the
+    # end of the txn's epoch.
     epoch = epoch_of(zxid)
     shares_epoch = epoch in ours and ours[epoch] in theirs
     knows_end = epoch in (epoch_of(log.last_zxid), *(epoch_of(each.prev_zxid) for each in log.starts if each.epoch))
@@ -96,7 +99,7 @@ def has_commits_of(log: Lineage, other: Lineage) -> bool | None:
 def shared_zxid(one: Lineage, other: Lineage) -> int:
     """Return the last zxid up to which two logs are known to be the same, or 0."""
     for restored, member in ((one, other), (other, one)):
-        # Restored data has no lineage. Until it adopts an epoch, it has acknowledged nothing of its own either.
+        # Restored data has no lineage. Until its server adopts an epoch, that server has acknowledged no new txn.
         is_unused = restored.is_outsider and not restored.starts and restored.adopted_epoch < restored.promised_epoch
         if is_unused and has_commits_of(member, restored) is not False:
             return restored.last_zxid
@@ -114,7 +117,7 @@ def txns_after(log: Lineage, zxid: int) -> int:
         if end_zxid > zxid:
             count += zxids.txns_between(zxid, end_zxid)
             if epoch not in known:
-                count += 1  # Unknown epochs may precede this one. One txn stands in for all of theirs.
+                count += 1  # Unknown epochs may precede this one. Count one txn for all of them.
     return count
 
 

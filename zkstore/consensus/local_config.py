@@ -3,15 +3,15 @@
 The operator wrote the local lines for this start, so their addresses apply at once. Data that was copied, restored or
 moved must not dial the old addresses, where the original ensemble may still be running. The lines do not decide who
 votes: a leader proposes that change once a quorum has been started with the same lines. Servers that leave never get
-those lines, so the operator can name them instead (see `is_agreed`).
+those lines, so the operator can instead declare those servers removed (see `is_agreed`).
 
 The local lines apply until the ensemble has committed exactly these members. After that, later reconfigurations take
 precedence.
 
 The lines may omit so many voters that the rest are not a quorum of the committed membership, because hosts were lost or
 this is a copy with fewer servers. Without the omitted servers, such a change could never be committed. So if none of
-them calls or answers, the lines also decide the voters (see `Peer`). All voters in the lines must then take part in the
-first epoch, so that the most recent log is among them.
+the omitted servers connects to this one or answers it, the lines also decide the voters (see `Peer`). All voters in the
+lines must then take part in the first epoch, so that the most recent log is among them.
 
 In this module, `named` is the membership that the local lines name, and `agreed` is the committed membership.
 """

@@ -41,7 +41,7 @@ _PEER: Final = re.compile(rf"(?P<host>{_HOST}):(?P<peer>\d{{1,5}}):(?P<election>
 # "2181", ":2181" or "zk1:2181"
 _CLIENT: Final = re.compile(rf"(?:(?P<host>{_HOST})?:)?(?P<port>\d{{1,5}})")
 _NUMBER: Final = re.compile(r"[0-9]{1,19}")
-# A group's ids with other separators than colons, as in "1,2,3" or "1 2 3"
+# A group's ids with separators other than colons, as in "1,2,3" or "1 2 3"
 _OTHER_LIST: Final = re.compile(r"[0-9]+(?:[\s,;]+[0-9]+)+")
 _EXPECTED: Final = "give host:peerPort:electionPort[:role];[clientHost:]clientPort, as in zk1:2888:3888;2181"
 _LOOPBACK_NAMES: Final = frozenset({"localhost", "localhost.localdomain", "ip6-localhost", "ip6-loopback"})

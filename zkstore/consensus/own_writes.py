@@ -59,7 +59,10 @@ class WriteCounter:
         return Writes(self._writes, unread, self._since_ms)
 
     def _counts(self, txn: Txn) -> bool:
-        """Like `is_write`, but count every setACL once a session exists: a client can send the same as closeRoot."""
+        """Like `is_write`, but count every setACL once a session has been created.
+
+        `is_write` ignores the setACL txns that the setting closeRoot causes, but a client could send identical ones.
+        """
         self._has_session = self._has_session or txn.kind == CREATE_SESSION
         return is_write(txn) or (self._has_session and isinstance(txn, SetAclTxn))
 

@@ -65,8 +65,9 @@ from zkstore.protocol.versions import VersionSupport
 class Peer:
     """The package's interface. Events are method calls, which never block, and `state` is there to be read.
 
-    The owner calls `set_time` before each event, `take_effects` after it, and `tick` by `next_due_ms`. The state
-    machine must start with the log after `DurableState.committed_zxid` already learned, because no effect reports it.
+    The owner calls `set_time` before each event, `take_effects` after it, and `tick` by `next_due_ms`. At startup, the
+    owner must give the replicated state machine the txns that the log holds after `DurableState.committed_zxid`,
+    because no `Learned` effect reports them.
 
     Outgoing links get negative numbers, counting down. Links passed to `on_accepted` need unique positive numbers.
     """
@@ -85,7 +86,8 @@ class Peer:
         self._is_started = False
         self._has_left_epoch_0 = False
         self._next_link = -1
-        # The links that learners have opened while this server has no role: since when, and the Join if it has come.
+        # The links that learners have opened while this server has no role. Each has the time at which it was opened,
+        # and the learner's Join if that has arrived.
         self._waiting: dict[int, tuple[int, Join | None]] = {}
         self._possible_peers: Set[int] = frozenset()
         self._failures = 0  # how many roles in a row have ended before they were established
@@ -152,7 +154,7 @@ class Peer:
         Args:
             possible: The servers that may be up: no dial to them has failed, and no handshake has refused them.
             established: The servers that already belong to an ensemble.
-            heard: The servers that call or answer, even if the handshake then fails.
+            heard: The servers that dial this one or answer its dials, even if the handshake then fails.
         """
         self._possible_peers = possible
         self.state.established_peers = established
@@ -229,7 +231,7 @@ class Peer:
         self._advance()
 
     def on_paused(self, paused_ms: int) -> None:
-        """Report that the clock has just stopped for this long. The other servers' clocks have not."""
+        """Report that this process was just paused. Its running clock stood still, while other servers' clocks ran."""
         role = self.state.leader or self.state.learner
         if role is not None:
             self._suspicion.note_contact(role, paused_ms)
@@ -513,7 +515,7 @@ class Peer:
             learner.relay(link, message)
 
     def notify(self, server_id: int, message: LeaseMessage) -> None:
-        """Send a message from the state machine by gossip."""
+        """Send a message from the state machine over the connection that carries votes."""
         self.state.effects.append(Notify(server_id, message))
 
     # --- role changes -----------------------------------------------------------------------------
@@ -523,7 +525,7 @@ class Peer:
         """Make the role changes that follow from the event just processed."""
         state = self.state
         forked = state.forked
-        # Every write passes here, so two cheap tests come before the property.
+        # Every write passes here, so two cheap tests come before the slower property `must_wait`.
         must_wait = (forked.by_id or forked.is_outnumbered) and forked.must_wait
         if must_wait and (state.is_electing or not state.is_looking):
             state.leave(Reason.FORKED)
@@ -652,8 +654,8 @@ class Peer:
             state.adopt(epoch)
         else:
             state.is_electing = True
-            # A slow server or a failed leader understates its log, so that it loses against an equal one. If a shorter
-            # log wins that way, discovery fails, and the next election has the true zxid.
+            # A slow server or a failed leader votes with a zxid that is one too low, so that it loses to a server with
+            # an equal log. If a shorter log wins that way, discovery fails, and the next vote has the true zxid.
             is_weak = state.disk_latency_ms >= SLOW_DISK_MS or state.evidence.failed_leader == state.server_id
             understates = is_weak and self._first_choice is None and not self._failures
             zxid = max(0, state.durable.zxid - 1) if understates else state.durable.zxid

@@ -60,7 +60,7 @@ class CatchUp(NamedTuple):
 
 @dataclass(slots=True)
 class Received:
-    """All that a learner has got from its leader before it served, for the server's log."""
+    """The totals of what a learner received from its leader before it began to serve, for the diagnostic log."""
 
     from_zxid: int = 0
     began_ms: int = 0
@@ -74,7 +74,8 @@ class Received:
 class CatchUpMeter:
     """Measures one transfer in units: bytes of a snapshot, or txns of the log.
 
-    The log grows meanwhile, so the time left follows from how fast the remainder shrinks, not from the link's speed.
+    The leader's log grows during the transfer, so the time left follows from how fast the remainder shrinks, not from
+    the link's speed.
     """
 
     def __init__(self, received: Received | None = None, *, is_snapshot: bool) -> None:

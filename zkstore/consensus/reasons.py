@@ -15,7 +15,7 @@ class Verdict(Flag):
 
 @unique
 class Reason(Enum):
-    """Each row has the text for the log, with a `{}` for each fact, and perhaps a verdict."""
+    """Each reason has a text for the diagnostic log, which `Core.leave` formats. Some also have a verdict."""
 
     # Any server.
     DISK_FULL = "the disk is full: {}"

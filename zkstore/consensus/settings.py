@@ -15,7 +15,10 @@ SYNC_LIMIT_TICKS: Final = 5
 """Defaults of initLimit and syncLimit, as in Apache's sample configuration."""
 
 FOUNDING_TICKS: Final = 2
-"""How long new servers wait for the rest: enough if all start together, and bearable if only two of three start."""
+"""How long a quorum of new servers waits for the remaining servers before it founds an ensemble.
+
+The wait is long enough for servers that start together, and short enough to bear if only two of three start.
+"""
 
 LATE_DISK_MS: Final = 20
 """While a write takes this long, a server applies what the others have committed without waiting for its own disk."""
@@ -30,7 +33,10 @@ RETRY_MS: Final = 50
 """The first pause before another dial or election."""
 
 USUAL_PAUSE_MS: Final = 500
-"""Even a healthy machine pauses for up to this long now and then. Shorter silence means nothing, whatever the tick."""
+"""Even a healthy machine pauses for up to this long now and then.
+
+So a shorter silence is no sign of a failure, however short the tick is.
+"""
 
 _RETRANSMISSION_MS: Final = 1_000  # The lowest limit that Linux accepts for the pause between TCP retransmissions.
 
@@ -42,15 +48,17 @@ class PeerSettings(NamedTuple):
         server_id: This server's id.
         is_standalone: Whether the server is standalone. It then leads at once and never has learners.
         fresh_ensemble_id: 16 random bytes. They become the ensemble's id if this server is its first leader.
-        leaves_ensemble: Whether a standalone server has a member's data. It takes the fresh id before its first write.
-        tick_ms: The unit of the two limits.
+        leaves_ensemble: Whether this server runs standalone on the data of an ensemble's member. It then switches to
+            `fresh_ensemble_id` before its first write.
+        tick_ms: The length of a tick, which is the unit of `init_limit` and `sync_limit`.
         init_limit: The ticks that each step of discovery may take.
         sync_limit: The ticks after which a server that is silent, or makes no progress, counts as gone.
         window_bytes: The most unacknowledged bytes sent to one learner. It covers a fast network's bandwidth-delay
             product. A slower learner is served from the log.
         founding_ticks: How long a quorum of new servers waits for the others before it founds an ensemble.
         is_founder: Whether an ensemble may begin with this server's empty disk (see `enrolment`).
-        in_flight_segments_max: The limit for proposals that are not yet applied. At it, `Peer.can_propose` is False.
+        in_flight_segments_max: The most segments that may be proposed but not yet applied. At this limit,
+            `Peer.can_propose` is False.
         in_flight_bytes_max: The same in bytes. It includes applied proposals that are not yet on the leader's disk.
         election: The timing of elections.
         local_members: The members in the local configuration if that applies (see `local_config`), else None. A leader
@@ -99,7 +107,7 @@ class PeerSettings(NamedTuple):
 
     @property
     def suspicion_ms(self) -> int:
-        """How long a quorum waits for a silent leader, if connections outlive an election (see `suspicion`)."""
+        """How long a quorum waits for a silent leader, if clients stay connected in elections (see `suspicion`)."""
         return max(self.tick_ms, USUAL_PAUSE_MS)
 
     @property

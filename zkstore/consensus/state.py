@@ -60,7 +60,7 @@ class PeerState(Core):
         is_established: Whether the role has finished synchronising, and so has emitted `Lead` or `Follow`.
         is_left_behind: Whether this server's last leader has continued without it, while it could not vote.
         is_retired: Whether this server is shutting down, and stays out of elections.
-        heard_peers: The other servers that call or answer, whether or not they are admitted.
+        heard_peers: The other servers that dial this one or answer its dials, whether or not they are admitted.
     """
 
     def __init__(
@@ -118,7 +118,7 @@ class PeerState(Core):
 
     @property
     def leaderless_ms(self) -> int:
-        """How long this server has not heard from a leader, or as the leader from a quorum, as of the last tick."""
+        """How long ago this server heard from its leader, or from a quorum that it led, as of the last tick."""
         return self.running_ms - self.evidence.led_ms
 
     @property
@@ -151,7 +151,7 @@ class PeerState(Core):
 
     @property
     def commit_age_ms(self) -> int | None:
-        """How long ago this server has last committed a txn, or None unless it leads."""
+        """How long ago this server last committed a txn, or None unless it leads."""
         return None if self.leader is None else self.leader.watchdog.commit_age_ms
 
     @property

@@ -3,9 +3,9 @@
 A learner that hears nothing keeps its link, and only tells the other voters so, with a vote for nobody. It leaves once
 a quorum of voters has no leader, or once a newer leader exists. So one bad link unseats nobody.
 
-That is a bet that the leader is dead. If it is soon back, the servers are merely slow, and more elections would only
-restart the sessions' timeouts again and again. So the learners become *patient*: like ZooKeeper's, they wait `sync_ms`
-for any leader. They stay patient until no leader has been silent for a while.
+Leaving so early is a bet that the leader is dead. If the leader is soon back, the servers are merely slow, and more
+elections would only restart the sessions' timeouts again and again. So the learners become *patient*: like ZooKeeper's
+learners, they wait `sync_ms` for any leader. They stay patient until no leader has been silent for a while.
 
 For example, a tick is 2 s, and the leader freezes for 5 s. After 2 s both followers report the silence to each other,
 and elect a new leader. The old leader then returns without having restarted. So the servers become patient, and the
@@ -78,7 +78,10 @@ class Suspicion:
         return begin_ms is not None and self._core.running_ms >= begin_ms
 
     def _listens(self, learner: Learner) -> bool:
-        """Return whether silence says anything about the leader. A server that writes a snapshot reads no link."""
+        """Return whether silence says anything about the leader.
+
+        It says nothing while this server is still dialling, or is writing a snapshot and so does not read its link.
+        """
         return learner.stage != DIALLING and (learner.is_established or not self._core.is_replacing_log)
 
     def _begin_ms(self, learner: Learner | None) -> int | None:
@@ -92,7 +95,7 @@ class Suspicion:
         return heard_ms + max(core.settings.suspicion_ms, patience_ms)
 
     def note_contact(self, role: Leader | Learner, paused_ms: int = 0) -> int | None:
-        """Record and return when the leader was last heard, or on the leader, a quorum."""
+        """Record and return the time at which a learner last heard its leader, or a leader last heard a quorum."""
         core = self._core
         heard_ms = role.heard_ms if isinstance(role, Leader) else core.evidence.leader_heard_ms
         if role.is_established and heard_ms is not None:
@@ -103,7 +106,8 @@ class Suspicion:
                 # Even patient followers do not wait this long, so the leader's patience ends.
                 core.evidence.patient_until_ms = 0
             elif isinstance(role, Leader) and silent_ms >= core.settings.suspicion_ms and was_patient:
-                # The followers prolong their patience now. The leader keeps up, to pass it on to servers that join.
+                # This silence makes the followers stay patient for longer. The leader extends its own deadline too,
+                # because it tells each server that joins how long to stay patient.
                 self._be_patient()
         return heard_ms
 
@@ -125,7 +129,8 @@ class Suspicion:
         if newest is not None and newest.adopted_epoch > role.epoch > 0:
             away_ms = core.running_ms - core.evidence.led_ms + core.evidence.paused_ms
             if isinstance(role, Leader) and away_ms < core.settings.sync_ms:
-                # This leader was only slow. Its successor may not know that yet, and so may pass no patience on.
+                # This leader was replaced although it was only slow, so it becomes patient. The new leader may not know
+                # that yet, and would then not tell this server to be patient when it joins.
                 self._be_patient()
             core.leave(Reason.LATER_LEADER, newest.sender, newest.adopted_epoch)
         elif isinstance(role, Learner) and self.suspects(role):

@@ -1,1 +1,4 @@
-"""Finds, asks, prepares and drives servers for the commands in `cli`. It parses no arguments and prints no result."""
+"""Finds, queries, prepares and controls servers for the commands in `cli`.
+
+This package parses no arguments and prints no result.
+"""

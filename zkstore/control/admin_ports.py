@@ -1,8 +1,8 @@
 """Finds the HTTP ports of servers, and runs admin commands there.
 
-A server on this machine is found by its client address, and gets the owner's token from its data directory, which
-grants super's rights. Any other server is expected to have its HTTP port at `--admin-port`, and gets the
-caller's login.
+A server on this machine is found by its client address, and requests to it carry the token from its data directory.
+That token grants the rights of the user `super`. Any other server is expected to have its HTTP port at `--admin-port`,
+and requests to it carry the caller's login.
 """
 
 from __future__ import annotations
@@ -110,7 +110,8 @@ class AdminClient:
     def find(self, names: Sequence[str]) -> dict[str, AdminPort | str]:
         """Return the port of each server by its name, or else why it has none. Raises ConfigError.
 
-        Names are client addresses or HTTP URLs, and may be joined by commas. Without any, find this machine's servers.
+        Names are client addresses or HTTP URLs, and may be joined by commas. If no name is given, find this machine's
+        servers.
         """
         names = [each for name in names for each in name.split(",") if each]
         addresses = {name: connect_string.parse(name).addresses[0] for name in names if "://" not in name}
@@ -163,7 +164,7 @@ class AdminClient:
         return _fields(status, content)
 
     def ask(self, port: AdminPort | str, command: str, body: dict[str, object] | None = None) -> dict[str, Any] | str:
-        """Like `run`, but return the message of a failure."""
+        """Like `run`, but if the command fails, return the error message instead of raising."""
         try:
             return self.run(port, command, body)
         except AdminError as error:
@@ -195,8 +196,8 @@ class AdminClient:
         if not port.is_secure:
             return HTTPConnection(*port.address, timeout=self.timeout_s)
         tls = self.tls
-        # Neither case needs a certificate. A port has a token only if the kernel shows that the server's process holds
-        # it, and a public port is sent no login.
+        # The certificate need not be verified if the port has a token or is public. A port has a token only if the
+        # kernel shows that the server's process holds it, and a public port is sent no login.
         if (port.token or port.is_public) and tls is None:
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             tls.check_hostname = False

@@ -123,7 +123,7 @@ class Broadcast:
 
     @compiled
     def send_leader_ack(self, handle: LearnerHandler) -> None:
-        """Tell a follower what is on the leader's disk, if its own acknowledgement is all that a commit still needs."""
+        """Tell a follower what is on the leader's disk, if a commit needs only that follower's Ack as well."""
         core = self._core
         zxid = min(core.durable.zxid, handle.sent.zxid)
         if zxid > core.known_committed and zxid > handle.sent_leader_ack and self._completes_quorum(handle):

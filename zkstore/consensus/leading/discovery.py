@@ -108,7 +108,7 @@ class Discovery:
         core.promise(self.epoch)
 
     def _choose_ensemble_id(self, joins: list[Join]) -> bytes:
-        """Return the ensemble's id. A server that has an id and has adopted an epoch keeps its id.
+        """Return the ensemble's id. If this server already has an ensemble id and has adopted an epoch, that id stays.
 
         Otherwise the id that came with the highest promise wins, as a ballot's value does in Paxos.
         """
@@ -266,7 +266,8 @@ class Discovery:
         handle.point = LogPosition(ack.last_zxid, ack.last_crc)
         if self.phase != ASKING:
             return
-        # An adopted epoch of -1 means that the promise must not count, for example because it was made before.
+        # An adopted epoch of -1 means that the promise must not count, for example because the learner had already
+        # promised this epoch, perhaps to another leader.
         if ack.adopted_epoch >= 0 and handle.has_vote:
             theirs = (ack.adopted_epoch, ack.last_zxid)
             ours = (core.adopted_epoch, core.end.zxid)

@@ -20,7 +20,7 @@ from zkstore.consensus.settings import SLOW_DISK_MS, STALLED_DISK_MS
 from zkstore.protocol.messages import HAND_OVER, HandOver
 
 OFFER_MS: Final = 500
-"""How long writes may wait for a successor, if the leader could also go on."""
+"""How long writes may wait for a successor in an optional handover. After that, the leader goes on leading."""
 
 _SLOWER_FACTOR: Final = 4  # The leader's disk counts as slow only if the followers are this many times as fast.
 _SUCCESSOR_FACTOR: Final = 12  # A successor tolerates a slow disk this many times as long, so handovers stay rare.

@@ -4,8 +4,9 @@ The leader sends a numbered Ping every half tick. A learner that echoes the numb
 the meantime. So when a quorum echoes a Ping that was sent after a request, no other server led at the time of that
 request. Without this check, a deposed leader could answer a client's `sync` from an outdated tree.
 
-A Ping's number is called its *probe*. Each check has a number too, its *ticket*, which `Confirmed` reports on success.
-Checks overlap, so that none waits for another's round trip. Checks that begin in the same millisecond share a Ping.
+A Ping's number is called its *probe*. Each leadership check has a number too, its *ticket*. When the check succeeds,
+the `Confirmed` effect reports that ticket. Checks overlap, so that none waits for another's round trip. Checks that
+begin in the same millisecond share a Ping.
 """
 
 from __future__ import annotations

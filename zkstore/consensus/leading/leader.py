@@ -125,7 +125,8 @@ class Leader:
             self.is_read_only = False
             return
         if not core.is_enrolled and not self.is_standalone:
-            # The quorum that adopted the epoch either excludes this server or consists of all participants.
+            # This server can now be enrolled. Either a quorum of other servers has adopted the epoch, or discovery used
+            # a kind of quorum that enrols every participant (see `enrolment`).
             core.adopt(self.epoch, enrols=True)
         self.broadcast.begin(self.epoch)
         core.commit_to(core.end.zxid)
@@ -376,7 +377,7 @@ class Leader:
         self._enrol(handle)
 
     def _enrol(self, handle: LearnerHandler) -> None:
-        """Let a synced learner vote, once a quorum of other servers holds something that started after it joined.
+        """Let a synced learner vote, once a quorum of other servers holds an epoch or a txn newer than its Join.
 
         Before that, a rival leader could still use a promise that the learner has forgotten (see `enrolment`).
         """
@@ -527,7 +528,7 @@ class Leader:
 
     @property
     def heard_ms(self) -> int | None:
-        """The last time since which a quorum has been heard, or None if too few followers are connected."""
+        """When this leader last heard from a whole quorum, or None if too few followers are connected."""
         core = self.core
         heard = {handle.server_id: core.evidence.link_heard_ms[link] for link, handle in self._handles.items()}
         return agreed_point(core.config.quorums, {**heard, core.server_id: core.running_ms})
@@ -625,7 +626,8 @@ class Leader:
     def _is_disk_in_the_way(self) -> bool:
         """Return whether the disk stalls discovery, although the learners could do without this server.
 
-        Only the first try is given up early. If all disks are slow, every leader would otherwise make way for the next.
+        This server gives up early only if no election has failed since it last had a leader. If all disks are slow,
+        every leader would otherwise make way for the next.
         """
         if self.core.is_disk_hung and not self.core.has_quorum({self.core.server_id}):
             return True
@@ -634,7 +636,10 @@ class Leader:
         return self.core.has_quorum({handle.server_id for handle in self._handles.values() if handle.is_enrolled})
 
     def _is_disk_stuck(self) -> bool:
-        """Return whether the disk has stalled for `sync_ms`, and there are too few followers for `DiskMonitor`."""
+        """Return whether the disk has stalled for `sync_ms`, and the followers in sync are not a quorum.
+
+        If they are a quorum, `DiskMonitor` hands the leadership over to one of them instead.
+        """
         core = self.core
         if core.disk_wait_ms < core.settings.sync_ms or core.voters == {core.server_id}:
             return False

@@ -72,7 +72,7 @@ class LearnerHandler:
         server_id: The learner's id, or -1 until it has joined.
         stage: One of the stages above.
         epoch: The epoch sent in NewEpoch, or 0 before that.
-        point: The end of its log, as last reported in EpochAck or Position.
+        point: The end of the learner's log, as last reported in EpochAck or Position.
         awaits_log: Whether the leader's log is still being read, to compare it with `point`.
         sent: The end of the last segment sent to it.
         sent_committed: The last commit point sent to it.
@@ -81,11 +81,13 @@ class LearnerHandler:
         acked_zxid: It has everything up to this zxid on disk.
         new_leader: The position sent in NewLeader, or None before that.
         has_adopted: Whether its NewLeaderAck has arrived.
-        serve_from_zxid: The commit point at that time. It may serve clients once it has been sent that much.
+        serve_from_zxid: The commit point when its NewLeaderAck arrived. The learner may serve clients once it has been
+            sent all txns up to this zxid.
         is_up_to_date: Whether UpToDate was sent.
         has_vote: Whether its promises and acknowledgements count, provided that it is a voter.
         is_enrolled: Whether it knows that it may vote, from its own disk or from an Enrol.
-        enrol_above: It may vote once a later zxid is committed. BEFORE_ALL if it joined before the epoch was chosen.
+        enrol_above: The learner may vote once a zxid above this one is committed. The value is BEFORE_ALL if the
+            learner joined before the epoch was chosen.
         claims: The claims to send with each segment, by the segment's last zxid.
         unacked: The (last zxid, size) of each unacknowledged segment, oldest first.
         unacked_since_ms: When each of those segments was sent.
@@ -194,7 +196,7 @@ class LearnerHandler:
 
     @compiled
     def latency_ms(self, running_ms: int) -> int:
-        """Return how long the last acknowledgement took, or how long the next one has been awaited if longer."""
+        """Return the latency of the last Ack, or the age of the oldest unacknowledged segment if that is greater."""
         waits = self.unacked_since_ms
         return max(self._last_ack_ms, running_ms - waits[0]) if waits else self._last_ack_ms
 

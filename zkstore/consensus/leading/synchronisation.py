@@ -120,7 +120,8 @@ class Synchronisation:
             handle.ack(zxid, core.running_ms)
             return self.feed(handle)
         elif own_end.zxid == zxid:
-            # One history never has two txns with the same zxid. Overwriting the learner's could lose committed writes.
+            # One history never has two txns with the same zxid. Overwriting the learner's txn could lose committed
+            # writes.
             reason = (
                 f"the log of server {handle.server_id} and that of its leader {core.server_id} differ at zxid {zxid:#x}"
                 f" (CRC {crc:#x} and {own_end.crc:#x}): their histories have forked (see `zkstore manual recovery`)"
@@ -136,7 +137,7 @@ class Synchronisation:
         return None
 
     def _readable_from(self, handle: LearnerHandler) -> int:
-        """Return the zxid from which the learner's release can certainly read the tree and the txns; 0 if it reads all.
+        """Return the zxid from which the learner's release can certainly read the data, or 0 if it can read all data.
 
         An older release is admitted only if it speaks the version of the committed configuration. But the
         ensemble may have been downgraded, so the txns before that configuration may be too new for the learner. The

@@ -187,7 +187,8 @@ class Learner:
             return
         self.stage = JOINING
         self._began_ms = core.evidence.leader_heard_ms = core.running_ms
-        # Ahead of its disk, this server confirms things that a crash could undo. LOST keeps its replies from counting.
+        # A server that joins ahead of its disk confirms things that a crash could undo. So it reports the enrolment
+        # state LOST, which keeps its replies from counting towards a quorum.
         enrolment = LOST if self._joins_ahead else core.declared_enrolment
         join = Join(
             JOIN,
@@ -306,7 +307,10 @@ class Learner:
             core.log(f"this server is catching up: it has {self.meter.read(core.running_ms)}")
 
     def _check_disk(self) -> None:
-        """Leave if the disk hangs. Leave sooner if the backlog is full, because this server's clients then hang too."""
+        """Leave if the disk hangs.
+
+        Leave sooner if the backlog of unwritten segments is full, because this server's clients then hang too.
+        """
         core = self.core
         if not (self.is_established and core.is_backlog_full):
             self._had_room_ms = core.running_ms
@@ -558,7 +562,10 @@ class Learner:
 
     @compiled
     def _commit_on_both_disks(self) -> None:
-        """Commit what both this server and the leader have on disk. Only a LeaderAck makes the two a quorum."""
+        """Commit what both this server and the leader have on disk.
+
+        The leader reports what it has on disk in a LeaderAck, which it sends only if the two servers are a quorum.
+        """
         core = self.core
         if self._leader_acked_zxid > core.known_committed:
             core.commit_to(min(self._leader_acked_zxid, core.durable.zxid))

@@ -63,8 +63,8 @@ def check_new_leader(core: Core, leader: int, message: NewLeader) -> str | None:
 def truncation_point(core: Core, leader: int, epoch: int, zxid: int) -> LogPosition | None:
     """Return the last segment end at or before `zxid`, to truncate to.
 
-    If that would discard committed txns, end the role or the server, and return None. Damage on disk is no obstacle,
-    because `history` also has the uncommitted segments in memory.
+    If that would discard committed txns, end the role or stop the server, and return None. Damage on disk is no
+    obstacle, because `core.history` also has the uncommitted segments in memory.
     """
     point = core.history.end_at_or_before(zxid)
     if point is not None and core.known_committed <= point.zxid:
@@ -77,7 +77,7 @@ def truncation_point(core: Core, leader: int, epoch: int, zxid: int) -> LogPosit
 
 
 def refuses_snapshot(core: Core, leader: int, epoch: int, zxid: int) -> bool:
-    """End the role or the server, and return True, if a snapshot at `zxid` would replace newer committed state."""
+    """Return whether a snapshot at `zxid` would replace newer commits. If so, end the role or stop the server."""
     if zxid >= core.known_committed:
         return False
     _refuse(core, leader, "I4", zxid, f"leader {leader} of epoch {epoch} sends a snapshot of {zxid:#x}")
