@@ -239,7 +239,7 @@ class DamageError(StorageError):
 
 
 class MisplacedError(DamageError):
-    """The directories do not belong together. A wrong setting is a far more likely cause than data loss."""
+    """The log is missing, or belongs to another data directory. A wrong setting is far more likely than data loss."""
 
 
 class MovedOnError(StorageError):
@@ -296,7 +296,7 @@ class MemberIdRangeError(MemberIdError):
     """A server id is larger than the maximum."""
 
 
-# --- the client library's -------------------------------------------------------------------------
+# --- the client library ---------------------------------------------------------------------------
 
 
 class ClientError(ZkStoreError):

@@ -1,8 +1,9 @@
 """Chooses the zxid at which `backup`, `export` and `restore` copy a source.
 
-A member's log may be ahead of its ensemble, with txns that can still be dropped. It may also be behind, and the member
-need not know that. So a running member has to sync with its leader, as for a client that wants a current read, and its
-log has to reach the result. The copy then has every write that was acknowledged before the command began.
+A member's log may be ahead of its ensemble, with txns that can still be dropped. It may also be behind without the
+member knowing. So a running member first syncs with its leader, as it does for a client that wants a current read. The
+command then waits until the member's log reaches the zxid of that sync. This way, the copy has every write that was
+acknowledged before the command began.
 
 A standalone server acknowledges only what is in its log, so its directory is current unless it is damaged.
 """
@@ -26,7 +27,7 @@ from zkstore.server.config.myid import MY_ID_FILE
 from zkstore.storage import backup_markers
 
 COMMIT_WAIT_S: Final = 5.0
-"""How long a member gets for its sync, and then again for its log."""
+"""How long to wait for a member to sync. The wait for its log to catch up afterwards has the same limit."""
 
 NO_QUORUM: Final = "this server cannot sync with a leader that has a quorum"
 STALE_ADVICE: Final = "Use another member (see `zkstore status`), or add --allow-stale to copy this one anyway"
@@ -87,7 +88,7 @@ def is_running_member(info: SourceInfo) -> bool:
 
 
 def why_not_live(info: SourceInfo) -> str | None:
-    """Return why a source that cannot be asked to sync may lack recent writes, or None if it has all."""
+    """Return why a source that cannot be asked to sync may lack recent writes, or None if it lacks none."""
     if info.kind != "data directory":
         return f"this is a {info.kind}, which lacks all later writes"
     # A member that has never joined has no ensemble id, and no data.
@@ -107,7 +108,7 @@ def _polls() -> Iterator[None]:
 
 
 def _sync(data_dir: Path) -> int | str:
-    """Have the directory's server sync with its leader. Return the zxid that it has applied then, or why it has not."""
+    """Have the directory's server sync with its leader. Return its applied zxid, or the reason for a failure."""
     has_marker = (data_dir / backup_markers.SYNCED).exists()
     if has_marker:
         before = backup_markers.read_synced(data_dir)
@@ -161,7 +162,7 @@ def _without_uncommitted(info: SourceInfo, zxid: int) -> int:
 
 
 def warn_of_uncommitted(info: SourceInfo, zxid: int) -> None:
-    """Add a warning to the source's report unless all up to `zxid` is known to be committed."""
+    """Add a warning to the source's report unless all txns up to `zxid` are known to be committed."""
     if not info.is_committed and info.committed_zxid < zxid <= info.end.zxid:
         advice = "Choose an earlier point with --at, or back up HOST:PORT, which gives only committed txns"
         if info.is_member:  # This is set only for the files of an Apache server.

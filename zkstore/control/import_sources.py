@@ -31,7 +31,7 @@ class ImportKind(Enum):
 
 
 def detect(path: Path) -> tuple[ImportKind, Path, Path | None]:
-    """Return the kind of source, its path, and its dataLogDir. A configuration stands for the directories in it.
+    """Return the kind of source, its path, and its dataLogDir. For a config file, return the directories it names.
 
     Raises StorageError if `path` does not exist, or is a kind of file that users often name by mistake.
     """
@@ -81,7 +81,10 @@ def _directories_of(path: Path) -> tuple[Path, Path | None]:
 
 
 def _resolve_relative(named: Path, path: Path) -> Path:
-    """Fall back to the configuration's directory for a relative path, since the server may have been started there."""
+    """Look for a relative path in the working directory, and then beside the configuration file at `path`.
+
+    The server may have been started in that file's directory.
+    """
     beside = path.absolute().parent / named
     return beside if not named.exists() and beside.exists() else named
 

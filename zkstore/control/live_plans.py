@@ -1,7 +1,8 @@
 """Plans the writes of `zkstore undo` and `zkstore restore` against what a live server has now.
 
 `wanted` maps paths to the records that they should get. In a `RecordChange`, `now` is the server's record and `then`
-the wanted one, with None for a znode that does not exist. An interim ACL has a temporary entry that lets a run write.
+the wanted one, with None for a znode that does not exist. An interim ACL is a znode's ACL plus a temporary entry, which
+lets the undo or restore write to that znode.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ class Collector:
         self._has_trouble = False
 
     def collect(self, minute_ms: int | None) -> Row:
-        """Return the ensemble's load in one minute, or in the last seconds for None.
+        """Return the ensemble's load in the minute at `minute_ms`, or in the last few seconds if that is None.
 
         The report of a server that cannot be asked has only the field `trouble`.
         """
@@ -31,7 +31,10 @@ class Collector:
         return merged(reports, minute_ms)
 
     def _ask_any(self, ports: dict[str, AdminPort | str], minute_ms: int | None) -> dict[str, Row]:
-        """Return all members' reports from the first member that answers. Standalone servers are asked one by one."""
+        """Return all members' reports from the first member that answers. Standalone servers are asked one by one.
+
+        `ports` maps each server's name to its admin port, or to an error message if that port was not found.
+        """
         alone: dict[str, Row] = {}
         for name, port in list(ports.items()):
             reports = self._ask(port, minute_ms)

@@ -4,8 +4,9 @@
     DIR/ensemble.secret  the secret with which the servers authenticate each other; only the owner can read it
 
 The first start writes these files. Later starts read them, because the servers' addresses are part of the ensemble's
-committed membership; an edit applies to all servers. A server that exits is not restarted, so that you can see how the
-ensemble behaves without it.
+committed membership. An edit of those addresses therefore concerns all servers.
+
+A server that exits is not restarted, so that you can see how the ensemble behaves without it.
 """
 
 from __future__ import annotations
@@ -225,7 +226,7 @@ def _describe_ports(purpose: str, preferred: range, ports: Sequence[int]) -> str
 def _claimed(ports: Iterable[int], claims: ExitStack) -> list[int]:
     """Claim all of the ports and return them, or return an empty list if one is taken.
 
-    The servers bind the ports a little later. Until then, a machine-wide named claim reserves each port.
+    The servers bind the ports a little later. Until then, `system.claim` keeps other local ensembles from taking them.
     """
     claimed = []
     with ExitStack() as trying:
@@ -271,7 +272,7 @@ class LocalEnsemble:
         self._processes: dict[int, trio.Process] = {}
         self._serving: set[int] = set()
         self._is_stopping = False
-        # Unless a log level is given, the servers' routine lines are left out until all serve, or one ends.
+        # Unless a log level is given, routine log lines are left out until all servers are ready or one of them exits.
         self._is_brief = "log_level" not in flags and f"{PREFIX}LOG_LEVEL" not in os.environ
 
     def _share_secret(self, directory: Path) -> None:
@@ -362,7 +363,7 @@ class LocalEnsemble:
             )
 
     def _table(self) -> str:
-        """List the servers. A link has its token only on a terminal that is not logged."""
+        """List the servers. Links include their tokens only on a terminal, and not in a container, which may log it."""
         shows_token = sys.stdout.isatty() and not owner_token.is_in_container()
         rows: list[tuple[object, ...]] = [("ID", "PID", "CLIENTS", "WEB UI")]
         for server in self._servers:

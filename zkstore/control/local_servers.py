@@ -85,7 +85,7 @@ def _servers_of(process: Path, listening: Mapping[str, tuple[str, int]]) -> Iter
 
 
 def by_ensemble(servers: Iterable[RunningServer]) -> list[list[RunningServer]]:
-    """Group the servers that have a member in common. A standalone server forms its own group."""
+    """Group the servers whose lists of members overlap. A standalone server forms its own group."""
     groups: list[list[RunningServer]] = []
     for server in servers:
         known = server.addresses.members

@@ -1,4 +1,4 @@
-"""Reaches an ensemble through one of its members, for the commands that act on all: `lead` and `rebalance`."""
+"""Reaches an ensemble through one of its members, for `lead` and `rebalance`, which act on the whole ensemble."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def find_next_leader(client: AdminClient, wanted: str, names: Sequence[str]) -> 
     if "," in wanted or not wanted:
         raise ConfigError("name one server to lead, and then the others")
     port = client.find([wanted])[wanted]
-    # Only a client address is given, and it is not that of a local server, whose port would have a token.
+    # The user has given only the client address of a remote server. For a local server, `port` would have a token.
     if not names and "://" not in wanted and not isinstance(port, str) and not port.token:
         with suppress(AdminError):  # Try a local member first, because the server's HTTP port may be closed.
             ensemble = Ensemble(client, ports_of_one(client, ()))

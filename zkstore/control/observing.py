@@ -51,7 +51,7 @@ _CLIENT_TLS_SETTINGS: Final = re.compile("secure_client_port|tls_.*")
 _HOSTS: Final = ("client_host", "secure_client_host")
 
 _HTTP_PORTS: Final = range(8080, 8100)
-"""The default HTTP port and its fallbacks. Another server, or Apache's AdminServer, often has the default."""
+"""The default HTTP port and its fallbacks. Another server, or Apache's AdminServer, often uses the default."""
 
 _OWN_DIRECTORY: Final = "Give the observer a directory of its own, such as --data-dir observed"
 
@@ -98,9 +98,10 @@ def _has_zkstore_txns(place: directory.DataDirectory, log_directory: Path | None
             if not info.ensemble_id:
                 return info.has_segments
             record = None if info.checkpoint is None else source.view(info.checkpoint.zxid).get(CONFIG)
-        # zkstore's first leader writes the membership in a txn. Apache does that only in a reconfig, and then the
-        # membership's version is that txn's zxid, not the start of an epoch.
-        # The data ends with the version in hex. Eight zeros are a counter of 0, which is the start of an epoch.
+        # The membership znode shows who has led. zkstore's first leader writes it in a txn, and uses the start of an
+        # epoch as the membership's version. Apache writes it in a txn only for a reconfig, and then uses that txn's
+        # zxid as the version.
+        # The znode's data ends with the version in hex. At the start of an epoch, the last eight digits are zeros.
         is_first_version = record is not None and (data_of(record) or b"").endswith(b"00000000")
         return record is not None and is_first_version and counter_of(stat_of(record).mzxid) > 0
     return False
@@ -167,7 +168,7 @@ def _copied_settings(given: list[RawSetting], members: Sequence[ServerLine]) -> 
 def _settings_in_scripts(path: Path, in_file: list[RawSetting]) -> list[RawSetting]:
     """Return the security settings and jute.maxbuffer that the scripts beside a voter's file pass as Java options.
 
-    The file overrides the options in `below_file`, but not those in `above_file`. Raises ConfigError.
+    The voter's file overrides the options in `java.below_file`, but not those in `java.above_file`. Raises ConfigError.
     """
     own_options = image_variables.names(image_variables.Kind.JAVA_OPTIONS)  # The observer reads these itself.
     environ = {name: value for name, value in os.environ.items() if name not in own_options}

@@ -17,7 +17,7 @@ from zkstore.control.members import Ensemble
 from zkstore.server.rebalancing import UNLIMITED_SHARE
 
 _ROUND_MAX: Final = 500  # Connections that one server closes at once. More would be a burst of handshakes and watches.
-_SPARE_ROUNDS: Final = 4  # For clients that did not go where there was room.
+_SPARE_ROUNDS: Final = 4  # Extra rounds, for clients that did not reconnect to a server with room for them.
 _RECONNECT_S: Final = 6.0  # Java's client pauses for up to a second before each server that it tries.
 _POLL_S: Final = 0.05
 
@@ -68,7 +68,7 @@ def rebalance(
 
 
 def _survey(ensemble: Ensemble, named: Mapping[str, AdminPort | str]) -> tuple[list[Row], list[str]]:
-    """Return a row for each server that takes part, and a line for each other one."""
+    """Return a row for each server that takes part, and a message for each server that is left out."""
     chosen = set()
     findings = []
     if len(named) < 2:
@@ -158,7 +158,7 @@ def _order(
 def _lift_shares(ensemble: Ensemble, rows: Sequence[Row]) -> None:
     """Let each server accept any number of clients again, so that the clients of a failing server find room."""
     for row in rows:
-        with suppress(AdminError):  # A share also ends by itself.
+        with suppress(AdminError):  # If this fails, the share expires by itself.
             _order(ensemble, row, UNLIMITED_SHARE)
 
 

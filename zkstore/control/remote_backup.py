@@ -46,7 +46,8 @@ class RemoteView:
         assert first.digest is not None and first.crc is not None, "the first slice of a tree has its digest"
         self.zxid = first.zxid
         self.crc = first.crc
-        # A hidden password is replaced with a random one. No client can resume that session, so it expires.
+        # If the server withholds a session's password, the backup gets a random one. After a restore, no client can
+        # resume that session, so it expires.
         self.sessions = {
             number: SessionRecord(timeout_ms, password or secrets.token_bytes(PASSWORD_BYTES))
             for number, (timeout_ms, password) in (first.sessions or {}).items()
@@ -66,7 +67,7 @@ class RemoteSource:
     """Presents a server's history as a `backup_writer.BackupSource`. It must be used from a worker thread.
 
     Attributes:
-        info: the metadata that the server reports. Its report has no damage, because the server refuses such a read.
+        info: the server's metadata. `info.report` never lists damage, because the server refuses to send damaged data.
     """
 
     def __init__(self, client: Client, name: str, history: HistoryFacts) -> None:

@@ -1,6 +1,7 @@
-"""Plans an undo from a running server's history, for a user who has the login, but not the data directory.
+"""Plans an undo from a running server's history, for a user who can log in as super but lacks the data directory.
 
-It fetches only the ranges of the two trees that the undo concerns. The blocking planner runs in a worker thread.
+An undo compares the tree at two zxids. This module fetches only the ranges of paths that the undo concerns.
+The blocking planner runs in a worker thread.
 """
 
 from __future__ import annotations
@@ -115,7 +116,7 @@ async def since(client: Client, top: bytes, when: str, until_zxid: int | None) -
 
 
 async def of_deletion(client: Client, selection: Selection) -> undo.Undo:
-    """Plan to put a deletion back. Raises ZkStoreError."""
+    """Plan to recreate the znodes of a deletion. Raises ZkStoreError."""
     return await trio.to_thread.run_sync(undo.of_deletion, await _open(client), selection, abandon_on_cancel=True)
 
 

@@ -1,4 +1,7 @@
-"""Requests that the user super writes as znodes, and that the servers answer there: to forget, and to downgrade."""
+"""Asks an ensemble to erase data from its history (to "forget" it), or to downgrade.
+
+The user super writes each request as a znode. The servers answer in that znode or in its children.
+"""
 
 from __future__ import annotations
 
@@ -116,7 +119,7 @@ async def _request_downgrade(client: Client, who: str, wait_s: float) -> tuple[s
             "the leader already runs release 0.1.0, or Apache ZooKeeper; continue with the other servers"
         ) from None
 
-    # The leader writes the obstacles into the request. None means that it has not yet, and () that there are none.
+    # The leader writes the obstacles into the request. They are None until it has done so, and () if there are none.
     hindrances: tuple[str, ...] | None = None
     with trio.move_on_after(wait_s):
         while hindrances != ():

@@ -157,7 +157,7 @@ class _SupervisorLoop:
         except OSError as error:
             if error.errno != errno.ENOEXEC:
                 raise
-            # The shell runs a script without `#!` itself, as it does for `flock`.
+            # The kernel cannot run a script that lacks `#!`. Let the shell run it, as the `flock` command does.
             self._process = run("/bin/sh", "-c", 'exec "$@"', "sh", *self._command)
         os.setsid()
 

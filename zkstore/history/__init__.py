@@ -6,7 +6,7 @@
     deletions       deletes, grouped by session and subtree
     deleted_records what each znode of a deletion held
     undo            the writes that would undo a change
-    live_undo       the same for the web UI, which has the current tree
+    live_undo       undo for the web UI, which can use the server's current tree
     past            the interface of a log with its trees
     walk            scans of the log, forwards or backwards
     recent_origins  where sessions wrote from, kept between backward scans

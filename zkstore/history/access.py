@@ -5,10 +5,10 @@
     a child's name    needs READ in both ACLs of each ancestor, up to the znode that the caller named
     a deleted znode   is visible to super only, even if it was re-created, because no current ACL covers it
 
-A mirror is a client's live copy of a subtree. Its ticket is a token from the server that it presents when it resumes.
-A resuming mirror is the only exception to the last rule. Its mirror ticket proves that it was connected, so it receives
-what it would have received had it stayed, including deleted znodes. Znodes that it may not read now remain hidden. A
-ticket that could have been computed from a slice of history proves nothing and gives no such right (`protocol.mirror`).
+The last rule has one exception: a mirror that resumes after a lost connection. A mirror is a client's live copy of a
+subtree. To resume, it presents a ticket from the server, which proves that it was connected. It then receives what it
+would have received had it stayed connected, including deleted znodes. Znodes that it may not read now remain hidden.
+A ticket gives no such right if the client could have computed it from a slice of history (see `protocol.mirror`).
 
 An error never reveals that a znode once existed, and names only the path that the caller gave. With skipACL no ACL is
 checked, but deleted znodes remain hidden.
@@ -106,7 +106,7 @@ class HistoryAccess(NamedTuple):
         )
 
     def may_see_change(self, before: bytes | None, after: bytes | None, current: bytes | None) -> bool:
-        """Return whether the caller may see the znode both before and after a change, as far as it existed."""
+        """Return whether the caller may see the znode both before and after a change. A side that is None passes."""
         sides = (record for record in (before, after) if record is not None)
         return self.is_super or all(self.may_see_version(czxid_of(side), current, acl_of(side)) for side in sides)
 

@@ -24,12 +24,12 @@ class DeletedRecords(NamedTuple):
     Each record has the highest sequence counter that its path has had since the deletion began.
 
     Attributes:
-        znodes: the deleted znodes. If a path was deleted several times, this has its first znode with data.
-        parents: the ancestors that the deletion has left, in case they are gone by now.
+        znodes: the deleted znodes. If a path was deleted several times, this has the first version that had data.
+        parents: the ancestors that survived the deletion. They are needed if they have been deleted since.
         ephemerals: how many ephemerals were deleted, which cannot be put back.
         other_values: the paths that were deleted again with other data, each with the zxid of that delete.
-        now_containers: the paths that had a value, have been recreated as containers, and get no child back that would
-            keep them from being deleted.
+        now_containers: the paths that had a value, and have since been recreated as containers. The server deletes a
+            container once it is empty, and the undo restores no child of these paths that would prevent that.
     """
 
     znodes: dict[bytes, bytes]
@@ -39,8 +39,9 @@ class DeletedRecords(NamedTuple):
     now_containers: frozenset[bytes]
 
     def wanted(self, live_parents: Mapping[bytes, bytes | None]) -> dict[bytes, bytes]:
-        """Return the records to merge. A missing parent comes back too, and a recreated one gets only its counter.
+        """Return the records to merge.
 
+        A missing parent is restored too. A parent that has been recreated gets only its sequence counter back.
         `live_parents` maps the paths in `parents` to their current records.
         """
         wanted = dict(self.znodes)
@@ -53,7 +54,7 @@ class DeletedRecords(NamedTuple):
         return wanted
 
     def noted_in(self, plan: Plan) -> Plan:
-        """Add to a plan what cannot be put back."""
+        """Return the plan with notes on what cannot be put back."""
         others = [
             Omission(text_of(path), f"it was recreated, and the value that was deleted at {zxid:#x} does not come back")
             for path, zxid in self.other_values.items()
@@ -159,7 +160,7 @@ class _Replay:
             self._deleted_by_others.setdefault(path, record)
 
     def _select(self, zxid: int, path: bytes, record: bytes) -> None:
-        """Keep a deleted znode's record for putting back. Of several with one path, the first with data is kept."""
+        """Keep a deleted znode's record. If its path is deleted several times, keep the first record with data."""
         first = self._selected.setdefault(path, record)
         if first is not record and (data := records_.data_of(record)):
             if not records_.data_of(first):

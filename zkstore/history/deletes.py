@@ -20,7 +20,7 @@ from zkstore.model.record import is_stored_only, stat_of
 from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, ErrorTxn, parts_of
 
 PAUSE_MS: Final = 60_000
-"""Two deletes that are further apart do not belong together."""
+"""Two deletes that are further apart than this do not belong together."""
 
 _ROUNDS_MIN: Final = 10
 """Names that differ only in a number or id count as jobs once they were deleted in this many rounds.
@@ -29,7 +29,10 @@ _ROUNDS_MIN: Final = 10
 """
 
 _ROUNDS_OF_ONE_NAME_MIN: Final = 50
-"""The same for a fixed name. It is higher, so that a setting which each deploy replaces does not count as a job."""
+"""A name without a number or id counts as a job once it was deleted in this many rounds.
+
+This limit is higher, so that a setting which is replaced at each deployment does not count as a job.
+"""
 
 # A UUID, a long hex string or a number: the "42" in "job-42".
 _ID: Final = re.compile(rb"[0-9a-fA-F-]{8,}|[0-9]+")
@@ -145,7 +148,7 @@ def _kind_of(path: bytes) -> bytes:
 def mark_routine(deletes: Sequence[Delete], recurring: set[bytes]) -> None:
     """Set `is_routine` for the deletes that one session made without a pause."""
     later: dict[bytes, Delete] = {}
-    newest_czxids: dict[bytes, int] = {}  # by parent, of the children that were deleted later
+    newest_czxids: dict[bytes, int] = {}  # for each parent, the highest czxid of the children that were deleted later
     has_failed = False  # whether the session got NotEmpty after this delete
     for each in reversed(deletes):
         if each.precedes_not_empty:
@@ -155,7 +158,8 @@ def mark_routine(deletes: Sequence[Delete], recurring: set[bytes]) -> None:
         recurs = bool(recurring) and _kind_of(each.path) in recurring
         newest_czxid = newest_czxids.get(parent, 0)
         is_by_server = not each.session_id
-        # A recursive delete lists the children first, so it began after the newest of them was created.
+        # A recursive delete lists the children first, so it began after the newest of them was created. A delete from
+        # before that creation cannot be a step of it.
         precedes_new_sibling = each.zxid < newest_czxid
         if is_by_server or (recurs and precedes_new_sibling):
             each.is_routine = True
@@ -165,4 +169,4 @@ def mark_routine(deletes: Sequence[Delete], recurring: set[bytes]) -> None:
             each.is_routine = not has_failed and (recurs or sequence_number_of(each.path) is not None)
         later[each.path] = each
         newest_czxids[parent] = max(newest_czxid, each.czxid)
-        newest_czxids.pop(each.path, None)  # Those were the children of a later znode with this path.
+        newest_czxids.pop(each.path, None)  # That entry was for the children of a later znode with this path.

@@ -31,7 +31,7 @@ _ZXID: Final = attrgetter("zxid")
 class Selection(NamedTuple):
     """The deletes at or below `path` by the session of the txn `first_zxid`, up to `last_zxid`.
 
-    It means the same deletes whatever is written later, so printed commands use it.
+    Later writes do not change which deletes a selection names, so the commands that are printed for the user use it.
     """
 
     path: bytes
@@ -112,7 +112,10 @@ def between(history: History, below: bytes, after_zxid: int, up_to_zxid: int, en
 
 
 def page_of(found: list[Deletion], count_max: int | None) -> list[Deletion]:
-    """Return the newest deletions. Those that end in one txn stay together, because its zxid is the cursor."""
+    """Return the newest deletions.
+
+    Deletions that end in the same txn stay on one page, because the next page is requested by zxid.
+    """
     if count_max is None or len(found) <= count_max:
         return found
     oldest_zxid = found[count_max - 1].last.zxid
@@ -156,7 +159,7 @@ def warnings_of(missing: Sequence[Deletion], zxid: int, advice: Callable[[Deleti
 def _before(current: list[Deletion], earlier: list[Deletion]) -> list[Deletion]:
     """Return the `earlier` deletions in the subtree of the `current` ones.
 
-    If the deleting session had itself recreated that subtree, the deletions before that are left out.
+    If the deleting session had itself recreated that subtree, the deletions from before it did so are left out.
     """
     top = common_ancestor(each.path for each in current)
 
@@ -205,7 +208,7 @@ def _with_routine_cut(found: list[Deletion], asked: ZxidRange) -> Iterator[Delet
 
 
 def _zxid_at(history: History, time_ms: int, within: ZxidRange) -> int:
-    """Return the zxid in a range after which the txns are later than a time."""
+    """Return the zxid that was current at `time_ms`, clamped to the range `within`."""
     zxids = range(within.first_zxid, within.last_zxid)
     if not zxids or _time_ms_after(history, within.first_zxid) > time_ms:
         return within.first_zxid
@@ -221,7 +224,7 @@ def _time_ms_after(history: History, zxid: int) -> int:
 
 
 def top_level_of(path: bytes) -> bytes:
-    """Return the child of the root that a path begins with, or the root for itself."""
+    """Return the child of the root that a path begins with, or the root if the path is the root."""
     return ROOT + path[1:].partition(ROOT)[0]
 
 

@@ -1,7 +1,7 @@
 """Reads past trees and log segments from a data directory while its server is running.
 
 A `Source` is the open files, and a `View` is their tree at one zxid (see `offline.inspection`).
-Sources and views stay open between requests, because a client usually walks through a tree in many of them.
+Sources and views stay open between requests, because a client usually needs many requests to walk through a tree.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class HistoryFiles:
     def source_up_to(self, end_zxid: int) -> Source:
         """Return a source that reaches at least `end_zxid`."""
         source, now_s = self._source, system.clock_s()
-        if source is not None and source.damage:  # Some readers skip what is damaged.
+        if source is not None and source.damage:  # An earlier reader may have skipped the damage without reporting it.
             self._on_damage()
         if source is not None and (source.info.end.zxid < end_zxid or now_s - self._opened_s > _SOURCE_S_MAX):
             self._replaced.append(source)
@@ -130,7 +130,10 @@ class HistoryFiles:
         return same
 
     def _guarded_view(self, source: Source, zxid: int) -> View:
-        """Build a view under the memory guard: it holds every znode changed since a snapshot, which may not fit."""
+        """Build a view under the memory guard.
+
+        A view holds every znode that has changed since a snapshot, and these may not fit in memory.
+        """
         if self._guard is not None:
             GUARD.set(self._guard("the tree at that point in time", "Run the command on a copy of the data directory"))
         return source.view(zxid)

@@ -59,7 +59,7 @@ class LiveUndo(NamedTuple):
         paths = walk.touched_paths(trees.source(), self.top, past.zxid, trees.end_zxid)
         changes = undo.changes_of(now, past, paths)
         self._check_visible(now, past, changes)
-        # The parents stay unchanged, but the executor may open their ACLs to write below them.
+        # The parents stay unchanged, but the undo may have to widen their ACLs temporarily to write below them.
         parents = {parent_of(each.path) for each in changes if each.path != self.top} - paths
         changes += (RecordChange(path, record, record) for path in parents if (record := now.get(path)) is not None)
         return self._checked(planner.plan(_in_order_of_creation(changes)), past.zxid)
@@ -127,7 +127,7 @@ class LiveUndo(NamedTuple):
 
 
 def _in_order_of_creation(changes: Iterable[RecordChange]) -> list[RecordChange]:
-    """Put children after their parents, and keep them in their original order."""
+    """Put children after their parents, and siblings in the order in which they were first created."""
 
     def key(change: RecordChange) -> tuple[int, int, bytes]:
         return change.path.count(b"/"), 0 if change.then is None else czxid_of(change.then), change.path

@@ -50,7 +50,7 @@ def answer(surveys: Sequence[Survey], wanted: Membership | None) -> Answer:
         findings = [str(finding) for each in surveys for finding in each.findings]
         return Answer(Committed.UNKNOWN, "; ".join(["no zkstore server has reported", *findings]))
     if len(reporting) > 1 and wanted is not None and len(wanted.members) > 1:
-        # An observer of Apache's, or a standalone server for tests, may run beside the member.
+        # An observer of an Apache ensemble, or a standalone server for tests, may run beside the member.
         reporting = [each for each in reporting if _has_members(each)] or reporting
     if len(reporting) > 1:
         return Answer(Committed.UNKNOWN, "servers of several ensembles run on this machine; name one as HOST:PORT")
@@ -78,7 +78,7 @@ def _answer_of(witness: Facts, lines: Sequence[str], wanted: Membership | None) 
         return Answer(Committed.YES if is_meant else Committed.NO, "the server runs standalone")
     if not witness.members_crc:
         return Answer(Committed.UNKNOWN, "only members of a zkstore ensemble from 0.9.0 on report their lines")
-    if len(witness.votings) > 1:  # During a reconfiguration, it has the old and the new quorum system.
+    if len(witness.votings) > 1:  # During a reconfiguration, `votings` has both the old and the new quorum rules.
         return Answer(Committed.NO, "the members are changing", lines)
 
     if wanted is None or wanted.by_id.keys() != {*witness.member_ids}:

@@ -24,7 +24,7 @@ NOT_SERVING: Final = Finding(
 _ZKSTORE_ONLY: Final = ("version_", "downgrade_", "ensemble_version", "can_go_back")
 """Metrics about a zkstore ensemble. They do not apply to an observer of an Apache ensemble."""
 
-_IN_SYNC_MS_MAX: Final = 250  # Up to this lag, an observer is in sync: its measurement includes a round trip.
+_IN_SYNC_MS_MAX: Final = 250  # Up to this lag, an observer counts as in sync, since the lag includes a round trip.
 
 _RELEASE: Final = re.compile(r"-zkstore-([^\s,]+)")  # finds 0.8.0 in a version that has "-zkstore-0.8.0,"
 
@@ -71,11 +71,12 @@ class MemberStatus:
         ensemble_version: the format version that the ensemble may write.
         can_go_back: whether servers can be rolled back to release 0.1.0.
         voters: the number of voters in its ensemble.
-        compiled, extension: whether it uses the C extension, and the extension's state, which says why not.
+        compiled, extension: whether it uses the C extension, and the extension's state, such as why it is not used.
         extension_error: the error of the extension's build or import. Only a health report has it.
         data_dir, pid: its data directory and its process, if the server was found on this machine.
         refused_words: the four-letter words that its whitelist lacks.
-        warnings: as the admin command `warnings` returns them. From `mntr`, each has only `kind` and `message`.
+        warnings: its warnings, in the format of the admin command `warnings`. Those that come from `mntr` have only
+            the fields `kind` and `message`.
         server_id: its id, if it is known as a member of a zkstore ensemble.
         symptoms: the faults that show in its `mntr`. They matter for a server that gives no health report.
     """
@@ -139,7 +140,10 @@ def from_report(address: str, report: Fields) -> MemberStatus:
 
 
 def parse_word(word: str, text: str) -> Fields | None:
-    """Return a word's response as the fields of the admin command of that name, or None if the whitelist lacks it."""
+    """Parse the response to a four-letter word, or return None if the server's whitelist lacks that word.
+
+    The result has the format that the admin command of the same name returns.
+    """
     if word != "srvr" and Said.WORD_REFUSED in text:
         return None
     separator = "\t" if word == "mntr" else ": "
@@ -155,7 +159,7 @@ def parse_word(word: str, text: str) -> Fields | None:
     stats = {
         "server_state": lines["Mode"].strip(),
         "last_processed_zxid": _number(lines.get("Zxid", ""), 16),
-        "num_alive_client_connections": None if connections is None else connections - 1,  # without this one
+        "num_alive_client_connections": None if connections is None else connections - 1,  # minus our own connection
     }
     return {"version": lines.get("Zookeeper version", ""), "server_stats": stats}
 

@@ -1,4 +1,4 @@
-"""`zkstore status --ok-to-stop`: finds the members that the user means. `server.health.stopping` decides."""
+"""`zkstore status --ok-to-stop`: finds the named members, and asks `server.health.stopping` whether they may stop."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def verdict(surveyed: Survey, wanted: str) -> Verdict:
     health = surveyed.health
     if health is None:
         return Verdict(False, f"not ok to stop {wanted}: no member of a zkstore ensemble from 0.5.0 on has answered")
-    # `votings`, the quorum systems, is empty unless the server is a member of a zkstore ensemble.
+    # `votings` holds the quorum rules. It is empty unless the server is a member of a zkstore ensemble.
     ids = {_server_id(surveyed, name.strip()) for name in wanted.split(",")} if health.votings else set()
     is_ok, reason = ok_to_stop(health, ids)
     if is_ok and surveyed.contradictions:

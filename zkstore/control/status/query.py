@@ -1,4 +1,4 @@
-"""Asks one server for its status, and for the health reports of all its members."""
+"""Asks one server for its status, and for the health reports of all members of its ensemble."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ _OLD_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0")
 _FAILURES: Final = (AdminError, OSError, trio.BrokenResourceError, ValueError, LookupError, TypeError, AttributeError)
 """What a broken connection or a malformed response raises."""
 
-_RELAY_S: Final = 2.0  # how long the server waits for the others
-_TOKENS_MAX: Final = 4  # in one request; a process has a token for each server that it runs
+_RELAY_S: Final = 2.0  # how long the server waits for the other members' reports
+_TOKENS_MAX: Final = 4  # The most owner tokens in one request. A process has a token for each server that it runs.
 _RESPONSE_BYTES_MAX: Final = 16 << 20
 
 
@@ -53,7 +53,7 @@ class Query:
 
     Attributes:
         http: the server's HTTP port, if it runs on this machine.
-        is_closed: whether the caller cannot use its client port.
+        is_closed: whether the server's client port needs TLS, which the caller has not configured.
         tls_files: a local server's own TLS files, by option. They are used if its HTTP port gives no report.
         port_trouble: why its client port has not answered.
         old_members: what a local server of release 0.4.0 knows of the other members.
@@ -118,8 +118,8 @@ class Query:
                     self._responses[word] = fields = parse_word(word, text)
                     if word == "srvr" and "error" in (fields or {}):
                         break
-                    # The suffix keeps zkstore from logging a word that its whitelist refuses. Apache must not get it,
-                    # because it resets a connection whose input it has not read.
+                    # The suffix keeps zkstore from logging a word that its whitelist refuses. An Apache server must
+                    # not get the suffix, because it resets a connection whose input it has not read in full.
                     if "-zkstore-" in text:
                         suffix = OPTIONAL
         except trio.TooSlowError:
@@ -163,7 +163,10 @@ class Query:
             self.server.server_id = own_id
 
     async def _ask_health_word(self, tls: ssl.SSLContext | None) -> None:
-        """Ask for the reports by the four-letter word `hlth`. The owner's token of a local server gets the details."""
+        """Ask for the reports with the four-letter word `hlth`.
+
+        A local server is also sent its owner's token, so that it includes the details.
+        """
         tokens = local_servers.tokens_at(*self.address)[:_TOKENS_MAX] if is_local(self.address) else []
         line = " ".join([WORD, *tokens])
         if self.access.probes:
@@ -188,7 +191,7 @@ class Query:
 
 
 def _with_details(probed: list[Fields], detailed: list[Fields]) -> list[Fields]:
-    """Add details to the reports of a probe. They keep their own facts, which say who has missed the probe."""
+    """Merge `detailed` into the `probed` reports. Keep the facts of `probed`, which say who has missed the probe."""
     remaining = {each["server_id"]: each for each in probed}
     merged = []
     for each in detailed:

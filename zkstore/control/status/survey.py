@@ -1,8 +1,9 @@
 """Queries an ensemble's servers, and compares their responses.
 
-A zkstore server reports on all its members (`query`), and `server.health.judgement` finds the faults. The
-four-letter words cover Apache's servers and older releases, and give the figures to a caller on another machine. Only
-`srvr` is allowed on every server; without `mntr`, `hash` and `dirs` in 4lw.commands.whitelist, some fields stay empty.
+A zkstore server reports on all members of its ensemble (see `query`), and `server.health.judgement` finds the faults in
+those reports. Apache's servers and older releases give no reports, so their status comes from four-letter words. A
+caller on another machine also gets the figures from these words. Only `srvr` is allowed on every server; without
+`mntr`, `hash` and `dirs` in 4lw.commands.whitelist, some fields stay empty.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ def _local_groups(here: Sequence[RunningServer], is_secure: bool) -> list[dict[A
     if local_sockets.listens_on_loopback(DEFAULT_ADDRESS.port) and server_at(DEFAULT_ADDRESS, here) is None:
         groups.append({DEFAULT_ADDRESS: None})  # Apache ZooKeeper, an older release, or another user's server
     if not groups and local_sockets.listens_on_loopback(DEFAULT_TLS_ADDRESS.port):
-        groups.append({DEFAULT_TLS_ADDRESS: None})  # a service, for a user without sudo
+        groups.append({DEFAULT_TLS_ADDRESS: None})  # a system service, whose process this user may not inspect
     return sorted(groups, key=lambda group: min(address.port for address in group))
 
 
@@ -270,7 +271,7 @@ def _findings(found: Survey, queries: Sequence[Query], *, may_lack_leader: bool)
         if server_id is None:
             name = ""
         else:
-            # Without `votings`, the quorum systems, the server is no member of an ensemble.
+            # `votings` holds the quorum rules. It is empty if the server is not a member of an ensemble.
             name = member_text(found, server_id) if health.votings else servers[0].address
         yield Finding(kind, cause, name, cure)
     yield from (*_clones(queries), *symptoms)

@@ -51,7 +51,7 @@ class Check(NamedTuple):
 
 
 def from_problems(name: str, problems: Iterable[str], otherwise: str, *, may_accept: bool = False) -> list[Check]:
-    """Return a failed check for each problem, or else one that has passed."""
+    """Return a failed check for each problem. Without problems, return one passed check with the text `otherwise`."""
     failures = [Check(name, Outcome.FAILED, problem, may_accept) for problem in problems]
     return failures or [Check(name, Outcome.PASSED, otherwise)]
 

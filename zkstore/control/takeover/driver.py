@@ -153,8 +153,8 @@ class TakeoverDriver:
     async def _pause_others(self) -> None:
         """Suspend the old leader and observers, which are killed after the other voters.
 
-        The clients of those voters are about to reconnect. If one of these servers accepted them, they would have to
-        reconnect twice.
+        The clients of the other voters are about to reconnect. If the leader or an observer accepted them, they would
+        have to reconnect twice.
         """
         async with trio.open_nursery() as nursery:
             for number in self._machines.keys() - self._held:

@@ -43,7 +43,10 @@ class NewServers:
         return int(report["sees"])
 
     async def problems(self) -> list[str]:
-        """Return a line for each server that refuses commands. As a test, it withdraws a made-up takeover."""
+        """Return a message for each server that refuses commands.
+
+        To find out, this asks each server to withdraw from a takeover that does not exist.
+        """
         lines = []
         for number, address in enumerate(self.addresses):
             try:
@@ -64,7 +67,10 @@ class NewServers:
         return servers
 
     async def _after_look(self, server: plan.NewServer, looks_begun: int) -> plan.NewServer:
-        """Return the server's report once it has finished a search for old servers that began after `looks_begun`."""
+        """Return the server's report once it has finished a new search for old servers.
+
+        `looks_begun` is the number of searches that the server had begun earlier. Those do not count.
+        """
         with trio.move_on_after(_LOOK_TIMEOUT_S):
             while server.stage is TakeoverStage.SUCCEEDED and server.report["looks_finished"] <= looks_begun:
                 await trio.sleep(_PROBE_INTERVAL_S)

@@ -110,7 +110,10 @@ class OldMachine:
             raise self._failure(reply)
 
     async def check(self, leader: OldServer) -> None:
-        """Check that the server runs, may be killed, and has its role. Call this first. Raises MachineError."""
+        """Check that the server runs, may be killed, and leads or follows as expected. Raises MachineError.
+
+        Call this before sending any other command.
+        """
         reply = await self.receive()
         if reply != "here":
             raise self._failure(reply)
@@ -160,15 +163,15 @@ async def open_shell(server: OldServer, run: str, script: str) -> AsyncIterator[
             raise MachineError(f"{server}: {command[0]} cannot be run ({error.strerror}). Correct --run") from None
         assert process.stdin is not None and process.stdout is not None, "it was opened so"
         try:
-            # As an argument, the script would need other quotes for each of ssh, sudo and sh. The braces make the
-            # shell read all of it before it reads commands from the same input.
+            # The script goes through stdin. As an argument, it would need different quoting for ssh, sudo and sh.
+            # The braces make the shell read the whole script before the script reads its commands from the same input.
             with suppress(trio.BrokenResourceError):  # The first reply shows what has gone wrong.
                 await process.stdin.send_all(f"{{ {script}exit\n}}\n".encode())
             yield OldMachine(server, process.stdin, process.stdout, errors)
         finally:
             await trio.aclose_forcefully(process.stdin)
             await trio.aclose_forcefully(process.stdout)
-            # Do not wait long: a shell with a suspended server stays until the hold time is over.
+            # Do not wait long: if its server is still suspended, the shell keeps running until it is time to resume it.
             with trio.move_on_after(_EXIT_TIMEOUT_S):
                 await process.wait()
 

@@ -25,7 +25,10 @@ _ONLY_IN_FILE: Final = re.compile(
 )
 """The keys that Apache reads only from zoo.cfg, and never from a Java option."""
 _ONLY_AS_OPTION: Final = ("jute.maxbuffer", "readonlymode.enabled", USERS)
-"""The keys that it reads only from Java options, which lack the prefix `zookeeper.`. `USERS` names the JAAS file."""
+"""The keys that Apache reads only from Java options. These options lack the prefix `zookeeper.`.
+
+`USERS` is the option that names the JAAS file.
+"""
 _APACHES_DEFAULTS: Final = {"tick_ms": 3_000, "client_port": None, "extended_types": False}
 
 
@@ -69,7 +72,8 @@ def read(files: OldFiles, server_id: int) -> OldSettings:
     fields: dict[str, Any] = dict(_APACHES_DEFAULTS)
     unknown = {}
     for name, text in given.items():
-        # `AGREES` has the settings that are compared. One with `several` combines the values of KEY.1, KEY.2 and so on.
+        # `AGREES` has the settings that are compared.
+        # A setting that is marked `several` combines the values of KEY.1, KEY.2 and so on.
         stem = name.partition(".")[0]
         key = stem if stem in AGREES and BY_NAME[stem].several else name
         if key == USERS or key not in (*AGREES, "tickTime"):

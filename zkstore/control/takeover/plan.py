@@ -46,7 +46,7 @@ class NewServer:
 
     @property
     def is_in_new_ensemble(self) -> bool:
-        """Whether it has taken over, and has applied the txn that founds the new ensemble.
+        """Whether it has taken over, and has applied the new ensemble's first txn.
 
         That txn needs no quorum, so this does not prove that the ensemble commits.
         """

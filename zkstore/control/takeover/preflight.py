@@ -75,7 +75,8 @@ async def run_checks(servers: NewServers, ensembles: Ensembles, machines: Sequen
 async def _rehearse(servers: NewServers, old: Sequence[OldServer]) -> dict[Address, Mapping[str, Any]]:
     """Have the new servers try the connections that they will need, to each other and to the old voters.
 
-    Return their reports, once all have worked or the time is up. "unproved" lists the connections that have not worked.
+    Return the servers' reports once all connections have worked, or the time is up. A report's field "unproved" lists
+    the connections that have not worked.
     """
     request = {"verb": rpc.REHEARSE, "old_voters": plan.election_ports([each for each in old if each.is_voter])}
     give_up_s = trio.current_time() + _REHEARSAL_S_MAX

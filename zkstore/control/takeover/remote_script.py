@@ -7,23 +7,25 @@ The script reads one command per line from standard input, and replies with one 
     look PORT    test that the server follows the leader with this quorum port (hex)       follows, or astray
     leads PORT   test that the server listens at this quorum port, as only a leader does   listens, or deaf
     show NAME    send its options, config, myid or jaas (see `old_settings.OldFiles`)      the text in hex
-    stop         suspend it, if it still follows that leader. Otherwise it runs on:        stopped, or astray
-                 it may be voting, and a leader that misses the end of its election
-                 keeps the others waiting for initLimit
+    stop         suspend it for the hold time, if it still follows that leader             stopped, or astray
        kill      kill it; accepted only while it is suspended                              killed
        go        resume it; this also happens when the hold time is over                   running
     pause        suspend it for the hold time                                              paused
     end          kill it in any state; used for the leader, after the others               killed
     revive       if it has died, have its service manager start it when the script exits   noted
 
+The hold time (`hold_ms`) limits how long a server stays suspended. `stop` does not suspend a server that has left its
+leader, because that server may be in an election. If it were elected but missed the end of the election, it would keep
+the others waiting for initLimit.
+
 The takeover command may die. At the end of the input, a suspended server resumes when the hold time is over and no
 sooner, because the new servers rely on that. If the shell itself dies, a child process resumes the server instead. That
 child exits when the suspension ends, so that it cannot disturb a later takeover. On exit the script removes the fence,
 unless it has killed the server.
 
-A server that dies while fenced is not restarted automatically, although the others may need it: Apache's next leader
-can miss its only follower's acknowledgement, and then waits for initLimit. `revive` handles that case. It is sent only
-when no new server can take over any more.
+A server that dies while fenced is not restarted automatically, although the others may need it. Without it, Apache's
+next leader may have only one follower. If that leader misses the follower's acknowledgement, it waits for initLimit.
+`revive` therefore has the dead server started again. It is sent only when no new server can take over any more.
 
 The script needs only POSIX sh, as in Debian, Alpine and busybox, plus `timeout`, `awk`, `od` and /proc.
 """
@@ -71,8 +73,8 @@ _FENCE_FILE: Final = "zkstore-takeover.conf"
 _FIND_ZOOKEEPER_PIDS: Final = "pgrep -f '[o]rg.apache.zookeeper.server.quorum.QuorumPeerMain'"
 
 # The functions behind `show`. `find_java` picks the JVM among the pids. `file_of` reads a file as that JVM sees it,
-# even in a container. `arguments` expands Java's @files, and the last argument is the zoo.cfg. `setting KEY` prints the
-# last value of a key in that file.
+# even in a container. `arguments` prints the JVM's arguments, with Java's @files expanded. The last argument is the
+# zoo.cfg. `setting KEY` prints the last value of a key in that file.
 _SHOW: Final = r"""
 strings_of() { tr '\0' '\n' <"/proc/$1/$2"; }
 find_java() { for p in $pids; do
