@@ -50,12 +50,16 @@ class Resolver:
                     self.hosts.failed(host, str(error))
 
     def has_result(self, host: str) -> bool:
-        """Return whether a look-up of the host has ever ended, so that `resolve` does not block for long."""
+        """Return whether a look-up of the host has ever ended. If so, `resolve` does not block for long."""
         entry = self.hosts[host]
         return bool(entry.ips or entry.error)
 
     def resolve(self, host: str, port: int) -> list[SocketAddress]:
-        """Return a host's addresses: the last good ones, unless the name servers answer at once. Raises OSError."""
+        """Look up a host's addresses. Raises OSError.
+
+        Only the first look-up of a host is awaited in full. Later calls return the last good addresses, unless the name
+        servers answer at once.
+        """
         with self._changed:
             wait_s = 0.0 if self.hosts[host].is_pending else _BLOCKING_WAIT_S
             self.look_up([host])
@@ -144,7 +148,7 @@ def socket_address(ip: str, port: int) -> SocketAddress:
 
 
 def ip_of(address: SocketAddress) -> str:
-    """Format the IP address with its zone, if any. A link-local address is of no use without it."""
+    """Format the IP address with its zone, if any. A link-local address is of no use without its zone."""
     _, (host, _, *ipv6_fields) = address
     if ipv6_fields:
         _, scope_id = ipv6_fields
@@ -154,7 +158,7 @@ def ip_of(address: SocketAddress) -> str:
 
 
 def reason(error: OSError) -> str:
-    """Return the system's message for an error, without the address that libraries add. The log already names it."""
+    """Return the system's message for an error, without any address, because the log line already has that."""
     if error.errno is not None and not isinstance(error, socket.gaierror):
         return os.strerror(error.errno).lower()
     text = error.strerror or str(error) or type(error).__name__

@@ -33,8 +33,11 @@ def unacknowledged_bytes(sock: socket.socket) -> int:
 
 
 def fail_unless_acknowledged(sock: socket.socket, timeout_ms: int) -> None:
-    """Let the socket fail once sent bytes stay unacknowledged for so long. 0 is the default of about 15 minutes."""
-    # Linux derives its default timeout from the pause, so the pause has to return to its default too.
+    """Make the socket fail once sent bytes stay unacknowledged for `timeout_ms`.
+
+    A timeout of 0 restores the system's default, which is about 15 minutes.
+    """
+    # Linux derives its default timeout from the pause between retransmissions, so that pause is restored too.
     pause_ms = _RETRANSMISSION_PAUSE_MS if timeout_ms else _DEFAULT_PAUSE_MS
     system.limit_retransmission(sock, pause_ms=pause_ms, timeout_ms=timeout_ms)
 

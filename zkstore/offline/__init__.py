@@ -2,7 +2,7 @@
 
 Each part imports only those below it:
 
-    any_source, archives   open whatever a user names, packed or not; `sqlite_export` turns that into a database
+    any_source, archives   open any data that a user names, even in an archive; `sqlite_export` copies it to SQLite
     resetting              sets a member's data aside
     apache/                Apache ZooKeeper's snapshots and logs
     backup/                backups, exports and imports

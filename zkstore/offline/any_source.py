@@ -58,7 +58,7 @@ def open_any(path: Path, log_directory: Path | None = None, progress: Progress =
 
 @contextmanager
 def _explaining_memory(path: Path, snapshots: list[Path]) -> Iterator[None]:
-    """Turn a MemoryError into a StorageError that says how much the tree of these snapshots needs."""
+    """Turn a MemoryError into a StorageError that says how much memory the tree of these snapshots needs."""
     try:
         yield
     except MemoryError as error:
@@ -99,7 +99,7 @@ def check(source: Source, progress: Progress, maxbuffer_bytes: int | None = None
 def _opener(
     path: Path, log_directory: Path | None, unpacker: Unpacker, progress: Progress, snapshots: list[Path]
 ) -> Callable[[], Source]:
-    """Return a function that opens the source, and add Apache's snapshots in it to `snapshots`."""
+    """Return a function that opens the source, and add any Apache snapshots that are found to `snapshots`."""
     as_named = partial(open_source, path, log_directory=log_directory)  # Its errors also explain a wrong path.
     if is_own(path, log_directory) or not os.access(path, os.R_OK):
         return as_named

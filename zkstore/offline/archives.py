@@ -86,7 +86,7 @@ class Unpacker:
         return Path(mkdtemp(dir=self._root.name))
 
     def _end_on_signal(self, number: int, _: object) -> None:
-        """Remove the copy, which may hold secrets, and then let the signal do what it would have done."""
+        """Remove the unpacked files, which may hold secrets, and then let the signal do what it would have done."""
         self.close()
         signal.raise_signal(number)
 
@@ -145,7 +145,8 @@ class Unpacker:
                     self.report.warn(text)
                     if target.name.startswith(("snapshot", "log", "version-2")):
                         self.report.add(Kind.MISSING, text)
-            # tarfile takes a cut header for the end. This read also reaches the checksum of a compressed stream.
+            # tarfile mistakes a truncated header for the end of the archive, so check that the final padding follows.
+            # This read also makes a compressed stream verify its checksum.
             if not content.read(_PIECE_BYTES):
                 raise EOFError("it is cut short")
 

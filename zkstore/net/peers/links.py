@@ -5,12 +5,13 @@
     links    A learner dials a link to its leader when the consensus layer requests one.
 
 Both kinds start with a `Hello` and a `HelloReply` (`frames`), which identify the two servers. If the ensemble has a
-secret, proofs follow (`authentication`). Votes and Joins under another server's id are rejected. This is not Apache's
-protocol: the quorum port carries both kinds, and the election port of a server.N line is unused.
+secret, each server then proves that it knows the secret (`authentication`). Votes and Joins under another server's id
+are rejected. This is not Apache's protocol: the quorum port carries both kinds of connection, and the election port of
+a server.N line is unused.
 
-Like the client port, this is a loop over its own poller. It runs either by itself (`run`) or as a source in the client
-port's loop. In the latter case a proposal is sent in the same turn as its request arrived, without waking a trio task,
-which would cost more than all other handling of a small message.
+Like the client port, this is a loop over its own poller. Either it runs by itself (`run`), or the client port's loop
+calls `turn`. In the latter case a proposal is sent in the turn in which its request arrived, and no trio task has to
+wake up. Waking a task would cost more than all other handling of a small message.
 
 Invalid input from a peer never raises an error here. Its connection is closed with one log line, and the others
 continue.
@@ -57,10 +58,11 @@ from zkstore.protocol.versions import DEFAULT_SUPPORT, RELEASE_0_6, VersionSuppo
 logger = logging.getLogger(__name__)
 
 _SWEEP_S: Final = 0.1
-_IDLE_SWEEP_S: Final = 10.0  # for the acceptor, while no connection has a deadline
+_IDLE_SWEEP_S: Final = 10.0  # While no connection has a deadline, `_sweep` still ticks the acceptor this often.
 _DRAIN_S: Final = 1.0  # how long a closing connection may take to send its last messages
-_TCP_TIMEOUT_FACTOR: Final = 2  # Heartbeats decide when a connection is dead, and the kernel must not come first.
-# Releases before 0.4.0 answer no heartbeats. Their TCP timeout is shorter, so that no election waits for syncLimit.
+_TCP_TIMEOUT_FACTOR: Final = 2  # Heartbeats decide when a connection is dead, so TCP must not time out first.
+# Releases before 0.4.0 answer no heartbeats. Gossip connections with them get a shorter TCP timeout, so that a dead
+# connection does not delay an election by syncLimit.
 _OLD_GOSSIP_DIVISOR: Final = 3
 _REDIAL_INTERVAL_S: Final = 5.0  # The least time between two redials of a member whose id a second process uses.
 _RUN_ID_BYTES: Final = 8
@@ -76,7 +78,7 @@ class PeerLinksSettings:
         dials_tls: whether to dial with TLS. It may differ from the listeners during a rolling migration to TLS.
         secret: the shared secret that authenticates servers. With None, a caller's claimed id is believed.
         ability: the protocol versions that this server supports.
-        silence_timeout_ms: syncLimit, from which the heartbeats and the timeouts of TCP follow.
+        silence_timeout_ms: syncLimit. The timing of heartbeats and the TCP timeouts are derived from it.
     """
 
     server_id: int
@@ -113,8 +115,9 @@ class PeerLinks:
 
     Attributes:
         admission: decides which servers are admitted. The owner sets the ensemble id and the allowed non-members on it.
-        queries: asks the other servers for reports. The owner sets the function that answers theirs.
-        on_partial_message: set by the owner. It gets the number of a link whose new bytes have completed no message.
+        queries: asks the other servers for reports. The owner sets the function that answers their queries.
+        on_partial_message: set by the owner. It is called with a link's number when bytes have arrived on that link,
+            but no message is complete yet.
         on_lease_message: set by the owner. It gets a server's id, and a lease message that the server sent by gossip.
     """
 
@@ -239,7 +242,7 @@ class PeerLinks:
         return self._gossip.connection_to(server_id) is not None
 
     def problem_with(self, server_id: int) -> str:
-        """Return why this server cannot dial another or gets no answer from it, or "" if all is well."""
+        """Return why the given server cannot be dialled or does not answer, or "" if all is well."""
         connection = self._gossip.connection_to(server_id)
         if failure := self._connector.reach.failures.get(server_id):
             return failure
@@ -405,7 +408,7 @@ class PeerLinks:
             self._redial_at_s[server_id] = now_s + _REDIAL_INTERVAL_S
             run_id = runs[server_id]
             self._drop(connection, None)
-            runs[server_id] = run_id  # The clone stays out until the dial has a result.
+            runs[server_id] = run_id  # The suspected clone is still refused until the dial has a result.
 
     def _handle_dial_result(self, server_id: int, link: int | None, dialled: Dialled | None) -> None:
         """Handle the result of a dial: a connection, or None if it failed."""

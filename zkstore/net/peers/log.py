@@ -1,7 +1,8 @@
 """Rate-limited warnings about peers, so that a failure is not logged on every attempt.
 
-The next occurrence of a warning says how many were suppressed. There usually is one, because servers keep dialling. In
-contrast, the client port's `log_throttle` reports the count on a timer, because a flood of clients may stop.
+When a warning is next logged, it says how many repeats were suppressed. A warning usually does recur, because servers
+keep dialling. In contrast, the client port's `log_throttle` reports the count on a timer, because a flood of clients
+may stop.
 
 A link connects a learner to its leader, and a gossip connection carries votes (`links`).
 """
@@ -100,7 +101,7 @@ class PeerLog:
         self.log(f"{name_of(connection)} closed: {reason}", about=about, level=logging.INFO)
 
     def log_failure(self, connection: PeerConnection, reason: str) -> None:
-        """Log why a connection was closed. Unknown peers with the same host and reason count as repeats."""
+        """Log why a connection was closed. For unidentified peers, repeats are counted by host and reason."""
         if connection.server_id < 0:
             self.log(f"{name_of(connection)} is refused: {reason}", about=f"{connection.host}: {reason}")
         else:
@@ -122,7 +123,7 @@ class ReachabilityLog:
     Servers that start together fail to reach each other at first, so only failures that last some seconds are logged.
 
     Attributes:
-        failures: the address and the last failure of each server that no dial has reached since.
+        failures: for each server that is still unreachable, its address and the reason why the last dial failed.
     """
 
     def __init__(self, log: PeerLog, logger: logging.Logger, clock: Callable[[], float] = trio.current_time) -> None:

@@ -83,7 +83,7 @@ class PeerQueries:
             raise QueryError("cannot be reached")
         if not self._abilities[server_id].takes_queries:
             raise QueryError(_OLD)
-        # Let the connection receive the longest reply. The second term leaves room for the fields around its body.
+        # Let the connection receive the longest reply. `PEER_VOTE_BYTES_MAX` adds room for the fields around its body.
         connection.reader.message_bytes_max = limits.PEER_QUERY_REPLY_BYTES_MAX + limits.PEER_VOTE_BYTES_MAX
         ticket = next(self._tickets)
         waiter = self._waiters[ticket] = _Waiter(server_id)

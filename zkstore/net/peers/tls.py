@@ -100,8 +100,8 @@ def _in_ascii(host: str) -> str:
 class PeerTls(TlsChannel):
     """The TLS state of one peer connection. Once it is established, both sides are authenticated.
 
-    On the dialling side, the other certificate must match one of the hosts in `wanted`. If that is empty, it is not
-    checked.
+    On the dialling side, the other server's certificate must match one of the hosts in `wanted`. If `wanted` is empty,
+    the certificate's names are not checked.
 
     Attributes:
         names: the names in the other side's certificate, or None until it has been presented.

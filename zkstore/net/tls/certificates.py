@@ -205,7 +205,7 @@ class Certificates:
         former = self.trust
         try:
             self.context, self.dialling_context, self.trust = self._load()
-        except (ConfigError, ImportError) as error:  # Another kind of file may need a library that is gone by now.
+        except (ConfigError, ImportError) as error:  # A new file's format may need a library that has been removed.
             logger.error("the changed TLS files cannot be used, so the server keeps the previous ones. %s", error)
             self._reload_revocations()
         else:
@@ -240,7 +240,7 @@ class Certificates:
         if revoked is not None and self._settings.crl_file is not None:
             expiries += revoked.expiries
         # A member with a self-signed certificate needs only the other members' certificates in its trust store. Its own
-        # is added here, so that all members get the same hash.
+        # certificate is added here, so that all members get the same hash.
         own = chain[:1] if self._dials and is_self_signed(chain[0]) else []
         trusted = "".join(sorted({each.text for each in (*authorities, *own)}))
         return Trust(expiries, authority_expiries(authorities), hashlib.sha256(trusted.encode()).hexdigest(), revoked)

@@ -62,7 +62,7 @@ class TlsChannel:
                 self.is_established = True
                 self._chain = verified_chain(self._tls)
                 self._check_certificate(self._tls.getpeercert(binary_form=True))
-            # Each read takes a whole record. One more read would only raise an exception, which is slow.
+            # Each read takes a whole record. A read without pending input would only raise an exception, which is slow.
             while self._incoming.pending and not self.is_closed:
                 chunk = self._tls.read(_RECORD_BYTES_MAX)
                 plain.append(chunk)
@@ -89,7 +89,7 @@ class TlsChannel:
 
     @compiled
     def encrypt(self, data: bytes) -> bytes:
-        """Encrypt `data`, and return it after any pending handshake messages or alerts. Raises ssl.SSLError."""
+        """Encrypt `data`, and return it preceded by any pending handshake messages or alerts. Raises ssl.SSLError."""
         written: i64 = 0
         while written < len(data):
             written += self._tls.write(memoryview(data)[written:] if written else data)

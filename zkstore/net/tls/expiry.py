@@ -40,7 +40,7 @@ def first_expiry(chain: Iterable[Block], authorities: Iterable[Block]) -> Expiry
 def authority_expiries(authorities: Iterable[Block]) -> list[Expiry]:
     """Return when the last certificate of each authority expires."""
     expiries = sorted(Expiry(each.not_after_ms, each.name) for each in _summaries(authorities))
-    return list({each.subject: each for each in expiries}.values())  # A subject's later expiry replaces its earlier.
+    return list({each.subject: each for each in expiries}.values())  # A subject's later expiry wins.
 
 
 def is_self_signed(certificate: Block) -> bool:
@@ -50,5 +50,5 @@ def is_self_signed(certificate: Block) -> bool:
 
 def _summaries(blocks: Iterable[Block]) -> Iterator[CertificateSummary]:
     for block in blocks:
-        with suppress(ProtocolError, ValueError):  # OpenSSL has accepted it, so it must not prevent the start.
+        with suppress(ProtocolError, ValueError):  # A certificate that OpenSSL accepts must not prevent the start.
             yield summary_of(block.der)

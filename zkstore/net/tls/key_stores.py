@@ -121,7 +121,8 @@ def load_identity(context: ssl.SSLContext, certificate: KeyFile, key: KeyFile | 
         elif reason in _TOO_WEAK:
             problem = f"OpenSSL considers the certificate too weak ({reason}); {_NEW_KEY_ADVICE}"
         elif needed_password:
-            # The error may be anything: `ssl` mistakes an errno left by the password callback for OpenSSL's.
+            # `reason` is unreliable here. If the password callback leaves errno set, `ssl` reports that errno instead
+            # of OpenSSL's error.
             problem = f"the password does not open the private key; correct {key.password_name}"
         else:
             problem = f"the certificate or the private key is damaged ({reason or error}); export them again"
@@ -136,7 +137,7 @@ def load_trust(context: ssl.SSLContext, file: KeyFile, kind: PemKind = AUTHORITY
     blocks = _open(file, kind)
     loaded = _blocks_of_kind(blocks, kind, file)
     if kind is REVOCATIONS:
-        blocks = loaded  # OpenSSL would trust a certificate that stands among the lists.
+        blocks = loaded  # OpenSSL would trust any certificate in this file, so load only the lists.
     try:
         with pem.in_memory("".join(block.text for block in blocks)) as path:
             context.load_verify_locations(path)

@@ -1,7 +1,7 @@
 """Checks whole certificate chains against revocation lists, in handshakes and on open connections.
 
 OpenSSL checks only the first certificate of a chain here. Its check of whole chains demands a list from every
-authority, which would lock out all clients of a user who has no list from the root.
+authority. If the operator had no list from the root authority, that check would lock out all clients.
 """
 
 from __future__ import annotations

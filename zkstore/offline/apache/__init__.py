@@ -4,6 +4,7 @@ This package covers the files: snapshots, transaction logs and epoch files, and 
 `zkstore.apache` interprets their records, and `offline.backup.new_directory` writes zkstore's own directory.
 
 Each format has one reader, which yields what is intact and reports the rest: `layout` finds the files,
-`snapshot_reader` and `log_index` read them, and `past_trees` replays. `source` shows the result, and `importing`
-refuses any finding. `startup` looks for obstacles to Apache's own start, and `repair` writes a copy without them.
+`snapshot_reader` and `log_index` read them, and `past_trees` replays the log onto a snapshot. `source` shows the result
+even if the readers have reported damage, whereas `importing` refuses damaged data. `startup` looks for problems that
+would keep Apache itself from starting, and `repair` writes a copy without those problems.
 """

@@ -1,8 +1,9 @@
 """Turns an Apache server's directory into a zkstore data directory. Everything is read before anything is written.
 
-An import reads the newest intact snapshot and the logs after it. It fails on any finding, because the files are never
-read again. With `up_to_zxid`, it accepts the findings that cannot affect the tree at that zxid. The last txns in a
-member's log may never have been committed. They are applied anyway, as in Apache.
+An import reads the newest intact snapshot and the logs after it. It fails on any finding (a report of damaged, missing
+or unverified data), because the files are never read again. With `up_to_zxid`, it accepts the findings that cannot
+affect the tree at that zxid. The last txns in a member's log may never have been committed. They are applied anyway, as
+in Apache.
 """
 
 from __future__ import annotations
@@ -224,7 +225,10 @@ def _by_zxid(files: ApacheFiles, kind: str) -> dict[int, Path]:
 
 
 def _load_snapshot(snapshots: dict[int, Path], limit_zxid: int, progress: Progress) -> tuple[PastTree, dict[int, str]]:
-    """Load the newest intact snapshot that has nothing after `limit_zxid`. Also return the damage of newer ones."""
+    """Load the newest intact snapshot that has nothing after `limit_zxid`.
+
+    Also return a description of the damage in each newer snapshot that was skipped, keyed by its zxid.
+    """
     skipped: dict[int, str] = {}
     for zxid, file in reversed(snapshots.items()):
         if zxid <= limit_zxid:
@@ -240,7 +244,7 @@ def _load_snapshot(snapshots: dict[int, Path], limit_zxid: int, progress: Progre
         )
     if snapshots:
         raise StorageError(f"no snapshot is as old as {limit_zxid:#x}", advice="Give a higher zxid")
-    return PastTree("the empty tree", past_trees.first_tree(), 0), {}  # 3.4 writes no snapshot until one is due.
+    return PastTree("the empty tree", past_trees.first_tree(), 0), {}  # Apache 3.4 writes no initial snapshot.
 
 
 def _fingerprint(files: ApacheFiles) -> dict[Path, tuple[int, int]]:
@@ -263,7 +267,7 @@ def _not_apaches(root: Path) -> DirectoryUnusableError:
 def _write_directory(
     recovery: Recovery, epochs: Epochs, target: Path, progress: Progress, *, gives_up_later: bool
 ) -> NewDirectory:
-    """Write the new directory, which consumes the tree.
+    """Write the new directory. The tree in `recovery` cannot be used afterwards.
 
     `gives_up_later` says that the old server may have had later txns, which the new directory lacks.
     """

@@ -42,7 +42,7 @@ class ApacheFiles(NamedTuple):
     """The files of one server.
 
     Attributes:
-        unread: a message for each file that should be a snapshot or a log, or may be one, but is of no use.
+        unread: a message for each file that cannot be opened, or that is named like a snapshot or a log but is neither.
         unopened: the files in `unread` that the system does not let this user read.
         homes: where Apache would look for the files, or None if they are not in a data directory.
         log_directory: the dataLogDir, if the user has named one apart from the dataDir.
@@ -63,7 +63,8 @@ class ApacheFiles(NamedTuple):
         what = "there is no log"
         unless = ", unless the server is new, or was sent this snapshot and no txn since"
         if self.logs or logged_zxid or any(file.name.startswith("log.") for file in self.unread):
-            # A member may have been sent its snapshot, but a standalone server logs each txn first.
+            # A member's snapshot may be newer than its logs, because the leader may have sent it. A standalone server
+            # (epoch 0) logs each txn first, so its logs must reach its snapshot.
             if not 0 < logged_zxid < snapshot_zxid or epoch_of(snapshot_zxid):
                 return ""
             what = f"the logs end at {logged_zxid:#x}, before the snapshot of {snapshot_zxid:#x}"
@@ -77,8 +78,8 @@ class ApacheFiles(NamedTuple):
         """Return whether an export or a repair wrote these files, and no server has run on them since.
 
         `digest` is the digest in the newest snapshot. An export or a repair writes the epoch files, and one snapshot
-        with the digest of its own zxid. Apache keeps several snapshots, and the snapshot that it writes at a start has
-        no digest until a txn is replayed.
+        with the digest of its own zxid. Apache's own files differ: it keeps several snapshots, and the snapshot that it
+        writes at a start has no digest until a txn is replayed.
         """
         if self.logs or self.log_directory is not None or len(self.snapshots) != 1 or digest is None:
             return False
@@ -148,7 +149,7 @@ def _read_kinds(files: list[Path], *, is_single_file: bool) -> tuple[dict[Path, 
 
 
 def _is_expected(file: Path) -> bool:
-    """Return whether a name says that the file is Apache's. Outside version-2, `log.txt` is somebody else's."""
+    """Return whether a name says that the file is Apache's. A name like `log.txt` counts only in version-2."""
     is_alike = file.parent.name == VERSION_DIRECTORY and file.name.startswith(("snapshot.", "log."))
     return is_alike or file.name in EPOCH_FILES or zxid_in_name(file) is not None
 
@@ -157,7 +158,7 @@ def _homes(where: Path, files: list[Path], log_files: list[Path] | None, log_dir
     """Return the folders in which Apache would look for these files, or None if they form no data directory."""
 
     def folder(some: list[Path], *prefixes: str) -> Path | None:
-        """Return the folder of an Apache file with the first of these prefixes that occurs, or None."""
+        """Return the folder of an Apache file whose name has one of these prefixes, tried in order, or None."""
         named = list(filter(_is_expected, some))
         return next((file.parent for prefix in prefixes for file in named if file.name.startswith(prefix)), None)
 
@@ -202,7 +203,7 @@ def kind_of(file: Path) -> str:
 
 
 def is_lone_snapshot(file: Path) -> bool:
-    """Return whether a snapshot is neither in a version-2 folder nor next to a log, so that no logs follow it."""
+    """Return whether a snapshot is neither in a version-2 folder nor next to a log, and so comes without logs."""
     home = file.absolute().parent
     return home.name != VERSION_DIRECTORY and all(zxid_in_name(log) is None for log in home.glob("log.*"))
 

@@ -142,7 +142,7 @@ class LogIndex:
     """The txns of some uncompressed logs, each once and in order. Raises OSError and StorageError.
 
     Attributes:
-        report: names corrupt entries and cut files, and warns of torn and repeated entries.
+        report: names corrupt entries and truncated files, and warns of torn and repeated entries.
         conflicts: where the files contradict each other. The index has the txn of the file that begins first.
         late_zxids: the txns that a file has after txns of a later epoch, and that do not repeat earlier entries.
         snapshot_zxids: set it to the zxids of the server's snapshots, which reveal gaps at the end of an epoch.
@@ -207,7 +207,7 @@ class LogIndex:
         )
 
     def last_zxid(self, up_to_zxid: int = LAST_ZXID) -> int:
-        """Return the zxid of the last txn up to this one, or 0."""
+        """Return the highest zxid in the index that is at most `up_to_zxid`, or 0."""
         numbers = self.between(0, up_to_zxid)
         return min(self.blocks[numbers[-1]].last_zxid, up_to_zxid) if numbers else 0
 
@@ -347,7 +347,7 @@ def _entries(data: bytes) -> tuple[list[bytes], int, int]:
 
 
 def _entries_at(content: BinaryIO, at: int, size_bytes: int) -> tuple[list[bytes], int, int]:
-    """Return `_entries` for that many bytes of a file, or for more if its first entry is longer."""
+    """Return `_entries` for `size_bytes` bytes at offset `at`, or for the first entry there if that is longer."""
     content.seek(at)
     data = content.read(size_bytes)
     length = int.from_bytes(data[8:_BODY_AT])

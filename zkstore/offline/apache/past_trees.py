@@ -30,7 +30,7 @@ TXN_ERRORS: Final = (DamageError, ProtocolError, StructError)
 """The errors from applying an unreadable txn. StructError means that a number is too large to store."""
 
 _PROGRESS_TXNS: Final = 8192
-_ZNODES_PER_LEAF: Final = 16  # Callers size a slice in leaves of the stored tree, which a tree in memory lacks.
+_ZNODES_PER_LEAF: Final = 16  # Callers give a slice's size in LMDB leaf pages, but a tree in memory has no pages.
 _UNKNOWN_ACL: Final = (Acl(0, "unknown", ""),)
 _UNKNOWN_ZNODE: Final = b"\xff" * 12 + bytes(60)  # null data, the open ACL and a Stat of zeros
 
@@ -72,7 +72,7 @@ class PastTree:
 
     @property
     def fails_digest(self) -> bool:
-        """Whether the files state another digest than the tree has."""
+        """Whether the tree's digest differs from the digest in the files."""
         return self.digest is not None and self.digest.digest != self.tree.wrapped_digest
 
     @property
@@ -163,7 +163,7 @@ class PastTree:
 
 
 def from_snapshot(file: Path, zxid: int, progress: Progress) -> PastTree:
-    """Load what can be read of a snapshot, which may be nothing. Raises StorageError for other trouble than damage."""
+    """Load what can be read of a snapshot, which may be nothing. Problems other than damage raise StorageError."""
     past = PastTree(file.name, ApacheTree(), zxid)
     try:
         past.digest = snapshot_reader.read(file, progress, past.tree).digest
@@ -232,12 +232,12 @@ def _add_unknown(tree: ApacheTree, paths: Iterable[bytes]) -> None:
 
 
 class ConvertedImage:
-    """A `TreeImage` in memory. Making it consumes the tree, and raises DamageError if that is inconsistent.
+    """A `TreeImage` in memory. The constructor consumes `past.tree`, and raises DamageError if it is inconsistent.
 
     Attributes:
         owners: the session of each ephemeral znode.
         lacks: as in `PastTree`.
-        is_ahead: whether some znodes may be newer than its zxid, because its snapshot is fuzzy.
+        is_ahead: whether some znodes may be newer than the image's zxid, because the snapshot is fuzzy.
     """
 
     def __init__(self, past: PastTree, *, is_ahead: bool = False) -> None:

@@ -1,7 +1,8 @@
 """Copies a damaged data directory into a new one that Apache ZooKeeper can start on. The original is only read.
 
-The new directory has one snapshot, and no log. Its tree is the newest one that can be proved: an intact snapshot and
-the txns up to the first flaw, or beyond that if the digest in the log shows that the flaw has left no trace.
+The new directory has one snapshot, and no log. It holds the newest tree that the server provably had: an intact
+snapshot plus the txns up to the first flaw in the log. Later txns are applied too, if a digest in the log proves that
+the resulting znodes are correct despite the flaw.
 """
 
 from __future__ import annotations
@@ -35,11 +36,11 @@ class ApacheRepair(NamedTuple):
 
     Attributes:
         base: what the tree was built from.
-        is_proved: whether the server had this tree at `zxid`.
+        is_proved: whether it is certain that the server had this tree at `zxid`.
         end_zxid: the last zxid that has left a trace in the files.
         unapplied_txns: the number of intact txns after `zxid`.
         paths, paths_more: the first znodes that those txns change, and the number of the others.
-        notes: what to know before a start.
+        notes: what the operator should know before starting Apache on the new directory.
     """
 
     written: SnapshotSummary
@@ -61,7 +62,7 @@ def repair(
     skips_damage: bool = False,
     maxbuffer_bytes: int = JUTE_MAXBUFFER,
 ) -> ApacheRepair:
-    """Write the new dataDir `out`. With `skips_damage`, apply all intact txns, even if that proves nothing.
+    """Write the new dataDir `out`. With `skips_damage`, apply all intact txns, even if the tree may then be wrong.
 
     Raises StorageError. Afterwards, the source's report has failures unless the new tree is proved to have every write.
     """
@@ -147,7 +148,7 @@ def _require_apart(source: ApacheSource, out: Path) -> None:
 
 
 def _epochs(source: ApacheSource) -> Epochs:
-    """Return the highest epochs that the files state, because a member must not take back a promise."""
+    """Return the highest epochs that the files state, because a member must never return to a lower epoch."""
     if source.homes is None:
         return Epochs(0, 0)
     home = source.homes.snapshots

@@ -75,7 +75,7 @@ def decompress(block: bytes) -> bytes:
 
 
 def _copy(content: bytearray, offset: int, length: int) -> None:
-    """Append `length` bytes from `offset` bytes before the end. A longer copy than `offset` repeats itself."""
+    """Append `length` bytes from `offset` bytes before the end. If `length` exceeds `offset`, the bytes repeat."""
     start = len(content) - offset
     if offset == 0 or start < 0:
         raise ValueError("a copy from before the beginning")

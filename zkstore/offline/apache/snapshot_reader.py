@@ -77,7 +77,8 @@ def read(file: Path, progress: Callable[[str], None], into: ApacheTree | None = 
     try:
         return _read(file, progress, tree, iter)
     except (FormatTooNewError, _VersionError) as refusal:
-        # The checksum covers the version. If it fits the known version, nothing else is wrong with the file.
+        # The checksum covers the version. So read the file again with the known version in its header. If the checksum
+        # then matches, only the version is damaged.
         try:
             _read(file, progress, tree, _with_known_version)
         except DamageError:
@@ -98,7 +99,7 @@ def _read(
     tree: ApacheTree,
     amend: Callable[[Iterator[bytes]], Iterator[bytes]],
 ) -> LoadedSnapshot:
-    """Read a snapshot into `tree`. `amend` may change the bytes on their way; `iter` leaves them as they are."""
+    """Read a snapshot into `tree`. `amend` may change the bytes before they are parsed; pass `iter` for no change."""
     try:
         with file.open("rb") as content, gc_paused():
             stream = amend(pieces(content, file))
@@ -133,7 +134,7 @@ def is_sealed(path: Path) -> bool:
 
 
 def needed_bytes(path: Path) -> int:
-    """Estimate the memory for a snapshot's tree, from its first znodes. It keeps none of their data. Raises OSError."""
+    """Estimate the memory for a snapshot's tree, from its first znodes, whose data is not kept. Raises OSError."""
     tree = ApacheTree()
     count = 0
     with path.open("rb") as content:

@@ -146,7 +146,7 @@ def _pieces(
 ) -> Iterator[bytes]:
     yield _HEADER.pack(MAGIC, FORMAT_VERSION, -1)
     # A tombstone marks a session whose ephemerals are still being deleted. Apache has no such mark, so the session
-    # gets the timeout 0: Apache then expires it at once, and deletes the rest.
+    # gets the timeout 0: Apache then expires it at once, and deletes its remaining ephemerals.
     closing = set(tombstones_in(content.sessions).values())
     yield jute.vector(
         _SESSION.pack(number, 0 if number in closing else session.timeout_ms)

@@ -51,9 +51,9 @@ class _Base(NamedTuple):
 
 
 class ApacheSource(Source):
-    """The files of one Apache server. Trees are held in memory, and no file stays open, so it is usable after `close`.
+    """The files of one Apache server. The constructor raises OSError and StorageError.
 
-    Raises OSError and StorageError.
+    Trees are held in memory, and no file stays open, so the source is still usable after `close`.
 
     Attributes:
         homes: where Apache would look for the files, or None if they are not in a data directory.
@@ -144,7 +144,10 @@ class ApacheSource(Source):
         containing: bytes | None = None,
         origins: OriginNotes | None = None,
     ) -> Iterator[tuple[int, Txn]]:
-        """See `Source.txns`. This skips nothing for `containing`: building segments to search would cost more."""
+        """See `Source.txns`. Here, `containing` does not filter the txns.
+
+        That filter searches segments, and building them from Apache's log would cost more than the filter saves.
+        """
         end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
         txns = iter(()) if self._txn_log is None else self._txn_log.txns(after_zxid, end, self.damage)
         return txns if containing is None else self._counted(txns)
@@ -228,7 +231,7 @@ class ApacheSource(Source):
         return sorted(bases, key=attrgetter("zxid"))
 
     def _base_of(self, file: Path, *, is_alone: bool) -> _Base:
-        """Find a snapshot's zxid. Only its name says when it began; its content says when it ended."""
+        """Find a snapshot's zxid. Only its name says at which zxid it began; its content says at which it ended."""
         named = zxid_in_name(file)
         if named is not None and not is_alone:
             return _Base(named, file)
@@ -319,7 +322,7 @@ class ApacheSource(Source):
         self._latest.clear()
 
     def best_tree(self, zxid: int) -> PastTree:
-        """Return the first exact tree, going back through the snapshots, or else the one that lacks the least."""
+        """Return the first exact tree, trying the newest snapshot first. If none is exact, return the most complete."""
         bases = [base for base in reversed(self._bases) if base.zxid <= zxid]
         if not bases or any(zxid < after for _, after in self._index.gaps(bases[0].zxid, zxid)):
             raise self._out_of_reach(zxid)
@@ -328,7 +331,8 @@ class ApacheSource(Source):
         attempts = 0
         digest_failures: list[str] = []
         for base in bases:
-            # After an intact snapshot, stop at a gap: each older snapshot needs the same txns, and more.
+            # Once an intact snapshot has been tried, stop at a gap in the logs. Every older snapshot would need the
+            # missing txns too.
             if attempts == _ATTEMPTS or (attempts and self._index.gaps(base.zxid, zxid)):
                 break
             past = self._replayed(base, zxid)

@@ -50,7 +50,7 @@ _EXTRA_BYTES_MIN: Final = 1024
 _REPAIR: Final = "write a repaired copy with `zkstore verify SOURCE --repair-to NEWDIR`, which lists what is lost"
 
 # Apache's releases, by how they treat ACLs during a replay. `_OLD_ACLS` do not look them up, and `_CHECKED_ACLS` do.
-# `_RENEWED_ACLS` also renew the ACL of a znode that exists.
+# `_RENEWED_ACLS` also replace a znode's ACL when they replay its create and the znode already exists.
 _OLD_ACLS: Final = "up to 3.8.3, 3.9.0 and 3.9.1"
 _CHECKED_ACLS: Final = "3.8.4, 3.9.2, 3.9.3 and Debian's 3.8.0"
 _RENEWED_ACLS: Final = "since 3.8.5 and 3.9.4"
@@ -68,7 +68,7 @@ class SnapshotState(NamedTuple):
 
     Attributes:
         damage: why it cannot be loaded, or "".
-        is_suspect: whether an intact txn may fail on it; see `replay_failures`.
+        is_suspect: whether Apache may fail to replay even an intact txn onto this snapshot; see `replay_failures`.
     """
 
     damage: str
@@ -180,7 +180,7 @@ class _Loader:
         self._logs = _named(homes.logs, "log")
         self._field_bytes_max = field_bytes_max(maxbuffer_bytes)
         self._snapshot_zxid = 0
-        self._last_zxid = 0  # of the txn that was replayed last, which need not be the highest
+        self._last_zxid = 0  # the zxid that was replayed last, which need not be the highest
         self._is_continuous = True  # False after a problem, so that the gap it causes is not reported too
         self._disorder = ""
         self._is_suspect = False
@@ -363,7 +363,7 @@ class _Loader:
         tree.begin()
         bodies = (body for block in self._blocks for body in block.bodies())
         for body in dropwhile(lambda each: txns.header_of(each).zxid <= self._snapshot_zxid, bodies):
-            with suppress(*past_trees.TXN_ERRORS):  # The check of the txns has reported it.
+            with suppress(*past_trees.TXN_ERRORS):  # `ApacheSource.check` has already reported such a txn.
                 txns.apply(tree, txns.header_of(body), body)
 
         if failure := tree.quota_failure:
@@ -403,7 +403,7 @@ class _Loader:
         if file != proper and proper.exists():
             return f"move {file.name} out of {file.parent.name}: Apache takes it for a log, beside {proper.name}"
         if self.snapshot is not None and any(log.zxid < each.zxid <= self._snapshot_zxid + 1 for each in self._logs):
-            # Older logs go too, or a leader could send a follower a history with a hole.
+            # The older logs must be moved too. Otherwise a leader could send a follower a history with a hole.
             return f"move {file.name} and all older logs away. Nothing is lost, as {self.snapshot.name} has their txns"
         if fixed.exists():
             return f"{_REPAIR}. Move {fixed.name} away first: zkTxnLogToolkit has given the damage a valid checksum"
@@ -440,7 +440,7 @@ def epoch_problems(home: Path, zxid: int) -> Iterator[Problem]:
         current = epoch
         yield from _unreadable_epoch(current_file, current)
     elif current < epoch:
-        draft = home / "currentEpoch.tmp"  # Since 3.6.4 and 3.7.1, Apache finishes that write.
+        draft = home / "currentEpoch.tmp"  # Since 3.6.4 and 3.7.1, Apache takes the epoch from this file.
         yield from _unreadable_epoch(draft, epoch)
         if not draft.exists():
             yield Problem(

@@ -21,7 +21,8 @@ PIECE_BYTES: Final = 1 << 20
 _UNPROVED_BYTES_MAX: Final = 64 << 20
 """A longer field is buffered only if the file really has that many bytes.
 
-Apache reads a field of any length that jute.maxbuffer allows, but such a length is more often the result of damage.
+Apache reads a field of any length that jute.maxbuffer allows, but a length above this limit is more often the result of
+damage.
 """
 
 _LONG: Final = Struct(">q")

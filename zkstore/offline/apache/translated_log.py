@@ -127,7 +127,7 @@ def _translate_fast(body: bytes) -> Txn | None:
     try:
         session_id, cxid, time_ms, kind, length = _BEGIN.unpack_from(body)
         at = _PATH_AT + length
-        # Leave the root, whose path is "" or "/", and a cut path to `translate`.
+        # Let `translate` handle a truncated path, and the root, whose path is "" or "/".
         if length < 2 or at > len(body):
             return None
         path = body[_PATH_AT:at]

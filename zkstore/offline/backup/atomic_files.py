@@ -18,7 +18,8 @@ from zkstore.storage.durable_files import sync_directory, to_storage_error
 def atomic_write(path: Path, final_path: Callable[[], Path] | None = None) -> Iterator[BinaryIO]:
     """Yield a temporary file that is renamed to `path` on success, and deleted on failure. Raises StorageError.
 
-    `final_path` gives another name in the same directory, for a file that is named after its content.
+    `final_path` is for a file whose name depends on its content. It is called after the writing, and returns the path
+    to use instead of `path`, in the same directory.
     """
     if path.is_dir():
         raise DirectoryUnusableError(
@@ -60,7 +61,10 @@ def atomic_write(path: Path, final_path: Callable[[], Path] | None = None) -> It
 
 
 def flush_for_reading_back(file: BinaryIO) -> Path:
-    """Return the path of a file that `atomic_write` has yielded. Where possible, reads of it now reach the disk."""
+    """Sync a file that `atomic_write` has yielded, and return its temporary path.
+
+    Where possible, the file is dropped from the page cache, so that reading it back checks what is on the disk.
+    """
     file.flush()
     system.sync_data(file.fileno())
     system.drop_cache(file.fileno())

@@ -84,8 +84,8 @@ def write(
     """Write a backup of `source` at `zxid`, or at its newest zxid. The file need not be seekable.
 
     `znodes_expected` is the total for progress reports, if the source does not know it. `before_block` is called before
-    each write, so that it can raise if the disk lacks space. It gets the source's summary, the bytes to be written, and
-    the estimated disk size of the largest tree read so far.
+    each write, so that it can raise if the disk lacks space. It gets the source's summary, the number of bytes to be
+    written, and the estimated disk size of the largest tree read so far.
 
     Raises DamageError if the source is damaged, and StorageError if it does not cover `zxid`.
     """
@@ -99,7 +99,7 @@ def write(
     reach = source.info.reach[-1] if source.info.reach else None
     if with_history and reach is not None and reach.first_zxid < view.zxid:
         oldest = source.whole_view(reach.first_zxid)
-        # The log goes first, because a purge would take it away, while an open snapshot stays readable.
+        # Copy the log first, because a running server may purge it. An open snapshot stays readable even after a purge.
         segments, log = writer.log(source, oldest.zxid, view.zxid)
         images.append(writer.image(oldest, _crc_at(source, oldest.zxid)))
     crc = _crc_at(source, view.zxid)

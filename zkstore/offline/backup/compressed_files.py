@@ -22,7 +22,7 @@ _BYTE_ORDER_MARK: Final = "\ufeff".encode()
 
 @contextmanager
 def opened(file: Path) -> Iterator[io.BufferedReader[Any]]:
-    """Open a file, and decompress it if it is gzipped. Raises OSError, and DamageError if that fails."""
+    """Open a file, and decompress it if it is gzipped. Raises OSError, and DamageError for invalid gzip data."""
     with io.BufferedReader(io.FileIO(file), _READ_BYTES) as plain:
         if not plain.peek().startswith(_GZIP_MAGIC):
             yield plain

@@ -3,8 +3,9 @@
 `zkstore manual formats` has the layout. Zxids and session ids are strings, because many JSON parsers keep only 53 bits.
 A tombstone (`model.sessions`) is exported too, so that the new server finishes closing its session.
 
-An exported file is read back to the same digest. An edited file is accepted if the digest is removed from the first
-line. A znode then needs only its path. Its data may also be any JSON value, which is stored exactly as written.
+Importing an exported file gives a tree with the same digest. An edited file is accepted if the digest is removed from
+the first line. A znode then needs only its path. Its data may also be any JSON value, which is stored exactly as
+written.
 """
 
 from __future__ import annotations

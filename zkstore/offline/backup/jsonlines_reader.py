@@ -260,7 +260,8 @@ class _LineParser:
 #
 # A server stores no counter. It derives the next sequence number from the Stat, as the number of children that the
 # znode has ever had. If an edit leaves that number too low, the next name already exists and every create fails. So
-# each counter is raised to at least the number of children, and past the numbers in the names of added ones.
+# each counter is raised to at least the number of children, and past the numbers in the names of children that were
+# added by hand.
 
 
 def _fix_counters(records: dict[bytes, bytes], counts: Mapping[bytes, int]) -> None:
@@ -292,7 +293,7 @@ def _least_created(records: Mapping[bytes, bytes], counts: Mapping[bytes, int]) 
             continue
         parent = paths.parent_of(path)
         above = records_.stat_of(records[parent])
-        # A line without a Stat has zeros there, which shows that somebody wrote it by hand.
+        # A czxid of 0 comes from a line without a Stat, so somebody added this znode by hand.
         is_added = not records_.czxid_of(record)
         parent_has_counter = bool(above.cversion or above.num_children)
         if is_added or not parent_has_counter:
