@@ -1,7 +1,7 @@
 """Compares the data directories of an ensemble's members, which may have stopped at different zxids.
 
 Two members agree if they had the same znodes and sessions at the last zxid that both have. If they do not, a binary
-search over their snapshots and over the differences of their logs finds the last zxid at which they did.
+search over their snapshots and over the differences of their logs finds the last zxid at which they agreed.
 """
 
 from __future__ import annotations
@@ -269,7 +269,10 @@ def _entries(side: int, source: Source, start_zxid: int, end_zxid: int) -> Itera
 
 
 def _has_passed(source: Source, zxid: int) -> bool:
-    """Return whether a member went on without a txn that its log lacks, rather than getting it within a snapshot."""
+    """Return whether a member has skipped the txn `zxid`, which its log lacks.
+
+    Return False if the member may have received that txn's changes in a snapshot instead.
+    """
     for reach in source.info.reach:  # the gapless ranges of its history, oldest first
         if reach.last_zxid >= zxid:
             return reach.first_zxid < zxid

@@ -20,7 +20,10 @@ from zkstore.storage.lock import holder_of
 
 
 def set_aside(root: Path, log_directory: Path | None) -> list[str]:
-    """Set the data aside, and return lines on where it is and what comes next. Raises ZkStoreError and OSError."""
+    """Set the data aside, and return messages that say where it is now and what to do next.
+
+    Raises ZkStoreError and OSError.
+    """
     place = directory.locate(root, log_directory)
     if holder := holder_of(place.root):
         raise ZkStoreError(f"{root} is in use by {holder}; stop that server first")
@@ -66,7 +69,7 @@ def _describe(place: directory.DataDirectory, kept: Path) -> list[str]:
 
 
 def _names_other_members(kept: Path) -> bool:
-    """Return whether the data is known to be that of an ensemble of several servers. Damage may hide that."""
+    """Return whether the data names several ensemble members. Return False if it cannot be read."""
     with suppress(ZkStoreError, OSError), open_source(kept) as source:
         record = source.view().get(CONFIG)
         if record is not None and (config := data_of(record)):

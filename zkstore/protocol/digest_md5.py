@@ -39,7 +39,7 @@ def directives(token: bytes) -> dict[bytes, bytes]:
 
 
 def secrets_of(user: str, realm: str, password: str) -> list[bytes]:
-    """Return the hashes of user, realm and password: the RFC's Latin-1 form, then the UTF-8 form of some clients."""
+    """Return the hashes of `user:realm:password`: first in the RFC's Latin-1, then in UTF-8, which some clients use."""
     parts = (user, realm, password)
     forms = (b":".join(map(_latin1_or_utf8, parts)), ":".join(parts).encode())
     return [_md5(form) for form in dict.fromkeys(forms)]

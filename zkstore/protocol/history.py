@@ -2,7 +2,8 @@
 
 Its opcode is far from all of ZooKeeper's. The request is a jute record. The response body is msgpack, and after an
 error it holds a readable message. A server without this feature replies UNIMPLEMENTED. `history.access` decides what a
-client may see. Without the setting, a server still answers the super user's requests of the `BACKUP_KINDS`.
+client may see. A server that is not configured to serve history still answers the super user's requests of the
+`BACKUP_KINDS`.
 
     FACTS       a dictionary that describes the available history; see `server.history.reader`
     RESOLVE     converts `text`, a zxid or a time, to a zxid

@@ -1,7 +1,7 @@
 """ClickHouse Keeper's extensions of the client protocol, and the znodes that announce them.
 
 After each handshake, ClickHouse reads `FEATURE_FLAGS`, outside any chroot. If that is missing it reads `API_VERSION`,
-and if that is missing too, it sends only what ZooKeeper knows. The requests are in `records`.
+and if that is missing too, it sends only ZooKeeper's own requests. Keeper's requests are defined in `records`.
 """
 
 from __future__ import annotations

@@ -117,7 +117,8 @@ def create_data_directory(
     except OSError as error:
         raise to_storage_error(error, root) from error
     finally:
-        # The first part has moved and the last has not. Then keep the parts that are still here.
+        # The first part may have moved into place without the last one. In that case, do not delete the remaining
+        # parts.
         is_half_moved = os.path.lexists(temporary / "format") and not os.path.lexists(temporary / "log")
         if not is_half_moved:
             shutil.rmtree(temporary, ignore_errors=True)
@@ -131,7 +132,7 @@ def create_data_directory(
 
 def _move_into_place(temporary: Path, root: Path) -> None:
     if any((root / name).exists() for name in _MOVE_ORDER):
-        require_empty(root)  # Somebody has given up this run, and has started a server here.
+        require_empty(root)  # This raises: somebody has started a server here in the meantime.
     try:
         for name in _MOVE_ORDER:
             (temporary / name).rename(root / name)
@@ -229,7 +230,7 @@ def _build(
     finally:
         is_gone = not all(each.is_in_place for each in store.locks)
         store.close(None if is_gone else marker)
-        if is_gone:  # That also explains any other failure.
+        if is_gone:  # This error replaces any other, because the missing files explain that one too.
             raise DirectoryUnusableError(
                 "files were moved or deleted here meanwhile", where=temporary.parents[1], advice=_START_AGAIN
             )

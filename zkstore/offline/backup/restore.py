@@ -55,8 +55,8 @@ class RepairResult(NamedTuple):
 def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda _: None) -> RepairResult:
     """Restore the newest verifiable tree of the source into `root`, which must be empty.
 
-    If a damaged image is newer than that, its readable znodes are restored instead. Raises DirectoryUnusableError, and
-    StorageError if there are none. A failure leaves nothing behind.
+    If a damaged checkpoint or snapshot is newer than that tree, its readable znodes are restored instead. Raises
+    DirectoryUnusableError, and StorageError if no znode can be read. A failure leaves nothing behind.
 
     Afterwards, the source's report has failures unless the new tree is proved to be right and complete.
     """

@@ -62,7 +62,7 @@ def _runs_beside(directory: Path, info: SourceInfo) -> bool:
 
 
 class Rotation:
-    """A directory of backups, and the new one that began at `started_ms`. All methods raise StorageError.
+    """A directory of backups, and the new backup that began at `started_ms`. All methods raise StorageError.
 
     Without `bytes_max`, the backups get a quarter of the disk.
 
@@ -90,7 +90,7 @@ class Rotation:
 
     @contextmanager
     def add(self, host: Callable[[], str], progress: Callable[[str], None]) -> Iterator[BinaryIO]:
-        """Yield the new file. Once it has passed its check, it gets its name, and the surplus is deleted.
+        """Yield the new file. Once it has passed its check, it gets its name, and surplus backups are deleted.
 
         Raises RetryError if the backup does not fit. The next call is then a dry run, which measures the backup, makes
         room for it, and raises RetryError once more.
@@ -135,7 +135,7 @@ class Rotation:
     def relieve_disk(self, source: Path, log_directory: Path | None) -> None:
         """Delete old backups if they fill the disk of the source's server.
 
-        A new backup of an ensemble member needs a sync first, which a full disk may prevent.
+        An ensemble member must catch up with its leader before it is backed up, and a full disk may prevent that.
         """
         with storage_errors(self._directory):
             if (space := DiskSpace.at(self._directory)).is_full:
@@ -171,7 +171,10 @@ class Rotation:
                 )
 
     def _drop_surplus(self) -> None:
-        """Apply the count and the budget. Then leave a server on this disk the room into which its files will grow."""
+        """Delete the oldest backups until the rest are within the count and the budget.
+
+        If the source's server runs on this disk, also try to free the space into which its files will grow.
+        """
         used_bytes = self._written_bytes + sum(backup.size_bytes for backup in self._old)
         while self._old and (self.kept > self._count_max or used_bytes > self._bytes_max):
             used_bytes -= self._old[0].size_bytes

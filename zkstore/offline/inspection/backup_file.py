@@ -121,7 +121,7 @@ class BackupLog:
         self._path = path
         self._entry = entry
         self._file = _open(path)
-        self._block = lru_cache(_BLOCKS_CACHED)(self._read_block)  # A backward reader's ranges share blocks.
+        self._block = lru_cache(_BLOCKS_CACHED)(self._read_block)  # Reading backwards needs a block several times.
         self.start = SegmentEnd(*entry.start)
         self.end = SegmentEnd(*entry.end)
         self.epochs = Epochs(*index.epochs)
@@ -200,7 +200,7 @@ def _source_info(path: Path, index: Index, version: int, log: BackupLog | None) 
 
 
 def _sizes(index: Index, size: int) -> list[int]:
-    """Return the bytes that each image uses in the file, and then the log's. The last part includes the index."""
+    """Return the size of each image, and then of the log. The index counts towards the last part in the file."""
     first_blocks: list[tuple[bytes | int, int]] = [image.blocks[0] for image in index.images]
     if index.log is not None and index.log.blocks:
         first_blocks.append(index.log.blocks[0])

@@ -40,7 +40,7 @@ from zkstore.storage.snapshots import Snapshot
 
 _PROGRESS_INTERVAL_BITS: Final = 18  # Report progress once per 256 KiB of the log.
 _FINDINGS_MAX: Final = 1000
-# Read past the known end of the log, which is too early if the newest segments are damaged.
+# The check reads past the known end of the log, because damaged segments may follow that end.
 _LAST_ZXID: Final = (1 << 63) - 1
 
 
@@ -225,9 +225,10 @@ class _Check:
         try:
             view = self._source.view(image.zxid)
             if checkpoint is not None and view.base.name == checkpoint.kind:
-                # The checkpoint is read instead of a snapshot of the same zxid, whose checksum is valid.
+                # If a snapshot has the checkpoint's zxid, the view reads the checkpoint, so any damage is there. The
+                # snapshot has already passed its checksum.
                 place = checkpoint.path
-            # Otherwise the view has fallen back to an older image plus the log, and says nothing about this image.
+            # Skip a view that has fallen back to an older image plus the log, because it says nothing about this image.
             if view.base.mark.zxid == image.zxid and not view.overlay.records:
                 self._znodes += _check_znodes(
                     view, lambda message: self._add_message(message, place), self._count_znodes
@@ -235,7 +236,7 @@ class _Check:
             self._images += 1
         except StorageError as error:
             self._add(error, place)
-        # Report the damage that these reads ran into with the image's path, and not a second time without it.
+        # Report the new damage under the image's path. Then remove it from the list, so that it is not reported twice.
         for each in damage[known:]:
             self._add(each, place)
         del damage[known:]

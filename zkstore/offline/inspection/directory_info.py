@@ -99,7 +99,8 @@ def _open_directory(path: Path, log_directory: Path | None) -> SourceParts:
 
     _measure(layout, log, images, info)
     _judge_end(info, losses, marked)
-    # Within an epoch, all logs are prefixes of the leader's. The end of another epoch may have been dropped.
+    # Within an epoch, all logs are prefixes of the leader's log, so the txns up to `applied_zxid` are committed. If
+    # this log ends in another epoch than that zxid, the ensemble may have dropped its last txns.
     if info.holder and applied_zxid is not None and zxids.epoch_of(applied_zxid) == zxids.epoch_of(info.end.zxid):
         info.committed_zxid = max(info.committed_zxid, min(applied_zxid, info.end.zxid))
     return info, images, log, (lambda: None) if log is None else log.close
@@ -311,7 +312,7 @@ def _opener(path: Path, kind: str) -> Opener:
 
 
 def _crc_at(log: StoredLog, zxid: int) -> int | None:
-    """Return the CRC of the chain at this zxid, or None if no readable segment ends there or continues it."""
+    """Return the CRC of the chain at this zxid, or None if no readable segment ends there or begins right after it."""
     segment = next(log.segments(max(zxid - 1, 0), log.end.zxid, damage=[]), None)
     if segment is None:
         return None
@@ -354,8 +355,8 @@ def _check_checkpoint_zxid(log: StoredLog, images: list[tuple[int, Opener]], inf
 def _use_installed_tree(
     layout: DataDirectory, log: StoredLog, images: list[tuple[int, Opener]], info: SourceInfo
 ) -> None:
-    """Use a tree that a leader has sent as the checkpoint, if the log already starts at it. Recovery does the same."""
-    with suppress(StorageError):  # Most of the time there is none, or an unfinished one.
+    """If the log already starts at a tree that a leader has sent, use that tree as the checkpoint, like recovery."""
+    with suppress(StorageError):  # Usually there is no such tree, or it is unfinished.
         arrived = _read_image_info(layout.incoming, "checkpoint", Report(), Kind.REDUNDANT)
         if recovery.is_installed(_mark_of(arrived), log.start, log.end):
             if info.checkpoint is not None:
@@ -379,7 +380,7 @@ def _check_checkpoint_fits(log: StoredLog, images: list[tuple[int, Opener]], inf
         info.report.add(Kind.REDUNDANT, f"the checkpoint cannot be used: {problem}", checkpoint.path)
         info.checkpoint = None
         del images[0]
-    elif mark.restarts_log:  # Neither the mark nor the log's start has a checksum.
+    elif mark.restarts_log:  # The mark or the log's start may be damaged, because neither has a checksum.
         info.start = SegmentEnd(mark.zxid, mark.crc)
         kind = Kind.REDUNDANT if is_continued else Kind.MISSING
         info.report.add(kind, "the log and the checkpoint name different starts", log.path)

@@ -22,7 +22,7 @@ _SAME_DIGITS: Final = bytes.maketrans(b"23456789", b"11111111")
 
 
 class FoldedTotals:
-    """A count and a size for each pattern. The subtree `below` keeps its own name."""
+    """A count and a size for each pattern. All paths are in the subtree `below`, whose own path is not folded."""
 
     def __init__(self, below: bytes = ROOT) -> None:
         self._prefix = below.rstrip(b"/")
@@ -39,7 +39,7 @@ class FoldedTotals:
         self._sizes[pattern] += size_bytes
 
     def add_znodes(self, slices: Iterable[Rows], *, sign: int = 1, depth: int | None = None) -> None:
-        """Add or subtract a subtree. Znodes more than `depth` levels down count for their ancestor there."""
+        """Add or subtract a subtree. Znodes more than `depth` levels down count for their ancestor at that depth."""
         parts = None if depth is None else self._prefix.count(b"/") + depth + 1
         for rows in slices:
             for path, record in rows:

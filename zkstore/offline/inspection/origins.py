@@ -54,7 +54,8 @@ class OriginNotes:
             latest = None
             if known:
                 _, latest = known[-1]
-            # Such a note repeats an earlier one. If that one was not seen, the origin holds since the last gap.
+            # An `AS_BEFORE` note repeats an earlier note. If the earlier note was not read, the origin applies from the
+            # last gap in the log onwards.
             if zxid == AS_BEFORE:
                 zxid = self._whole_from_zxid if latest is None else segment.first_zxid
             if latest != origin:

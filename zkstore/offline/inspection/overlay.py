@@ -1,9 +1,9 @@
 """Computes which znodes the log changes between a tree image and a later zxid.
 
 `model.apply` applies the txns, as on every server, but to a partial tree. That tree holds only the znodes that the txns
-touch, the parents of created and deleted znodes, and all quotas. The digest is updated incrementally from the image's,
-so the digests in the segments are verified as in recovery. Memory grows with the number of touched znodes, not with the
-size of the tree or the log.
+touch, the parents of created and deleted znodes, and all quotas. The digest is updated incrementally from the image's
+digest, so the digests in the segments are verified as in recovery. Memory grows with the number of touched znodes, not
+with the size of the tree or the log.
 """
 
 from __future__ import annotations
@@ -171,7 +171,7 @@ class _Touched:
 
 
 def guarded(records: Iterable[bytes | None], guard: Callable[[], None]) -> Iterator[bytes | None]:
-    """Yield records that the caller keeps, and check the memory after each megabyte."""
+    """Yield the records. The caller keeps them, so call `guard` after each megabyte to check the memory."""
     size = 0
     for record in records:
         yield record

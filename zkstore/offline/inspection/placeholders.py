@@ -1,7 +1,7 @@
-"""Finds the znodes with forgotten data or hidden digests, so that no command passes them off as real.
+"""Finds the znodes with forgotten data or redacted ACL digests, so that no command passes them off as real.
 
-`zkstore forget` replaces a value with a placeholder of the same length. Every placeholder begins with "(". For a
-value of one byte that is all of it (`AMBIGUOUS_PLACEHOLDER`), so it cannot be told from real data.
+`zkstore forget` replaces a value with a placeholder of the same length. Every placeholder begins with "(". The
+placeholder for a one-byte value is just "(" (`AMBIGUOUS_PLACEHOLDER`), which cannot be told from real data.
 """
 
 from __future__ import annotations

@@ -88,7 +88,7 @@ def rescue(source: Source) -> Rescued | None:
 
     digest = sum(map(records_.digest_of, records, records.values()))
     digest += sum(map(session_digest, sessions, sessions.values()))
-    # The digest is a sum. This is what it lacks to match the stored one, so 0 means that it matches.
+    # The digest is a sum. `shortfall` is the stored digest minus the computed digest, so 0 means that they match.
     shortfall = (newest.digest - digest) & DIGEST_MASK
     corrected = _correct(source, records, shortfall) if shortfall else []
     if shortfall and not corrected and not gaps:
@@ -178,7 +178,10 @@ def _correct(source: Source, records: Records, shortfall: int) -> list[ZnodeNote
 
 
 def _other_copies(source: Source, records: Records) -> Iterator[tuple[bytes, bytes, bytes, str]]:
-    """Yield (path in `records`, path, record, origin) where another file contradicts the same version of a znode."""
+    """Yield (path in `records`, path, record, origin) for each differing copy of the same version of a znode.
+
+    The copies come from older snapshots and from the log. The two paths differ if the path itself seems damaged.
+    """
     newest, *older = images(source)
     for image in older:
         copies = _read(source, image).records
@@ -215,8 +218,8 @@ def _may_be_same_version(record: bytes, copy: bytes) -> bool:
 def _suspects(records: Records, shortfall: int) -> Iterator[bytes]:
     """Yield the znodes in which one flipped bit would make the digest right.
 
-    The digest is a sum of CRCs, so it tells which CRC each znode would need if it were the damaged one. And what a bit
-    changes in a CRC depends only on its distance from the end.
+    The digest is a sum of CRCs, so it tells which CRC each znode would need if it were the damaged one. How a flipped
+    bit changes a CRC depends only on that bit's distance from the end of the record.
     """
     by_change: defaultdict[int, list[bytes]] = defaultdict(list)
     for path, record in records.items():
@@ -283,7 +286,8 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
 def _replay(source: Source, tree: Tree, notes: list[ZnodeNote], *, is_verified: bool) -> bool:
     """Apply the log up to its first gap, except for the txns that need a lost znode.
 
-    Return whether the tree has matched the newest stored digest. A later write may have replaced a damaged value.
+    Return whether the tree has matched the newest stored digest. Even a damaged tree can match in the end, because a
+    later write may have replaced the damaged value.
     """
     replay = Replay(tree, SegmentEnd(tree.zxid, images(source)[0].crc))
     clean = source.info.clean

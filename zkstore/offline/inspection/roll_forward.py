@@ -61,7 +61,10 @@ def roll_forward(image: TreeImage, log: SegmentLog | None, zxid: int, step_bytes
 
 
 def _temporary_database() -> Connection:
-    """Open a database in a file without a name. A container with a read-only root may have only shared memory."""
+    """Open a database in a file without a name.
+
+    If no temporary directory is writable, as in a container with a read-only root, the file goes to shared memory.
+    """
     import sqlite3
 
     usual = (os.environ.get("SQLITE_TMPDIR", ""), os.environ.get("TMPDIR", ""), "/var/tmp", "/tmp")

@@ -23,7 +23,8 @@ def path_matcher(pattern: str, *, is_regex: bool = False, ignores_case: bool = F
     """Return a predicate that matches paths. Raises StorageError for an invalid regex.
 
     `*`, `?` and `[...]` work as in a shell, except that `*` also matches slashes. A glob with a slash must match the
-    whole path, and one without must match the name. A pattern without wildcards matches anywhere in the path.
+    whole path, and a glob without a slash must match the znode's name. A pattern without wildcards matches anywhere in
+    the path.
     """
     flags = re.IGNORECASE if ignores_case else 0
     if is_regex:

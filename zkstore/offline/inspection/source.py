@@ -53,7 +53,7 @@ def _read_ahead(log: SegmentLog, after_zxid: int, up_to_zxid: int) -> list[Segme
 
 
 def _next_span(segments: list[Segment]) -> int:
-    """Return how many zxids to read ahead after these segments. Under load, each one holds many txns."""
+    """Return how many zxids to read ahead after these segments. Under load, a segment holds many txns."""
     if not segments:
         return 1
     # Double the span, unless that would exceed the limit on segments or on bytes.
@@ -86,7 +86,7 @@ class Source:
     Attributes:
         info: the summary that was gathered when it was opened.
         report: what could not be read or proved so far.
-        damage: the part of that report which reads have run into.
+        damage: the errors that reads have run into. They are part of `report`.
     """
 
     def __init__(
@@ -134,7 +134,8 @@ class Source:
     def whole_view(self, zxid: int | None = None) -> View:
         """Like `view`, for a caller that writes the tree somewhere.
 
-        If the report has failures, this raises UnprovedError, and so does the end of each range of znodes.
+        If the report has failures, this raises UnprovedError. The view repeats that check whenever it has finished
+        reading a range of znodes.
         """
         view = self.view(zxid)
         self.report.require()
@@ -142,7 +143,7 @@ class Source:
         return view
 
     def check_views(self) -> None:
-        """Compare the images that were read in part with their digests, or warn if that would take long."""
+        """Verify the digest of each image that was only partly read. If that would take long, warn instead."""
         done = {view.base.mark for view in self._views if view.is_checked}
         for view in self._views:
             image = view.base
@@ -260,8 +261,8 @@ class Source:
         """Yield (zxid, txn) for the txns after `after_zxid` up to `up_to_zxid`, oldest first.
 
         `containing` is a fast prefilter: segments without these bytes (a path, or a session id in msgpack) are skipped,
-        and all txns of the others are yielded. Damaged segments are skipped and reported in `damage`. `origins` must be
-        as of `after_zxid`, and is updated along the way.
+        and all txns of the others are yielded. Damaged segments are skipped and reported in `damage`. `origins` must
+        already have read the log up to `after_zxid`, and is updated along the way.
         """
         end = self.info.end.zxid if up_to_zxid is None else up_to_zxid
         for segment in self.segments(after_zxid, end):
@@ -317,7 +318,7 @@ class Source:
             is_duration = stripped[:-1].isdecimal() and stripped[-1] in "dD"  # as in `2d`
             ago = f', or "{text} ago" for a time' if is_duration else ""
             raise StorageError(f"{text!r} looks like a zxid in hex. Write {as_hex:#x} for that{ago}")
-        # Scripts use 1 for the beginning, and the zxid after the end for what is yet to come.
+        # Scripts pass 1 to mean the start of the history, and the last zxid plus 1 to mean future txns.
         if zxid is None or zxid in (0, 1, self.info.end.zxid + 1):
             return zxid
         if not time_parsing.is_decimal(text) or self._has_zxid(zxid):

@@ -118,7 +118,7 @@ class StoredImage:
     def _valid_rows(self, rows: Rows, damage: list[DamageError] | None) -> Rows:
         """Return the rows whose records are well-formed. Report the others in `damage`, or raise DamageError."""
         try:
-            # A record needs a closer look only if it is not exactly its data, that data's length, and a Stat.
+            # A record needs a closer look only if its size is not that of a length field, the data and a Stat.
             # The second pass allows for null data, whose length is -1.
             suspects = [
                 (path, record) for path, record in rows if len(record) - IMAGE_OVERHEAD != unpack_int32(record)[0]

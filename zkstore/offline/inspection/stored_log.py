@@ -289,7 +289,7 @@ class StoredLog:
 
 
 class JournalAlone:
-    """The `SegmentLog` that is left if the table is unreadable: the journal's segments that continue `start`."""
+    """The `SegmentLog` to use if the LMDB table is unreadable: the journal's segments that continue `start`."""
 
     epochs = Epochs(0, 0)
     ensemble_id = None

@@ -58,7 +58,7 @@ def zxid_of(text: str) -> int | None:
 
 
 def is_decimal(text: str) -> bool:
-    """Return whether `zxid_of` reads the text as a decimal number, which may be meant as something else."""
+    """Return whether `zxid_of` reads the text as a decimal number. The user may have meant hex, or a time."""
     text = text.strip()
     return bool(_DECIMAL.fullmatch(text)) and not (len(text) == _NAME_DIGITS and text[0] == "0")
 
@@ -69,7 +69,7 @@ def as_hex(text: str) -> int | None:
 
 
 def as_time(number: str) -> str | None:
-    """Return the time that a bare number may stand for, in a notation that is understood, or None."""
+    """Return the time that a bare number may stand for, in a notation that `time_ms_of` accepts, or None."""
     number = number.strip()
     with suppress(ValueError):
         if len(number) in (10, 13) and number[0] in "123":  # a Unix time in s or ms, from 2001 on
@@ -130,7 +130,8 @@ def to_absolute(text: str, now_ms: int) -> str:
 def with_zone(text: str) -> str:
     """Add this machine's offset to a date or a time of day, so that a server in another zone reads the same moment.
 
-    Other texts stay as they are: the server measures "2h ago" by the clock of its txns, and explains what is invalid.
+    Other texts are returned unchanged. The server resolves "2h ago" with its own clock, from which its txns get their
+    times. It also reports the error for an invalid text.
     """
     try:
         lowered = _lowered(text)

@@ -77,7 +77,7 @@ def usage(view: View, below: bytes, depth: int, progress: ProgressCounter) -> li
                 words = path.split(b"/", parts)
                 at = b"/".join(words[:parts]) or ROOT
                 sums = totals.setdefault(at, _Sums())
-                # Znodes below the deepest level count for their ancestor there. They are contiguous in path order.
+                # Znodes deeper than `depth` count for their ancestor at that depth. They are contiguous in path order.
                 prefix = at.rstrip(b"/") + b"/" if len(words) >= parts and path != ROOT else _NO_PATH
             (length,) = unpack_int32(record)
             sums.znodes += 1

@@ -41,7 +41,7 @@ def list_txns(
 ) -> Iterator[tuple[int, txns.Txn]]:
     """Yield the txns after `after_zxid`, filtered by the subtree `path` and by `session_id`.
 
-    `origins` must be as of `after_zxid`, and is updated along the way.
+    `origins` must already have read the log up to `after_zxid`, and is updated along the way.
     """
     containing = None  # bytes that each relevant segment has, so that the others need not be decoded
     below = None

@@ -1,4 +1,4 @@
-"""The whole tree at one zxid: a tree image, plus an overlay with the log's changes since.
+"""The whole tree at one zxid: a tree image, plus an overlay with the log's changes since that image.
 
 Znodes are yielded in slices, sorted by the bytes of their paths, and only the overlay is held in memory. If the image
 turns out to be damaged, or a running server overwrites it, the view falls back to an older image with a larger overlay.
@@ -41,7 +41,7 @@ class View:
 
     Attributes:
         zxid: the view's zxid. It is lower than requested if the log is damaged before that point.
-        digest: the tree's digest, updated incrementally from the image's.
+        digest: the tree's digest, updated incrementally from the image's digest.
         sessions: all sessions that are alive at that zxid.
         base: the underlying image, which is the newest usable one.
         overlay: the changes since `base`.
@@ -94,7 +94,7 @@ class View:
         return TreeCounts(znodes, data_bytes, ephemerals)
 
     def check(self) -> None:
-        """Compare the whole tree with its digest, once. In an LMDB file, nothing else protects a value."""
+        """Compare the whole tree with its digest, once. In an LMDB file, nothing else detects a damaged value."""
         if not self.is_checked and isinstance(self.base, StoredImage):
             deque(self.slices(), maxlen=0)
 
@@ -260,7 +260,7 @@ class View:
         for number, opener in enumerate(self._bases):
             try:
                 image = opener()
-                if image.mark.zxid < zxid and not self.damage:  # Nothing would tell that the tree is too old.
+                if image.mark.zxid < zxid and not self.damage:  # No error would warn that this tree is too old.
                     image.close()
                     continue
                 self._bases = self._bases[number:]

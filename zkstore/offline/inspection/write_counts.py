@@ -62,7 +62,10 @@ def _paths_below(txn: Txn, below: bytes | None) -> Iterable[bytes]:
 
 
 def _key_function(by: str, origins: OriginNotes) -> Callable[[int, Txn], Key] | None:
-    """Return a function from (zxid, txn) to its key, or None for "path" and "znode", where a txn may have several."""
+    """Return a function from (zxid, txn) to the txn's key.
+
+    Return None for "path" and "znode", because there one txn may have several keys.
+    """
 
     def client(zxid: int, txn: Txn) -> Key:
         """Return the client's address without the port, or its session id if the log has no address."""

@@ -108,7 +108,7 @@ class SessionLifetime(NamedTuple):
 
 
 class SessionTracker:
-    """Follows all sessions through the log, and remembers only those in `open`."""
+    """Follows all sessions through the log, and keeps those that have not ended in `open`."""
 
     def __init__(self) -> None:
         self.open: dict[int, SessionLifetime] = {}
@@ -154,8 +154,8 @@ def versions(
 ) -> Iterator[ZnodeVersion]:
     """Yield all changes to a znode, oldest first. With `has_children`, include created and deleted children.
 
-    `origins` must be as of `history_start`, and is updated along the way. Yields nothing if the znode never existed.
-    Raises StorageError if no tree can be read.
+    `origins` must already have read the log up to `history_start`, and is updated along the way. Yields nothing if the
+    znode never existed. Raises StorageError if no tree can be read.
     """
     end = source.info.end.zxid if up_to_zxid is None else up_to_zxid
     begin = history_start(source, end)
@@ -195,7 +195,7 @@ def versions(
 
 
 def history_start(source: Source, up_to_zxid: int | None = None) -> int:
-    """Return the oldest zxid from which the log can be replayed, up to that zxid or else to its end.
+    """Return the oldest zxid from which the log can be replayed up to `up_to_zxid`, or else up to the log's end.
 
     Raises StorageError if no tree can be read.
     """
