@@ -1,7 +1,8 @@
-"""The build backend, which wraps setuptools and builds the optional C extension, and advice on faulty installations.
+"""The build backend, and advice on faulty installations.
 
-If the extension compiles, the wheel has it and is tagged for this platform. Otherwise the wheel is pure.
-`python -m zkstore.installation` rebuilds the extension in a checkout.
+The backend wraps setuptools and builds the optional C extension. If the extension compiles, the wheel has it and is
+tagged for this platform. Otherwise the wheel is pure. `python -m zkstore.installation` rebuilds the extension in a
+checkout.
 
 This module may import only the standard library, `common.system` and `native`, because pip runs it before any
 dependency is installed.
@@ -70,12 +71,12 @@ def explain(error: BaseException) -> str | None:
 
 
 def reinstall_command(*arguments: str) -> str:
-    """Return the command that installs one package again. With its cache, an installer would reuse a faulty build."""
+    """Return the command that installs one package again. It bypasses the cache, which may hold a faulty build."""
     if _recorded("INSTALLER").strip() == "uv":
         install = ["uv", "pip", "install", "--python", sys.executable]
-    elif util.find_spec("pip"):  # An environment of pipx finds a shared pip.
+    elif util.find_spec("pip"):  # In a pipx environment, this finds the pip that pipx shares.
         install = [sys.executable, "-m", "pip", "install"]
-    else:  # If this environment is activated, `python3` has no pip either.
+    else:  # Use the base Python's pip. Plain `python3` may be this environment's Python, which has no pip.
         install = [getattr(sys, "_base_executable", "python3"), "-m", "pip", "--python", sys.executable, "install"]
     return shlex.join([*install, "--force-reinstall", "--no-deps", "--no-cache-dir", *arguments])
 
@@ -102,7 +103,10 @@ def rebuild_advice() -> str:
 
 
 def _recorded(name: str) -> str:
-    """Return a file that the installer has kept about zkstore, or "". `importlib.metadata` is slow to import."""
+    """Return a file that the installer has kept about zkstore, or "".
+
+    This avoids `importlib.metadata`, which is slow to import.
+    """
     files = (file for folder in sys.path for file in Path(folder).glob(f"zkstore-*.dist-info/{name}"))
     return next((file.read_text("utf-8") for file in files), "")
 
@@ -246,8 +250,8 @@ def build_in_place() -> bool:
 def get_requires_for_build_wheel(config_settings: Mapping[str, Any] | None = None) -> list[str]:
     """Ask the installer for Cython, but only where the extension can be built.
 
-    The installer stops if it cannot get it, because PEP 517 has no optional requirements. Fetching Cython here would
-    bypass the index that the user named on the installer's command line, which a hook cannot see.
+    The installer stops if it cannot get Cython, because PEP 517 has no optional requirements. Fetching Cython here
+    would bypass the index that the user named on the installer's command line, which a hook cannot see.
     """
     return [] if _why_skipped() or _obstacle() else [_CYTHON]
 

@@ -5,7 +5,10 @@ from typing import Final
 # --- what one client may send ---------------------------------------------------------------------
 
 FRAME_BYTES_MAX: Final = 0xFFFFF
-"""The largest client frame, without its length prefix. This is Apache's default `jute.maxbuffer`, as in clients."""
+"""The largest client frame, without its length prefix. This is Apache's default `jute.maxbuffer`.
+
+Clients have the same default.
+"""
 
 REPLY_BYTES_MAX: Final = 32 << 20
 """The largest reply that grows with the number of znodes: enough for the names of two million children.
@@ -15,7 +18,10 @@ accept any size. The Go client's tests list 10,000 children with names of 2,000 
 """
 
 MULTI_READ_BYTES_MAX: Final = 256 << 20
-"""The largest multiRead in ClickHouse Keeper's form, unless `jute.maxbuffer` is higher: two million of its paths."""
+"""The largest multiRead request in ClickHouse Keeper's format, unless `jute.maxbuffer` is higher.
+
+This is enough for about two million of ClickHouse's paths.
+"""
 
 LONG_REPLY_BYTES_MAX: Final = (1 << 31) - 32
 """The largest response to one of Keeper's reads. With its header, it has the largest length that a frame can have."""
@@ -30,29 +36,31 @@ That happens only if the read was short when it was queued between a client's re
 """
 
 UNSENT_BYTES_MAX: Final = 2 * REPLY_BYTES_MAX
-"""The unsent replies for one client: two of the largest, or two of the largest znodes if `jute.maxbuffer` is higher.
+"""The most bytes of unsent replies for one client.
 
-A pipelining reader on a slow link fits, and a client that never reads is disconnected before it costs more memory than
-the znodes that it requested.
+This is room for two of the largest replies. If `jute.maxbuffer` allows znodes that are larger still, there is room for
+two of those instead. A client that pipelines reads over a slow link stays within the limit. A client that never reads
+is disconnected before it costs more memory than the znodes that it requested.
 """
 
 DEFERRED_BYTES_MAX: Final = UNSENT_BYTES_MAX // 4
-"""The replies to one client's reads that are queued behind its own writes. At this limit, its later requests wait.
+"""The most bytes of replies to the reads that one client has queued behind its own writes.
 
-Their size is estimated in advance. The limit matters because all reads between two writes are served in one commit.
+At this limit, the client's later requests wait. The size of the replies is estimated in advance. The limit matters
+because all reads between two writes are served in one commit.
 """
 
 LONG_REQUESTS_BYTES_MAX: Final = 128 << 20
 """The total size of incoming requests longer than `FRAME_BYTES_MAX`, over all clients. A single one may exceed it."""
 
 ACL_ENTRIES_MAX: Final = 1_024
-"""The entries of a new ACL, after `auth` is expanded: four for each identity that a client may have.
+"""The most entries in a new ACL, after `auth` is expanded: four for each identity that a client may have.
 
 Each znode has its own copy, and every change of the znode rewrites it. Longer ACLs that are already stored stay valid.
 """
 
 EXPANDED_ACL_BYTES_MAX: Final = FRAME_BYTES_MAX
-"""The size of an ACL after `auth` is expanded: no more than a client could have sent explicitly."""
+"""The largest size of an ACL after `auth` is expanded: no more than a client could have sent explicitly."""
 
 MULTI_ACL_FRAMES_MAX: Final = 2
 """The expanded ACLs of one multi may fill this many frames, so that `auth` for one user fits into any multi."""
@@ -61,7 +69,10 @@ OUTPUT_BYTES_MAX: Final = 1 << 20
 """The unsent output above which a client's further requests wait."""
 
 READ_AHEAD_BYTES_MAX: Final = 16 << 20
-"""The waiting requests that are read from one socket. It is more than TCP buffers, so a client's silence is noticed."""
+"""The most bytes that the server reads ahead from one socket while that client's requests have to wait.
+
+This is more than TCP's buffers hold, so the server can empty them and notice whether the client has gone silent.
+"""
 
 UNBLOCKING_BYTES_MAX: Final = 256 << 20
 """The read-ahead limit while replies wait for the client.
@@ -100,9 +111,10 @@ TLS costs more because of OpenSSL's buffers. The web UI runs a whole in-process 
 
 RESERVE_PARTS: Final = 32
 RESERVE_BYTES_MAX: Final = 32 << 20
-"""A full tree keeps 1/`RESERVE_PARTS` of the memory limit for small writes, but at most `RESERVE_BYTES_MAX`.
+"""The memory that is reserved for small writes when the tree is full.
 
-That is enough for thousands of locks and registrations.
+The reserve is 1/`RESERVE_PARTS` of the memory limit, but at most `RESERVE_BYTES_MAX`. That is enough for thousands of
+locks and registrations.
 """
 
 SMALL_VALUE_BYTES_MAX: Final = 64 << 10
@@ -115,7 +127,7 @@ TICK_MS: Final = 2_000
 
 SESSION_TIMEOUT_TICKS_MIN: Final = 2
 SESSION_TIMEOUT_TICKS_MAX: Final = 20
-"""Defaults of min/maxSessionTimeout, in ticks, as Apache's."""
+"""Defaults of min/maxSessionTimeout, in ticks. They are the same as Apache's."""
 
 PASSWORD_BYTES: Final = 16
 """The length of a session password. The C client reads exactly this many bytes."""
@@ -134,15 +146,16 @@ SEGMENT_TXNS_MAX: Final = 4_096
 """The most txns in one segment. This bounds the duration of one LMDB commit, and of applying one segment."""
 
 CLOUD_DISK_BYTES_PER_MS: Final = 128 << 10
-"""The throughput of a cheap cloud disk, by which the write path weighs bytes against syncs."""
+"""The throughput of a cheap cloud disk. It is used to compare the cost of writing bytes with the cost of a sync."""
 
 SEGMENT_BYTES_MAX: Final = 8 << 20
 """The most data in one segment. The check follows each addition, so a request of any size fits."""
 
 CLOSE_SESSION_PATHS_MAX: Final = 50_000
-"""The default for the ephemerals that one closeSession deletes. All clients wait for that txn, some tenths of a second.
+"""The default limit on the number of ephemerals that one closeSession deletes.
 
-If a session has more, they are deleted in slices first.
+All clients wait for that txn, which takes some tenths of a second at this size. If a session has more ephemerals, they
+are deleted in slices first.
 """
 
 CLOSE_SESSION_BYTES_MAX: Final = 32 << 20
@@ -152,22 +165,32 @@ Servers hold several copies of a txn. So a leader with little memory allows less
 """
 
 CLOSING_BATCH_PATHS: Final = 1_000
-"""The ephemerals that can be deleted in `TURN_NS`, which other clients do not notice. Larger closes take turns."""
+"""The number of ephemerals that can be deleted in `TURN_NS`, a pause that other clients do not notice.
+
+If more have to be deleted, the closing of sessions takes turns with other work.
+"""
 
 REMOVE_RECURSIVE_BYTES_MAX: Final = FRAME_BYTES_MAX
 """The total size of the paths that one request may delete by removeRecursive, because they go into one txn.
 
-Beyond it the request fails with NotEmpty, as it does beyond its own limit. Clients then delete the subtree in parts.
+Beyond this size the request fails with NotEmpty, just as it does beyond the limit that the request itself names.
+Clients then delete the subtree in parts.
 """
 
 HISTORY_BYTES_MAX: Final = 1 << 30
-"""The default disk budget for log and snapshots before the newest checkpoint. The last verified fallback is kept."""
+"""The default disk budget for log and snapshots before the newest checkpoint.
+
+The newest verified snapshot is kept as a fallback even if it exceeds the budget.
+"""
 
 ORIGINS_REPEAT_BYTES: Final = HISTORY_BYTES_MAX >> 5
-"""Each session's origin (who its client is, for history) is logged again after this much log, in about 60 bytes."""
+"""After this many bytes of log, each session's origin is logged again.
+
+An origin tells readers of the history who the session's client is. It takes about 60 bytes.
+"""
 
 TURN_NS: Final = 3_000_000
-"""The work that a server does for heavy clients and jobs before it looks for input again."""
+"""How long a server works for heavy clients and jobs before it looks for input again."""
 
 SLICE_NS: Final = 1_000_000
 """How long one connection may work when its turn comes, and how long a job may work between two yields."""
@@ -179,10 +202,16 @@ The server prepares the next writes while the earlier ones are synced.
 """
 
 WINDOW_SHARES: Final = 5
-"""While light writers are active, a connection that pipelines may use only 1/`WINDOW_SHARES` of the window."""
+"""While light writers are active, a connection that pipelines may use only 1/`WINDOW_SHARES` of the window.
+
+The window is the limit on the work of the writes in flight; see `WINDOW_NS`.
+"""
 
 DICT_PATHS_MAX: Final = 340_000
-"""The size from which a table of the tree uses many dicts (`model.large_table`). It just fits into 2**19 slots."""
+"""The size from which a table of the tree uses many dicts (`model.large_table`).
+
+This many paths just fit into a dict with 2**19 slots.
+"""
 ORDERED_DICT_PATHS_MAX: Final = DICT_PATHS_MAX // 2
 """Like `DICT_PATHS_MAX`, for an ordered table such as a znode's children. It is also the size of each dict."""
 
@@ -225,10 +254,13 @@ PEER_VOTE_BYTES_MAX: Final = 8 << 10
 """The largest election message: a vote with a full lineage."""
 
 PEER_LEASE_BYTES_MAX: Final = 256 << 10
-"""The largest message about sessions, which shares the votes' connection. Longer lists are sent in parts."""
+"""The largest message about sessions. Longer lists of sessions are sent in parts.
+
+These messages use the same connection as votes.
+"""
 
 PEER_QUERY_BYTES_MAX: Final = (1 << 10) - 32
-"""The largest body of a query to another server. Release 0.4.0 takes 1 KiB for the whole message."""
+"""The largest body of a query to another server. Release 0.4.0 accepts at most 1 KiB for the whole message."""
 
 PEER_QUERY_REPLY_BYTES_MAX: Final = 1 << 20
 """The largest body of a reply to a query. A vote may have to wait behind such a reply."""
@@ -263,9 +295,10 @@ PEER_SILENCE_TIMEOUT_MS: Final = 10_000
 # --- consensus ------------------------------------------------------------------------------------
 
 LEARNER_WINDOW_BYTES: Final = 16 << 20
-"""The unacknowledged bytes sent to one learner: two full segments, or a 100 ms disk delay on a gigabit network.
+"""The most bytes that may be sent to one learner without an acknowledgement.
 
-Segments beyond the window are read from the log later.
+This equals two full segments, or what a gigabit network carries during a disk delay of 100 ms. Segments beyond the
+window are read from the log later.
 """
 
 CATCH_UP_TXNS_MAX: Final = 200_000
@@ -276,7 +309,7 @@ plus two for each znode.
 """
 
 FORWARDED_BYTES_MAX: Final = PEER_UNSENT_BYTES_MAX // 4
-"""The outstanding requests that a learner has forwarded to its leader.
+"""The most bytes of outstanding requests that a learner has forwarded to its leader.
 
 Further ones wait at the learner, so that clients cannot fill the link up to `PEER_UNSENT_BYTES_MAX`.
 """
@@ -290,7 +323,7 @@ no more than a small one.
 """
 
 EPOCH_COUNTER_MAX: Final = 0xFFFFFFFF - (1 << 20)
-"""The zxid counter at which a leader starts a new epoch. The margin is fifty times the outstanding writes."""
+"""The zxid counter at which a leader starts a new epoch. The margin is fifty times `OUTSTANDING_REQUESTS_MAX`."""
 
 EPOCH_MAX: Final = 0x7FFFFFFF
 """zxids are signed 64-bit integers for clients, so an epoch has 31 bits."""
@@ -304,8 +337,9 @@ WAITING_LINKS_MAX: Final = 64
 PEER_MESSAGE_BYTES_MAX: Final = (2 << 30) + (64 << 20)
 """The largest message between servers.
 
-It fits the largest segment with a `jute.maxbuffer` of 1 GiB, since a multi may copy a request into several txns, or a
-snapshot's million sessions. Only authenticated members may use this much memory.
+This is enough for the largest segment with a `jute.maxbuffer` of 1 GiB, allowing for a multi that copies a request into
+several txns. It is also enough for the sessions of a snapshot, even if there are a million. Only authenticated members
+may use this much memory.
 """
 
 PEER_LIST_MAX: Final = 1 << 20
@@ -320,7 +354,10 @@ IDENTITIES_MAX: Final = 256
 # --- caches ---------------------------------------------------------------------------------------
 
 LISTINGS_BYTES_MAX: Final = 128 << 20
-"""The cache of encoded getChildren responses: about two million children. The largest listing does not count."""
+"""The size of the cache of listings (encoded getChildren responses): enough for about two million children.
+
+The largest listing does not count towards this limit.
+"""
 
 NEW_NAMES_AT_ONCE: Final = 10_000
 """If a cached listing lacks more children than this, their names are encoded in slices."""

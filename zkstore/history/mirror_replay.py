@@ -1,7 +1,7 @@
 """Replays from the log the changes that a mirror missed while it was disconnected (`protocol.mirror`).
 
-The client receives exactly what it would have received had it stayed, or nothing. `HistoryAccess.may_resume` decides
-which.
+Either the client receives exactly what it would have received had it stayed connected, or the replay is refused.
+`HistoryAccess.may_resume` decides whether the client may receive the changes.
 
 A mirror is a client's live copy of the subtree at `top`. The txns that it missed are its `Gap`, which is replayed one
 `Piece` at a time. Its ticket is a token from a server, which ties the copy to a position in the log and to the client's
@@ -48,7 +48,7 @@ _ENTRY_ZXID: Final = 1
 _ENTRY_PATH: Final = 2
 _ENTRY_DATA: Final = 3
 
-# The positions in a txn's plain fields, which are faster to scan than its record.
+# Indexes into a txn as a plain tuple. Scanning plain tuples is faster than building `Txn` objects.
 _TXN_KIND: Final = 0
 _TXN_PATH: Final = CreateTxn._fields.index("path")
 _MULTI_CHANGES: Final = MultiTxn._fields.index("changes")
@@ -158,7 +158,8 @@ class AclHistory:
             raise MovedOnError(f"the tree as of {self._base_zxid:#x} is not kept any more") from error
         if record is None or may_read(acl_of(record)):
             return OPEN_ACL
-        # It was unreadable at the base, but may have been re-created with the open ACL since.
+        # The znode was unreadable in the checkpoint or snapshot, but it may have been re-created with the open ACL
+        # since.
         record = self._files.view(zxid).get(path)
         if record is None:
             raise StorageError(f"the tree as of {zxid:#x} does not fit the log")

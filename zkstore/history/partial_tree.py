@@ -3,7 +3,8 @@
 `PartialTree` tries three methods, the cheapest first:
 
 1. `ChildCreationIndex`. Most znodes have only gained children, and each child's czxid says when it was created. The
-   parent's Stat shows whether any was deleted: cversion counts creations and deletions, numChildren what is left.
+   parent's Stat shows whether any child was deleted, because cversion counts both creations and deletions, while
+   numChildren counts the children that are left.
 2. `ZnodeTracer` reads the txns since the last checkpoint or snapshot once, for many points in time, and records the
    changes of each wanted znode in an `Incarnation`.
 3. The whole tree at that zxid is rebuilt.
@@ -46,7 +47,7 @@ _PLACEHOLDER: Final = records_.make(b"", Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0))
 """A placeholder record for znodes that must exist, but whose contents do not matter."""
 _ZXID: Final = itemgetter(0)
 
-# The positions in a txn's plain fields, which are faster to scan than its record.
+# Indexes into a txn as a plain tuple. Scanning plain tuples is faster than building `Txn` objects.
 _KIND: Final = 0
 _PATH: Final = 4  # A multi has its changes here, and a closeSession its paths.
 _DATA_OR_ACL: Final = 5
@@ -108,10 +109,11 @@ class PartialTree:
         return self._whole().slices(below)
 
     def _resolve_by_index(self, paths: Iterable[bytes]) -> list[bytes]:
-        """Resolve the paths that `ChildCreationIndex` can, and return the others."""
+        """Look up the paths in the `ChildCreationIndex`, and return those for which it has no answer."""
         missing = [path for path in paths if path not in self._known]
         if plain := [path for path in missing if not _is_quota_stats(path)]:
-            # The tracer's base may have been purged while the whole tree is still available.
+            # The tree from which the tracer starts may have been purged, although the tree at `zxid` is still
+            # available.
             with suppress(StorageError):
                 grown = self._index.records(plain, self.zxid, self._now(), self._tracer.base())
                 self._known.update(grown)
@@ -401,8 +403,8 @@ class Incarnation:
         start = self._initial_record()
         if start is None:
             return None
-        # Take the last setData and setACL up to `zxid`. If all are later, the index is -1, and the next line drops that
-        # txn.
+        # Take the last setData and setACL up to `zxid`. If all txns of one kind are later, the index is -1, which picks
+        # the newest of them. The second line drops that txn again.
         changes = [each[bisect_right(each, zxid, key=_ZXID) - 1] for each in (self._sets, self._acls) if each]
         changes = [(at, txn) for at, txn in changes if at <= zxid]
         if changes:

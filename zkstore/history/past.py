@@ -49,7 +49,10 @@ class History(Protocol):
 
 @contextmanager
 def ignoring_damage(history: History) -> Iterator[None]:
-    """Keep the damage that a search runs into out of the report, because the caller's result does not depend on it."""
+    """Leave any damage that is found within this context out of the history's report.
+
+    Use this for a search on which the caller's result does not depend.
+    """
     damage = history.info.report.damage
     known = len(damage)
     try:

@@ -32,7 +32,7 @@ class RecentOrigins:
         self._zxids = range(0)  # For these txns, a new search would find nothing that the notes lack.
 
     def find(self, source: Source, segments: Sequence[Segment], session_ids: Collection[int]) -> OriginNotes:
-        """Return these sessions' origins in adjacent segments, which are given newest first."""
+        """Return where these sessions wrote from in `segments`, which must be consecutive and ordered newest first."""
         first_zxid = segments[-1].first_zxid
         older: list[Segment] = []
         continues_known = first_zxid in self._zxids
@@ -47,8 +47,8 @@ class RecentOrigins:
         for segment in reversed([*segments, *older]):
             source.follow(notes, segment)
             if notes.count > _NOTES_MAX:
-                # There are too many notes to cache. Finish this query with the wanted sessions, and start the next one
-                # empty.
+                # There are too many notes to cache. Track only the wanted sessions for the rest of this query, and
+                # start the next query with an empty cache.
                 notes.track_only(session_ids)
                 self.clear()
         return notes

@@ -32,7 +32,7 @@ _BATCH_SIZE: Final = 1000  # The number of znodes in a batch. Lists of names are
 _LISTS_MAX: Final = 32  # The number of cached lists of names.
 _TIME_MS: Final = re.compile("@[0-9]{1,19}")  # milliseconds since 1970, as in "@1700000000000"
 _PARTIAL_TREES_MAX: Final = 8
-_CHILDREN_IN_FILES_MAX: Final = 3_000  # How many children one query may read, in files and in memory.
+_CHILDREN_IN_FILES_MAX: Final = 3_000  # How many children one query may read from files.
 _CHILDREN_IN_MEMORY_MAX: Final = 1_000_000
 
 
@@ -169,7 +169,7 @@ class TreeHistory:
         self.origins = RecentOrigins()
         self.place = place
         self._live_tree = today
-        # A long query can outlive its source.
+        # A long query may still be reading a source that has been replaced by a newer one, so sources stay open.
         self._files = HistoryFiles(place, log_directory, guard, stays_open=True, on_damage=on_damage, reopen=reopen)
         self._is_stale = False
         self._forgotten: list[ErasureRecord] = []
@@ -260,14 +260,17 @@ class TreeHistory:
         return zxid_of(when, end, self.source)
 
     def _cache_resolved(self, when: str, zxid: int) -> None:
-        """Cache a result. The web UI sends several queries per point in time, and searching the log dominates them."""
+        """Cache the zxid of a point in time.
+
+        The web UI sends several queries per point in time, and the search for the zxid is their slowest part.
+        """
         self._resolved[when] = zxid
         while len(self._resolved) > _PARTIAL_TREES_MAX:
             del self._resolved[next(iter(self._resolved))]
 
     @property
     def first_zxid(self) -> int:
-        """The oldest zxid from which on every tree is available."""
+        """The oldest zxid for which its own tree and all later trees are available."""
         reach = self.source().info.reach
         return reach[-1].first_zxid if reach else self.end_zxid
 

@@ -32,7 +32,7 @@ class Undo(NamedTuple):
         until_zxid: the last txn that is undone. It is 0 in the plans of `live_undo`, which start from the live tree.
         missing: the deletions of which the plan brings back only a part, or nothing; see `deletions.missing_at`.
         merges: whether to skip a znode that somebody writes meanwhile, instead of stopping the other writes.
-        deleted: from `of_deletion`, the records that the caller still has to merge with the live tree. Otherwise None.
+        deleted: the records that the caller still has to merge with the live tree. Only `of_deletion` sets this.
     """
 
     plan: planner.Plan
@@ -102,7 +102,7 @@ def since(source: History, top: bytes, zxid: int, until_zxid: int | None = None)
 
 
 def of_deletion(source: History, selection: deletions.Selection) -> Undo:
-    """Plan to put a deletion back, as if nothing had been written since. Raises StorageError."""
+    """Plan to restore deleted znodes, as if nothing had been written since. Raises StorageError."""
     zxid = selection.first_zxid - 1
     missing = deletions.missing_at(source, selection.path, zxid)
     deleted = deleted_records.read(source, selection, source.view(zxid))
@@ -111,12 +111,12 @@ def of_deletion(source: History, selection: deletions.Selection) -> Undo:
 
 
 def missing_from(source: History, plan: planner.Plan, zxid: int) -> list[deletions.Deletion]:
-    """Return the deletions that had already removed znodes by `zxid`, where a plan recreates znodes."""
+    """Return the deletions that, by `zxid`, had already removed a part of the subtrees that the plan recreates."""
     tops = recreated_tops(plan)
     if not tops:
         return []
     top = deletions.common_ancestor(tops)
-    # A recursive delete that never finished has also taken znodes beside these.
+    # A recursive delete that never finished has also removed znodes outside `top`, so search from the top level.
     found = deletions.missing_at(source, deletions.top_level_of(top), zxid)
     return [each for each in found if is_at_or_below(each.path, top) or is_at_or_below(top, each.path)]
 

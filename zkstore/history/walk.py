@@ -59,7 +59,10 @@ def touched_paths(source: Source, top: bytes, after_zxid: int, end_zxid: int) ->
 def visible_changes(
     zxid: int, changes: list[tuple[txns.Txn, bytes]], event_filter: ForwardEventFilter | BackwardEventFilter | None
 ) -> list[tuple[txns.Txn, bytes]]:
-    """Filter the result of `touched` down to the changes that a caller may see. Super needs no filter."""
+    """Filter the result of `touched` down to the changes that a caller may see.
+
+    For the super user, `event_filter` is None.
+    """
     if event_filter is None or not changes:
         return changes
     if len(changes) == 1:
@@ -122,8 +125,8 @@ def events(
     size = scanned = 0
     for segment in segments:
         scanned += len(segment.data)
-        # This shortcut must not affect where a response ends, or it would reveal whether hidden znodes contain the
-        # bytes of `top`.
+        # A segment that lacks the bytes of `top` is not decoded, but it still counts as scanned. Otherwise the point at
+        # which a response ends would reveal whether hidden znodes contain those bytes.
         may_concern = top in segment.data or is_at_or_below(CONFIG, top)
         decoded = segments_.txns(segment) if may_concern else ()
         for zxid, txn in enumerate(decoded, segment.first_zxid):

@@ -121,7 +121,7 @@ _SENTENCE_END: Final = re.compile(r"\n(?=[\n|]|- |\d\. )|(?<=\.)\s+(?=[A-Z`])")
 
 
 def find(word: str) -> str | None:
-    """Return the topic for a topic, a keyword or a link's target, in the singular or the plural."""
+    """Return the topic that `word` names. The word may be a topic, a keyword or a link's target, singular or plural."""
     word = word.lower().partition(".md")[0]
     topics = {name: topic for topic, names in KEYWORDS.items() for name in names.split()}
     topics |= {topic: topic for topic in TOPICS}

@@ -180,8 +180,9 @@ class _Index:
 class _IndexCache:
     """A cache of recently used indexes.
 
-    The key is the ACL's `id`, because hashing an ACL would visit every entry. An index keeps its ACL alive, so that id
-    is not reused. There are two generations, so that a full cache does not drop the indexes that have just been used.
+    The key is Python's `id(acl)`, because hashing an ACL would visit every entry. An index keeps its ACL alive, so that
+    id is not reused. There are two generations, so that a full cache does not drop the indexes that have just been
+    used.
     """
 
     def __init__(self) -> None:
@@ -324,7 +325,7 @@ def inherited(
 def redact(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
     """Return `acl` with digests replaced by `x`, for a caller that may read the znode but not administer it.
 
-    Unlike ZooKeeper, this also hides a user name that is a bare password.
+    Unlike ZooKeeper, this also hides the user name if it is really a password (see `identity_names`).
     """
     return _without_digests(acl, shown_name)
 
@@ -408,7 +409,7 @@ def ip_identity(address: str) -> Identity:
 def user_name(identity: Identity) -> str:
     """Return the name that whoAmI shows: a digest id up to its colon, "" for an unknown scheme, else the id.
 
-    It may be a password, so use `identity_names` for output.
+    The name may be a password, so use `identity_names` for output.
     """
     if identity.scheme == "digest":
         return identity.id.partition(":")[0]

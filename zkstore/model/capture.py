@@ -40,8 +40,8 @@ class Capture:
         """Take ownership of `dirty`, which maps each changed path to its record, or to None if it was deleted."""
         self.paths = dirty
         # A plain dict yields the paths in the order of their changes. So znodes that were created in path order fill
-        # LMDB's pages instead of splitting them. A `LargeTable` here is unordered, because an ordered one would make
-        # each write slower the further the checkpoints fall behind.
+        # LMDB's pages instead of splitting them. If `dirty` has grown into a `LargeTable`, that order is lost. An
+        # ordered `LargeTable` would make each write slower the further the checkpoints fall behind.
         self._left = iter(dirty.items())
         self.zxid = zxid
         self.digest = digest

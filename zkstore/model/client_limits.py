@@ -30,7 +30,8 @@ RATE_MAX: Final = 10_000_000
 _DURATION_S_MAX: Final = 3650 * 86_400
 _TARGET_CHARACTERS_MAX: Final = 2_000
 _USER_SCHEMES: Final = ("digest", "sasl", "x509")
-# What is meant as a session id: "0x1f" or "31", but also "1f" and "0xzz", for which `parse_long` words the error.
+# Matches text that is meant as a session id, such as "0x1f" or "31". It also matches malformed ids, such as "1f" and
+# "0xzz", so that `parse_long` can say what is wrong with them.
 _NUMBER: Final = re.compile(r"-?(0[xX]\w*|[0-9][0-9a-fA-F]*)")
 # "10.0.0.7:51234" or "[::1]:51234"
 _WITH_PORT: Final = re.compile(r"(?P<ipv4>[0-9.]+):[0-9]+|\[(?P<ipv6>.+)\]:[0-9]+")

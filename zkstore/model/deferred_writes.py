@@ -26,7 +26,10 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import with_children
 
 LONG_BYTES: Final = 4096
-"""The record size above which even a single update is deferred. Copying a smaller record costs no more."""
+"""The record size above which even a single update is deferred.
+
+Copying a smaller record costs no more than deferring its update.
+"""
 
 
 @compiled
@@ -79,7 +82,8 @@ class DeferredWrites:
         self.has_images: bool = False
         self.owed: dict[bytes, Owed] = {}
         self._last_parent: bytes = b""
-        # For parents of which only the counts have changed: the cached CRC of the path and the record's prefix.
+        # A cache for parents in which only the Stat fields about children have changed. Each value is the CRC of the
+        # path and of the part of the record before cversion.
         self._heads: dict[bytes, int] = {}
 
     @compiled
@@ -143,7 +147,8 @@ class DeferredWrites:
     def end(self, records: Table[bytes], touched: dict[bytes, bytes | None]) -> tuple[dict[bytes, bytes], int]:
         """Write the deferred updates at the end of a segment, and stop deferring.
 
-        Return the previous records of the parents that are not in `touched`, and their change to the tree's digest.
+        Return the previous records of the parents that are not in `touched`, and the amount by which the updates of
+        those parents change the tree's digest.
         """
         self.is_active = False
         self._last_parent = b""

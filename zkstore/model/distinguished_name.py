@@ -4,8 +4,8 @@ ACLs store the subject, so it must exactly match Java's `X500Principal.getName()
 keywords, other attributes as a dotted OID with a hexadecimal value, and a few more escaped characters than the RFC
 requires. The format needs the raw bytes, so this module parses the DER itself.
 
-A certificate without a subject is named by a URI. The two cannot be confused, because in a subject an `=` precedes any
-colon.
+A certificate without a subject is named by a URI. A URI cannot be confused with a subject, because in a subject an `=`
+precedes any colon.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class CertificateSummary(NamedTuple):
 
 
 def is_uri(text: str) -> bool:
-    """Return whether a text has the form of the name of a certificate without a subject."""
+    """Return whether a text is a URI, which is how a certificate without a subject is named."""
     return _URI.fullmatch(text) is not None
 
 

@@ -2,8 +2,8 @@
 
     /zookeeper/downgrade/order      exists while the request is active; holds the requester and any obstacles
 
-Both znodes have an ACL that only the super user can set. That authenticates the request and stops others from
-cancelling it. The request survives leader changes, and carrying it out needs only writes to the tree.
+This znode and its parent have an ACL that only the super user can set. That authenticates the request and stops others
+from cancelling it. The request survives leader changes, and carrying it out needs only writes to the tree.
 """
 
 from __future__ import annotations

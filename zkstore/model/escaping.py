@@ -20,7 +20,7 @@ _CONTROL: Final = re.compile(f"[{_CONTROLS}]")
 _NO_TEXT: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 # Any unsafe character, except for a tab or a line ending.
 _IN_LINES: Final = re.compile(rf"(?!\r?\n|\t)[{_CONTROLS}{_OTHERS}]")
-# The same, but also except for the ESC that begins a colour code, such as ESC[1;31m.
+# Like `_IN_LINES`, but this does not match the ESC that begins a colour code, such as ESC[1;31m.
 _BESIDE_COLOURS: Final = re.compile(rf"(?!\r?\n|\t|\x1b\[[0-9;]*m)[{_CONTROLS}{_OTHERS}]")
 
 _SHOWN_CHARACTERS_MAX: Final = 200

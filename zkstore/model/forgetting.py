@@ -75,8 +75,9 @@ class SupersededVersions:
 
     Attributes:
         count: The number of versions to erase.
-        scratches: The number of additional versions of scratch znodes.
-        any_found: Whether the log holds any such version, or digests that cover one. Scratch znodes do not count.
+        scratches: The number of versions of scratch znodes to erase. `count` does not include them.
+        any_found: Whether the log holds a version to erase, or a digest that was computed from such a version. Scratch
+            znodes do not count.
         last_zxid: The zxid of the last change to a covered znode.
     """
 

@@ -22,7 +22,9 @@ MayRead = Callable[[tuple[Acl, ...]], bool]
 
 
 class FrozenTree:
-    """The znodes at and below `top`, as of entering the context. Within it, a job yields only by `pause`.
+    """The znodes at and below `top`, as they were when the `with` block was entered.
+
+    Within that block, a job must yield only by calling `pause`.
 
     Attributes:
         saved: The frozen records of the znodes that have changed since. None stands for a znode that did not exist.

@@ -1,8 +1,8 @@
 """Formats identities for people to read: in logs, reports, pages and the output of commands.
 
 A digest id is the credential up to its first colon, followed by the hash of the whole credential. So if a client sends
-a bare password, the id has that password in place of a user. Such an id can be recognised, also in old files, because
-its hash is that of the name alone.
+a bare password ("secret" instead of "user:secret"), the id has that password in place of the user name. Such an id can
+be recognised, also in old files, because its hash is that of the name alone.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def shown_name(identity: tuple[str, str]) -> str:
 
 
 def shown_id(scheme: str, full_id: str) -> str:
-    """Return the id of an ACL entry without a bare password. Its hash stays, to tell entries apart."""
+    """Return the id of an ACL entry with any bare password hidden. The hash stays, to tell entries apart."""
     if scheme == "digest" and has_bare_password(full_id):
         return f"{NO_USER}:{full_id.partition(':')[2]}"
     return full_id

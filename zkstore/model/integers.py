@@ -1,4 +1,4 @@
-"""Java's integers, as ZooKeeper uses them: big-endian and signed in bytes, hexadecimal and unsigned in text."""
+"""Java's integers, as ZooKeeper uses them. It encodes them as signed big-endian, and prints them as unsigned hex."""
 
 import re
 from struct import Struct

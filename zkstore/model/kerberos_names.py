@@ -28,10 +28,11 @@ class Rule(NamedTuple):
     """One auth_to_local rule.
 
     Attributes:
-        components: The number of components in matching principals. None is DEFAULT, which matches the default realm.
+        components: The number of components in matching principals. None stands for the rule DEFAULT, which matches the
+            default realm.
         form: The template to expand first. `$0` is the realm, and `$1` the first component.
         fits: A pattern that the expanded template must match.
-        replaced, replacement, is_global: A substitution as in `sed`. None replaces nothing.
+        replaced, replacement, is_global: A substitution as in `sed`. If `replaced` is None, nothing is replaced.
     """
 
     components: int | None = None
@@ -72,7 +73,8 @@ class NameRules(NamedTuple):
 def parse_rules(text: str) -> tuple[Rule, ...]:
     """Parse rules as in krb5.conf and Hadoop: `RULE:[2:$1@$0](hdfs@EXAMPLE.ORG)s/.*/hdfs/ DEFAULT`.
 
-    Raises ValueError for invalid syntax. Its text names what was expected, for the caller to put into a sentence.
+    Raises ValueError for invalid syntax. The error's message only names what was expected, and the caller puts it into
+    a sentence.
     """
     rules = []
     start = 0

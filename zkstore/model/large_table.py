@@ -1,11 +1,12 @@
 """Keeps the tree's tables from pausing the server as they grow.
 
 Python rebuilds a full dict in one step, which takes about a second for five million entries. So a `Table` is a plain
-dict only while it is small, which keeps ordinary trees at full speed. Then its owner replaces it with a `LargeTable`,
-which adopts that dict as it is, and puts all new paths into other dicts. Nothing is copied, and the first dict never
-grows again, however large it was when the tree was loaded.
+dict only while it is small, which keeps ordinary trees at full speed. Once it is large, its owner replaces it with a
+`LargeTable`, which adopts that dict as it is, and puts all new paths into other dicts. Nothing is copied, and the first
+dict never grows again, however large it was when the tree was loaded.
 
-Do not keep a table across steps or in a thread, because it may be replaced. Get it from the tree again.
+Do not keep a reference to a table between the steps of a job, or in another thread, because the table may be replaced.
+Get it from the tree again.
 """
 
 from __future__ import annotations
@@ -36,7 +37,8 @@ class LargeTable(Mapping[bytes, V]):
     """Values by path, in many dicts.
 
     An ordered table fills one dict after another, and a look-up tries them all. An unordered one spreads its new paths
-    by their hashes, and a look-up tries two. These dicts get unequal shares, so that they do not all grow at once.
+    by their hashes, and a look-up tries only the first dict and the shard that the hash selects. The shards get unequal
+    shares of the hashes, so that they do not all grow at once.
     """
 
     __slots__ = ("_count", "_shard_by_hash", "parts")
@@ -92,7 +94,7 @@ class LargeTable(Mapping[bytes, V]):
 
     @compiled
     def append(self, path: bytes, value: V) -> None:
-        """Add a path to an ordered table that is known to lack it."""
+        """Add a path to an ordered table. The path must not be in the table yet."""
         if len(self.parts[-1]) >= limits.ORDERED_DICT_PATHS_MAX:
             self.parts.append({})
         self.parts[-1][path] = value

@@ -23,7 +23,7 @@ _HASH_LETTERS_MAX: Final = 88  # the longest hash, of 512 bits, in base64
 
 
 class Origin(NamedTuple):
-    """A client's `host:port` ("" if unknown) and its other identities, in ACL form: passwords appear as digests."""
+    """A client's `host:port` ("" if unknown) and its identities other than `ip`. Passwords appear as digests."""
 
     address: str
     identities: tuple[tuple[str, str], ...]
@@ -64,7 +64,8 @@ def _stored_id(scheme: str, name: str) -> str:
     If a client logs in with "secret" instead of "user:secret", its digest id has that *bare password* as the user name.
     """
     kept = name[:_ID_LETTERS_MAX]
-    # If the truncation may have cut the hash, `has_bare_password` cannot tell. Such an id is hidden to be safe.
+    # If the truncation may have cut the hash, `has_bare_password` cannot recognise a bare password. Such an id is
+    # hidden to be safe.
     may_lack_hash = len(kept) == _ID_LETTERS_MAX and len(kept.partition(":")[2]) <= _HASH_LETTERS_MAX
     if scheme == "digest" and (may_lack_hash or has_bare_password(kept)):
         return f"{NO_USER}:x"

@@ -1,7 +1,7 @@
 """A set of paths that quickly finds its members at or above a given path. The time is linear in that path's length.
 
-Looking up each ancestor in a dict would copy and hash it, which takes the square of the depth. Here a search walks down
-from the root, and compares each byte once. Names that lead to a single branch share one node, so a deep path takes
+Looking up each ancestor in a dict would copy and hash it, which takes time quadratic in the depth. Here a search walks
+down from the root, and compares each byte once. A run of names without a branch shares one node, so a deep path takes
 little more memory than its bytes.
 
 For example, the set of /a/b/c and /a/b/d has one node below the root, with the edge /a/b. That node has two children,

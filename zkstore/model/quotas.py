@@ -23,7 +23,9 @@ from zkstore.native import compiled, use_compiled
 from zkstore.native.primitives import has_at, int32_at, int64_at
 
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,19}")
-_PARSED_BYTES_MAX: Final = 256  # Every write below a quota parses both znodes. All four limits take about 120 bytes.
+# Every write below a quota is checked against its limits and stats znodes, so the check parses only this many bytes of
+# each. A text with all four limits takes about 120 bytes.
+_PARSED_BYTES_MAX: Final = 256
 
 
 class Quota(NamedTuple):
@@ -90,7 +92,10 @@ def _parse_head(tree: Tree, path: bytes) -> Quota | None:
 
 @compiled
 def begin_multi(tree: Tree, changes: tuple[Change, ...]) -> None:
-    """Set `tree.totals` if a multi creates several stats znodes, because each could count the same znodes again."""
+    """Set `tree.totals` if a multi creates several stats znodes, so that their subtrees are counted together.
+
+    Otherwise each create would count its own subtree, and nested subtrees would be counted repeatedly.
+    """
     tops: list[bytes] = []
     change: Change
     for change in changes:

@@ -24,7 +24,10 @@ from zkstore.model.integers import signed64
 from zkstore.native import compiled, i64, use_compiled
 
 CHECKS_PER_EXPIRY: Final = 16
-"""The sessions examined in one call per allowed expiry. Moving a session is much cheaper than closing one."""
+"""How many sessions `SessionTracker.expired` may examine for each session that it is allowed to expire.
+
+Moving a session to another bucket is much cheaper than closing it.
+"""
 
 _IDLE_CHECKS_MAX: Final = 100
 """`first_expiry_ms` assumes that a bucket with more sessions than this has one that expires."""
@@ -91,9 +94,10 @@ def negotiate(requested_ms: int, min_ms: int, max_ms: int) -> int:
 def first_session_id(server_id: int, time_ms: int) -> int:
     """Return the first session id that a server issues after it starts. Later ids count up from it.
 
-    From the top, the id has the low 8 bits of the server id, the low 40 bits of the clock, and 16 more bits. Those
-    separate servers with the same low byte that start simultaneously, and are zero up to server 255. The result is
-    signed, as on the wire, so it is negative if the top byte is 128 or more. It is never 0 or the container marker.
+    From the top, the id has the low 8 bits of the server id, the low 40 bits of the clock, and 16 more bits. Those 16
+    bits distinguish servers whose ids have the same low byte and that start simultaneously. They are zero for server
+    ids up to 255. The result is signed, as on the wire, so it is negative if the top byte is 128 or more. It is never 0
+    or the container marker.
     """
     apart = (server_id >> 8) * _SPREAD & 0xFFFF
     bits = (server_id & 0xFF) << 56 | (time_ms & 0xFF_FFFF_FFFF) << 16 | apart
@@ -127,7 +131,7 @@ class SessionTracker:
         self._sessions: dict[int, TrackedSession] = {}
         self._buckets: dict[int, dict[int, TrackedSession]] = {}
         self._bucket_times: list[int] = []  # a heap of the keys of _buckets
-        # Each outage's end and length. A new outage replaces all that are no longer than it.
+        # Each outage's end and length. A new outage replaces all earlier ones of the same or a shorter length.
         self._outages: list[tuple[int, int]] = []
 
     def __len__(self) -> int:
@@ -168,7 +172,10 @@ class SessionTracker:
             del self._buckets[session.bucket_ms][session_id]
 
     def note_outage(self, until_ms: int, length_ms: int) -> None:
-        """Extend the deadlines for an outage. `until_ms` may be in the future, and a later call may move it further."""
+        """Record an outage, which extends the deadlines.
+
+        `until_ms` may be in the future, and a later call may move it further.
+        """
         longer = [(end_ms, took_ms) for end_ms, took_ms in self._outages if took_ms > length_ms]
         self._outages = [*longer, (until_ms, length_ms)]
 

@@ -1,4 +1,4 @@
-"""The warnings about znodes that are close to the size that clients can fetch. Servers and offline tools share them."""
+"""Warnings about znodes that are nearly too large for clients to fetch. Servers and offline tools both use them."""
 
 from __future__ import annotations
 

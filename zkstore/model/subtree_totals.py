@@ -1,6 +1,7 @@
 """Counts the znodes of a subtree and the size of their data, for a new quota.
 
-Znodes store no totals, and every server must reach the same count at the same txn, so the count cannot pause.
+Znodes store no totals, and every server must reach the same count at the same txn. So the counting is done in one step,
+without a pause for other work.
 """
 
 from __future__ import annotations

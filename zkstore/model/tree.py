@@ -293,7 +293,8 @@ class Tree:
     def parent_of(self, path: bytes) -> bytes:
         """Like `paths.parent_of`, but return the tree's own object for a deep znode's parent.
 
-        Copying and hashing every ancestor would take the square of the depth. These objects keep their hashes.
+        Copying and hashing every ancestor would take time quadratic in the depth. The tree's own bytes objects have
+        their hashes cached.
         """
         link = self._deep.get(path)
         if link is None:

@@ -60,7 +60,7 @@ class CreateTxn(NamedTuple):
     """Creates a znode under its final name. `acl` is None for the open ACL.
 
     `owner` is 0, an ephemeral's session id, or the value that marks a container or a TTL znode (see `record`).
-    Its kind is CREATE or CREATE_OVERFLOWING.
+    `kind` is CREATE or CREATE_OVERFLOWING.
     """
 
     kind: int
@@ -131,9 +131,9 @@ class ErrorTxn(NamedTuple):
 
 
 class ReconfigTxn(NamedTuple):
-    """Changes the membership. `data` goes to /zookeeper/config, and its version is this txn's zxid.
+    """Changes the membership. `data` goes to /zookeeper/config, and the membership's version is this txn's zxid.
 
-    It has a segment to itself, because every later txn also needs a quorum of the new members.
+    This txn has a segment to itself, because every later txn also needs a quorum of the new members.
     """
 
     kind: int

@@ -87,7 +87,7 @@ _ALL: Final = _STANDARD | _PERSISTENT | _RECURSIVE
 
 _SHORT_PATH_BYTES: Final = 64
 _WATCH_BYTES: Final = 180  # a short path, and its entry in the table by path
-_RECURSIVE_BYTES: Final = 720  # its entries in the index of recursive watches, and in their trie
+_RECURSIVE_BYTES: Final = 720  # a recursive watch's entries in `recursive_at` and `recursive_paths`
 _SWEPT_AT_ONCE: Final = 16  # Most watchers have no more watches than this, and so need no later sweep.
 
 WATCH_BYTES: Final = 240
@@ -152,7 +152,8 @@ class _Table(Generic[W]):
         if modes & mode:
             return
         if self.dropped:
-            self.sweep(1)  # So dropped watches cannot pile up, however fast clients reconnect.
+            # Each new watch frees a dropped one, so that those cannot pile up however fast clients reconnect.
+            self.sweep(1)
         held[path] = modes | mode
         if mode == _RECURSIVE:
             if path not in self.recursive_at:
@@ -272,7 +273,9 @@ class _Table(Generic[W]):
             self.pairs -= paths.count()
             self.has_many = self.has_many and self.pairs >= self.crowd_min
             self.dropped += [(watcher, held) for held in paths.shards if held]
-            if len(self.dropped) == 1:  # Otherwise a sweep is due anyway, and thousands may be leaving in this step.
+            # If more entries are waiting, a sweep is due anyway. Sweeping here would then be slow, because thousands of
+            # watchers may be dropped in one step.
+            if len(self.dropped) == 1:
                 self.sweep(_SWEPT_AT_ONCE)
 
     @compiled
@@ -420,7 +423,10 @@ class Watches(Generic[W]):
 
     @compiled
     def drop(self, watcher: W) -> bool:
-        """Remove a watcher for good, in constant time. Return True if `sweep` had nothing to do before, but has now."""
+        """Remove a watcher for good, in constant time.
+
+        Return True if `sweep` had no work before this call, and has work now.
+        """
         was_swept = not (self._data.dropped or self._child.dropped)
         self._data.drop(watcher)
         self._child.drop(watcher)
@@ -459,7 +465,10 @@ class Watches(Generic[W]):
         return list(dict.fromkeys([*self._data.paths_of(watcher), *self._child.paths_of(watcher)]))
 
     def held_by(self, watcher: W) -> list[tuple[int, Collection[bytes]]]:
-        """Return the watcher's number of watches in each table, with their paths. Of very many, this gives a sample."""
+        """Return the watcher's number of watches in each table, with their paths.
+
+        If the watcher has very many watches, the paths are only a sample.
+        """
         tables = self._data.of.get(watcher), self._child.of.get(watcher)
         return [(paths.count(), paths.shards[0]) for paths in tables if paths is not None]
 
