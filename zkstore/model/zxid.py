@@ -27,7 +27,7 @@ def counter_of(zxid: int) -> int:
 
 
 def lag_text(logged_zxid: int, committed_zxid: int) -> str:
-    """Say how far a log is behind. Zxids do not show how many txns the epochs before the last one had."""
+    """Say how far a log is behind. Across epochs the count is a lower bound, because zxids lack an epoch's length."""
     is_exact = epoch_of(logged_zxid) == epoch_of(committed_zxid)
     count = committed_zxid - logged_zxid if is_exact else counter_of(committed_zxid)
     at_least = "" if is_exact else "at least "

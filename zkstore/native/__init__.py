@@ -34,7 +34,10 @@ i64: TypeAlias = int
 EXTENSION: Final = f"{__name__}._extension"
 VARIABLE: Final = "ZKSTORE_COMPILED"
 FAILURE_FILE: Final = "build-failure.txt"
-"""A failed build leaves this file in the binary's place, because pip hides its output. It has a state and the error."""
+"""A failed build leaves this file in the binary's place, because pip hides the build's output.
+
+The file holds an `ExtensionState` and the error message.
+"""
 
 _ROOT: Final = __file__.rsplit(os.sep, 3)[0]  # the directory that contains zkstore/
 

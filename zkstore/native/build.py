@@ -21,19 +21,20 @@ from zkstore.native import object_cache, translation, units
 from zkstore.native.translation import PRIMITIVES, ROOT
 
 _CYTHON: Final = (
-    # Collecting garbage, also at the exit, would take much of Cython's time.
+    # Garbage collection, both while Cython runs and when it exits, would take much of Cython's time.
     "-c", "import gc, runpy; gc.disable(); runpy.run_module('cython', run_name='__main__'); gc.freeze()",
     "-3", "--force", "--no-docstrings", "-X", "emit_code_comments=False,optimize.unpack_method_calls=False",
     "-X", "annotation_typing=False,infer_types=True,nonecheck=True,binding=False,auto_pickle=False",
 )  # fmt: skip
 _FLAGS: Final = (
-    "-Og",  # -O1 takes half as long again to build, and gains less than a tenth.
+    "-Og",  # -O1 takes 50% longer to build, and gains less than 10% in speed.
     "-fPIC", "-fwrapv", "-fvisibility=hidden", "-fno-plt", "-DNDEBUG",
     # These warnings mean that the generated C is wrong. Newer compilers reject it, so older ones must too.
     "-Werror=incompatible-pointer-types", "-Werror=int-conversion", "-Werror=implicit-function-declaration",
     "-Werror=implicit-int", "-Werror=return-type",
     "-DCYTHON_USE_TYPE_SPECS=1",  # `use_compiled` can add methods only to heap types.
-    "-DCYTHON_VECTORCALL_TPNEW=0",  # From Python 3.14 on, it would skip the `__init__` that is added there.
+    # From Python 3.14 on, this feature would skip an `__init__` that `use_compiled` adds.
+    "-DCYTHON_VECTORCALL_TPNEW=0",
     "-DCYTHON_CLINE_IN_TRACEBACK=0", "-DCYTHON_COMPRESS_STRINGS=0",
 )  # fmt: skip
 _GCC_FLAGS: Final = (
@@ -144,7 +145,7 @@ def _keys(sources: dict[Path, units.Unit | None], tools: str) -> dict[Path, str]
 
 
 def _write_sources(directory: Path) -> dict[Path, units.Unit | None]:
-    """Write Cython's input. Return each unit by its path, followed by the extension's entry module with None."""
+    """Write Cython's input. Return the units by path. The last path is the entry module's, and maps to None."""
     package = directory / "zkstore" / "native"
     package.mkdir(parents=True, exist_ok=True)
     _write(package / "__init__.py", "")

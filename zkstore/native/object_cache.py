@@ -23,7 +23,7 @@ def directory() -> Path | None:
         if not base.is_absolute():
             base = Path.home() / ".cache"
         path = base / "zkstore" / "native"
-        # Under sudo the home can be another user's, who could not use the directories that root makes there.
+        # Under sudo, the home directory can belong to another user, who could not use directories that root creates.
         nearest_existing = next(filter(Path.exists, path.absolute().parents))
         if nearest_existing.stat().st_uid in (0, os.geteuid()):
             path.mkdir(0o700, parents=True, exist_ok=True)
@@ -38,7 +38,7 @@ def read(entry: Path) -> bytes | None:
         content = file.read(BYTES_MAX)
         if _is_private(os.fstat(file.fileno())) and checksum == _checksum(entry, content):
             with suppress(OSError):
-                os.utime(entry)  # `write` takes the modification time for the last use.
+                os.utime(entry)  # `write` treats the modification time as the time of the last use.
             return content
     return None
 

@@ -137,7 +137,7 @@ def new_tuple(kind: type[_Tuple], fields: tuple[object, ...]) -> _Tuple:
 
 
 def item_at(fields: Sequence[object], index: i64) -> object:
-    """Return `fields[index]`, also of a NamedTuple. The index is not negative."""
+    """Return `fields[index]`. `fields` may be a NamedTuple. The index must not be negative."""
     return fields[index]
 
 
@@ -161,7 +161,7 @@ def receive_each(sockets: list[socket], size: i64) -> list[bytes | int]:
 
 
 def send_each(sockets: list[socket], outputs: list[bytes]) -> list[int]:
-    """Send each output to its non-blocking socket. Return the bytes sent, or minus the errno."""
+    """Send each output to its non-blocking socket. For each, return the count of bytes sent or the negated errno."""
     counts = []
     for each, output in zip(sockets, outputs, strict=True):
         try:

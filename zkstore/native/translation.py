@@ -2,29 +2,33 @@
 
 The declarations come from the ordinary annotations, and these rules follow from them:
 
-- `i64` and `bool` are machine words. `int` stays Python's, without a limit.
-- Arithmetic on words alone is C's, and wraps. A `len`, a literal and a constant below 2**62 count as words there.
-- A variable without an annotation is a word only if all its values are computed from words. One that is ever given a
-  constant or a float stays Python's, so annotate a hot counter.
+- `i64` and `bool` are machine words. An `int` remains a Python integer of unlimited size.
+- If all operands are words, the arithmetic is done in C and wraps on overflow. The result of `len`, a literal and a
+  constant below 2**62 count as words for this rule.
+- A variable without an annotation is a word only if all its values are computed from words. If it is ever assigned a
+  constant or a float, it remains a Python object. So annotate a counter in hot code as `i64`.
 - `bytes`, `dict`, `list`, `set`, `frozenset` and `tuple` mean exactly that class, or None. A subclass is a TypeError.
 - A marked class is a C struct. Its slots get their types from their first assignment. Its unmarked methods stay Python.
-  It inherits nothing. In an annotation, its direct subclass stands for it.
+  It inherits nothing. An annotation that names a direct subclass is treated as naming the marked class.
 - A call of a marked function, or of a marked method on a variable of a marked class, is a C call. Annotate a loop
   variable, or an item taken from a container, to give it such a type.
-- Unmarked code that calls a private function gets its Python body, even if it is marked. So mark the caller too.
+- Unmarked code that calls a private function runs that function's Python body, even if the function is marked. So mark
+  the caller too.
 - Marked code may call a marked method, but not pass it as a value: the C compiler refuses Cython's code for that.
-- A field of a variable that is annotated with NamedTuples is read by its index, if that is the same in all of them.
-- `get(key)` on an attribute named `records` is a C call if that is a dict. Cython cannot know, as it may not be one.
+- If a variable is annotated with a NamedTuple, its fields are read by index. For a union of NamedTuples, this applies
+  to the fields that have the same index in all of them.
+- `get(key)` on an attribute named `records` is a C call whenever the attribute holds a dict. Cython cannot optimise
+  this by itself, because the attribute may also hold a `LargeTable`.
 - `LAYOUT.unpack_from(data, offset)` reads its fields in C, if `LAYOUT` is a constant big-endian `Struct` of `i`, `q`
   and `x`, and the arguments contain no call.
 - Marked code has no closures, lambdas or generators, and its parameters' defaults are immutable literals. Its only
   other decorators are `property`, `final` and `dataclass`.
-- Marked code reads the module's globals once, at `use_compiled`. So a test cannot patch them, and runs in Python alone
-  if it has to. An attribute of an imported module, such as `limits.X`, is read each time.
+- Marked code reads the module's globals once, at `use_compiled`. So a test cannot patch them, unless it runs without
+  the extension. An attribute of an imported module, such as `limits.X`, is read each time.
 - A table that is built before `use_compiled` holds the module's Python functions, so build it afterwards.
 
-`checks` lists what is refused, with its file and line. The rule for `records` depends on an attribute's name. Add no
-more rules of that kind: call a primitive instead.
+`checks` finds the code that cannot be compiled, and the build reports its file and line. The rule for `records` depends
+on an attribute's name. Add no more rules of that kind: call a primitive instead.
 """
 
 from __future__ import annotations
@@ -406,7 +410,8 @@ class _Translator:
         kinds = self._local_types(node)
         is_property = has_decorator(node, "property")
         if is_property or (node.name.startswith("__") and node.name != "__init__"):
-            # Cython turns these into slots of the type, and wants no declaration. So it would infer every type.
+            # Cython turns properties and special methods into slots of the type, which take no declaration. So it would
+            # infer the types of all their variables, including those that must remain Python objects.
             if numbers := [name for name, kind in kinds.items() if kind == "object"]:
                 self._refuse((node.lineno, f"the Python variable `{numbers[0]}` in a property or a special method"))
             self._lines[node.lineno - 2] = "    @property" if is_property else ""  # the line above the `def`

@@ -17,7 +17,7 @@ from zkstore.native.translation import Translated, as_text
 
 UNITS_MAX: Final = 4
 LINES_PER_MODULE: Final = 2_000
-"""Each module gets this many lines of its unit, so that a division finds the real file and line."""
+"""Each module gets this many lines of its unit, so dividing a line number by it gives the real file and line."""
 
 _BUILTINS: Final = {"i64": "Long", "bint": "Bool", "object": "BaseObject", "frozenset": "FrozenSet"}
 
@@ -85,7 +85,7 @@ def _shortened(c_code: str) -> str:
 
 def _slot_table(c_code: str, unit: Unit) -> str:
     """Return the C table for `expose_slots`. Cython's own getters and setters would make the code a fifth longer."""
-    # Cython declares each class as `*__pyx_ptype_7zkstore_6native_6_unit0_NAME;`. Map NAME to all after "ptype_".
+    # Cython declares each class as `*__pyx_ptype_7zkstore_6native_6_unit0_NAME;`. Map NAME to the text after "ptype_".
     mangled = {name: whole for whole, name in re.findall(r"\*__pyx_ptype_(\w+?_unit\d+_(\w+));", c_code)}
     types = {name: f"&__pyx_mstate_global_static.__pyx_ptype_{whole}" for name, whole in mangled.items()}
     rows = ""

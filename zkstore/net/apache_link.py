@@ -98,7 +98,8 @@ async def find_leader(
     async def keep_probing(number: int, server: ServerLine) -> None:
         """Probe one server until it claims to lead or every server has been tried.
 
-        Retrying matters while another server hangs: that one may be the old leader, and this one its successor.
+        Retrying matters while another server hangs: the hung server may be the old leader, and the probed server may be
+        about to succeed it.
         """
         dialler = Dialler([(address.host, address.peer_port) for address in server.addresses], _DIAL_TIMEOUT_S)
         while number not in leading:

@@ -1,6 +1,7 @@
 """Decides whether a caller is on the server's machine, for the web UI, HTTP commands, metrics and takeovers.
 
-Neither a loopback address nor a socket's user proves this, because proxies, port forwards and sidecars have both.
+Neither a loopback address nor the user who owns the client's socket proves this. Proxies, port forwards and sidecars
+also connect over loopback, and may run as a trusted user.
 
     OWNER       presents the server's token, which requires read access to the data directory and is never logged
     LOCAL       is curl or wget, run by the server's user or root; the kernel shows that it holds the client socket
@@ -66,7 +67,7 @@ async def over_http(
         return Locality.UNTRUSTED
     if is_owner(token, shown, host):
         return Locality.OWNER
-    # The header proves nothing. It only avoids searching /proc for browsers and scrapers.
+    # User-Agent proves nothing. Checking it only saves a search of /proc when the caller is a browser or a scraper.
     claims = headers.get("user-agent", "").lower().startswith(_DIRECT_CLIENTS)
     if claims and await trio.to_thread.run_sync(_is_direct, peer, own_port, limiter=threads):
         return Locality.LOCAL

@@ -2,7 +2,7 @@
 
 One change can wake thousands of watchers, which all send a request at once. The poller reports sockets in order of
 arrival, so each request of another client would wait behind all of theirs. While the poller has such a queue, the port
-therefore also reads from the clients that were active anyway.
+therefore also reads from the clients that were already active, without waiting for the poller to report them.
 """
 
 from __future__ import annotations
@@ -57,7 +57,8 @@ class ActiveClients:
             elif client.interest & system.READABLE:
                 waiting.append(descriptor)
         if len(self._descriptors) > self._count_max:
-            self._herd_until_ms = now_ms + ACTIVE_MS  # Counting them in every turn would slow a busy server.
+            # Do not count the active clients again for a while. Doing so in every turn would slow a busy server.
+            self._herd_until_ms = now_ms + ACTIVE_MS
             return []
         reported = dict(events)
         found = system.readable([descriptor for descriptor in waiting if descriptor not in reported])

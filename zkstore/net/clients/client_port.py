@@ -10,8 +10,9 @@ millisecond (a few while the disk is writing), and yields to other trio tasks ev
 Ready connections are served in batches: receive from all, process all, then send to all. Each of these phases runs more
 code than the CPU's innermost caches hold, so batching is faster than serving one client at a time.
 
-`replica.flow.loop` has the order within a turn. The port's own heavy work takes turns too: long replies, events for
-thousands of sockets, and TLS handshakes. The number of sockets in a turn follows from how fast the last turn was.
+A *turn* is one pass of the port's loop, and `replica.flow.loop` defines the order of the work within it. The port
+spreads its own heavy work over several turns: long replies, events for thousands of sockets, and TLS handshakes. The
+number of sockets that a turn serves depends on how fast the last turn was.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ EVENTS_MAX: Final = 256  # sockets per turn
 EVENTS_MIN: Final = 64  # With fewer, the fixed cost of a turn lowers the throughput.
 _BATCH_MAX: Final = 32  # connections per batch
 _BATCH_MIN: Final = 4
-_LONG_OUTPUT_BYTES: Final = 128 << 10  # Sending more than this takes turns.
+_LONG_OUTPUT_BYTES: Final = 128 << 10  # Longer output may have to wait for a later turn.
 _SENDS_AT_ONCE: Final = 500
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
@@ -94,7 +95,10 @@ _LIMIT_WORDS: Final = (
     "bytes wait",
     "bytes of events wait",
 )
-"""A reason for closing with such words names a limit. It is a warning, since the client sees only ConnectionLoss."""
+"""If the reason for closing a connection contains one of these phrases, the client has hit a limit.
+
+Such a reason is logged as a warning, because the client itself sees only ConnectionLoss.
+"""
 
 # Looking up an enum member is slow, and the loop needs these several times per request.
 _CLOSING: Final = ConnectionState.CLOSING
@@ -110,7 +114,7 @@ class Proposer(Protocol):
     is_waiting: bool
 
     def gather(self) -> None:
-        """Hand on the writes that are due."""
+        """Propose the writes that are due, or forward them to the leader."""
 
     def before_wait(self) -> float:
         """Return how many seconds to wait for input."""
@@ -280,7 +284,8 @@ class ClientPort:
                 self._replica.receive_all(arrived)
                 if is_sampling:
                     self.traffic.sample(arrived)
-                # A held connection is flushed at the end of the turn, in which it may well be served.
+                # A connection whose requests have to wait is flushed only at the end of the turn, because they may well
+                # have been served by then.
                 self._flush_all(_not_held(arrived))
             for client in closed:
                 self._handle_eof(client)
@@ -321,7 +326,10 @@ class ClientPort:
         return []
 
     def settle(self) -> None:
-        """Finish an event outside a turn: hand on the writes, send the replies, and wake up if there is work."""
+        """Finish handling an event that happened outside a turn.
+
+        This proposes or forwards the writes, sends the replies, and wakes the port's task if there is work left.
+        """
         self._loop.settle()
         if self._is_asleep and self._has_work():
             self._is_asleep = False
@@ -527,7 +535,8 @@ class ClientPort:
     @compiled
     def _refusal(self, host: str, fixed_bytes: int) -> str | None:
         replica = self._replica
-        # Over loopback, only sessions are refused, because probes and `zkstore status` send four-letter words there.
+        # An operator's refusal does not block loopback connections, because probes and `zkstore status` send
+        # four-letter words over them. A client on loopback is refused only when it asks for a session.
         if replica.limiter.has_refusals and not is_loopback(host):
             refusal = replica.limiter.refusal(host)
             if refusal:

@@ -22,8 +22,8 @@ from zkstore.replica.waiting import ConnectionState
 Event = tuple[int, int]
 """A descriptor and its poller events."""
 
-# `send_all` leaves out a client with more output. It copies the output of all its clients at once, which would multiply
-# a long reply that they share.
+# `send_all` leaves out a client with more output. The reason is that `send_all` copies the output of all its clients at
+# once, so a long reply that they share would be in memory many times.
 _BATCHED_BYTES_MAX: Final = 64 << 10
 _JOINED_BYTES_MAX: Final = 256 << 10  # `send_some` joins a client's frames if they total at most this much.
 _EXTRA_READ_BYTES_MAX: Final = 1 << 20  # One batch may read this much more, to finish requests that exceed one read.
@@ -71,8 +71,9 @@ class ClientSocket:
         has_begun_handshake: the server has worked on the TLS handshake.
         has_postponed_output: a long reply waits for its turn to be sent.
         full_since_ms, full_bytes: when the socket was last found full, and how much output was waiting then.
-        full_logged_ms: how much of that time the slow log already has.
-        has_tcp_timeout: TCP gives up on the client after its session timeout, because the server does not read it.
+        full_logged_ms: how long the socket had been full when this was last reported to the slow log.
+        has_tcp_timeout: TCP is set to drop the connection if the client acknowledges nothing for its session timeout.
+            This is needed while the server is not reading from the socket.
     """
 
     socket: socket.socket
@@ -149,7 +150,8 @@ def receive_all(
 ) -> tuple[list[tuple[ClientSocket, bytes | int]], list[tuple[ClientConnection, bytes]], list[Event]]:
     """Receive from the clients that are readable.
 
-    Return what needs the port's attention (TLS, the end of file, or an errno), the plain requests, and other events.
+    Return three lists: the input that needs the port's attention (TLS, the end of file, or an errno), the plaintext
+    requests, and the other events.
     """
     readable = []
     sockets = []
@@ -196,7 +198,7 @@ def _with_rest(client: ClientSocket, data: bytes, bytes_max: int) -> bytes:
 
     wanted = min(missing - len(data), bytes_max)
     if wanted > 0:
-        with suppress(OSError):  # The next read finds the end of a lost connection.
+        with suppress(OSError):  # If the connection is lost, the next read will report that.
             return data + client.socket.recv(wanted)
     return data
 
@@ -205,7 +207,7 @@ def _with_rest(client: ClientSocket, data: bytes, bytes_max: int) -> bytes:
 def send_all(
     connections: Iterable[ClientConnection], clients: dict[ClientConnection, ClientSocket], ready: dict[Any, None]
 ) -> list[tuple[ClientSocket, int]]:
-    """Send the output of connections that have little of it, and are neither held nor closing.
+    """Send the output of the connections that have little output and no held-back requests, and are not closing.
 
     A connection whose output is all sent is removed from `ready`. Return the clients that need more attention, each
     with an errno or 0. No connection may be listed twice.

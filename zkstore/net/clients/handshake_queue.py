@@ -34,7 +34,10 @@ class HandshakeQueue:
         self._lose = lose
 
     def admits(self, client: ClientSocket, data: bytes) -> bool:
-        """Return whether the turn has room for a step. Otherwise queue it; the caller should then stop reading."""
+        """Return whether the current turn has time for the next step of a client's handshake.
+
+        If it has not, the step is queued, and the caller should stop reading from that client.
+        """
         turns = self._replica.turns
         if client.postponed_input is None:
             turns.charge(None)  # This brings `work_ns` up to date.

@@ -55,7 +55,11 @@ class Timeouts:
                         yield
 
     def log_if_full_for_long(self, client: ClientSocket) -> None:
-        """Tell the slow log of a full socket. The client may never read, so do that whenever the wait has doubled."""
+        """Report a socket to the slow log if it has been full for a long time.
+
+        The client may never read, so the report cannot wait until the socket drains. It is repeated whenever the
+        waiting time has doubled.
+        """
         slow = self._replica.load.slow
         now_ms = self._replica.now_ms
         waited_ms = now_ms - client.full_since_ms

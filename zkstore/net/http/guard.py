@@ -22,7 +22,10 @@ from zkstore.net.local_sockets import is_loopback
 
 _TRUSTED_FETCH_SITES: Final = ("same-origin", "none")
 _WEB_UI_HEADER: Final = "x-zkstore-page"
-"""The web UI sends this header, which survives a proxy that rewrites Host. Another site would need CORS permission."""
+"""The web UI marks its requests with this header, which works even behind a proxy that rewrites Host.
+
+A page from another site cannot send the header, because it would need CORS permission.
+"""
 
 _COMMON_HEADERS: Final = {
     "Cache-Control": "no-store",
@@ -73,8 +76,8 @@ def _is_known(name: str, names: Collection[str]) -> bool:
 def _is_proxied(request: Request, host: str) -> bool:
     """Return whether the request certainly came through a proxy.
 
-    A rebinding page can forge X-Forwarded-For. But it cannot send Via, and its Host includes the port that it connects
-    to.
+    A rebinding page can forge X-Forwarded-For. But it cannot send Via, and its Host header always names the port that
+    it connects to. So headers such as X-Forwarded-For count only if Host implies a port other than this server's.
     """
     # A Host without a port means port 80 or 443.
     names_another_port = ":" not in host and request.own_port not in (80, 443)

@@ -24,7 +24,7 @@ class Entries(NamedTuple):
 
 
 class Batches(NamedTuple):
-    """A value in `Entries`: an array whose items are produced lazily, in lists. Without any item, it is left out."""
+    """A value in `Entries`: an array whose items are produced lazily, in lists. An empty array's entry is omitted."""
 
     lists: Iterable[Sequence[object]]
 
@@ -47,7 +47,8 @@ def response(value: object, status: int = 200) -> Response:
 def streamed_response(fields: Mapping[str, object], status: int, headers: Mapping[str, str]) -> Response:
     """Return a streamed JSON object, one field per line. Iterators and `Entries` are written item by item.
 
-    An iterator may yield None, which is left out, so that the sender can pause while it looks for its next item.
+    An iterator may yield None while it is still looking for its next item. The None is not written, but it gives the
+    sender a chance to pause.
     """
     return Response(content=_fields(fields), content_type=JSON, status=status, headers=headers)
 

@@ -1,6 +1,6 @@
 """Carries the owner's token over HTTP: in a link and then a cookie, or in the `Authorization` header.
 
-The owner is whoever can read the server's data directory, and so its token (`net.locality`).
+The owner is whoever can read the server's data directory, and can therefore read the token in it (`net.locality`).
 """
 
 from __future__ import annotations
@@ -24,14 +24,15 @@ def presented_tokens(request: Request) -> list[str]:
 
 
 def redirect(request: Request) -> Response:
-    """Store the link's token in a cookie, and redirect to the web UI without it. Raises HttpError."""
+    """Store the link's token in a cookie, and redirect to the web UI's URL without the token. Raises HttpError."""
     if not request.is_from_owner:
         raise HttpError(
             403,
             "this link is from before the server's last start, or you are not on the server's machine; `zkstore link`"
             " prints the current one, which also works through `ssh -L` and `kubectl port-forward`",
         )
-    # A Strict cookie would not be sent after a click in a log viewer. `guard` blocks links that change state.
+    # A Strict cookie would not be sent after a click in a log viewer. Lax is safe, because `guard` blocks links from
+    # other sites that would change state.
     cookie = request.set_cookie(_cookie(request), request.query["token"], same_site="Lax")
     return Response(status=303, headers={"Location": "/", **cookie})
 

@@ -20,8 +20,8 @@ class Route(NamedTuple):
         method: the HTTP method. GET also covers HEAD.
         path: an exact path, or a prefix that ends with `*`. The longest matching prefix wins.
         body_bytes_max: larger bodies are refused.
-        changes: the route changes state, as any method but GET is assumed to. Links and images on other sites cannot
-            reach it.
+        changes: the route changes state, so links and images on other sites must not reach it. This is always assumed
+            for methods other than GET.
         takes_any_host: the route reveals only metrics, so it is served under any host name and never queues behind
             other requests.
         takes_any_origin: the route serves a static file, so any origin may request it.

@@ -42,7 +42,7 @@ class HttpServer:
     """Serves `routes`, and recognises the owner by `token`. Both may be replaced at any time.
 
     `names` are the server's host names besides localhost. TLS listeners need `certificates`. Once `lender` is set,
-    requests borrow their memory from it. `before_routing` is called with each request, and may add its route.
+    requests borrow their memory from it. `before_routing` is called with each request, and may add a route for it.
     `after_handling` is called with each request and the status of its response, unless the route `is_same_for_all`.
     """
 
@@ -130,8 +130,8 @@ class HttpServer:
             if handshake.cancelled_caught:  # A browser may be prompting its user for a certificate.
                 return
             certificate = secure.getpeercert(binary_form=True)
-            slot.chain = verified_chain(secure._ssl_object)  # trio does not pass this call on.
-            revoked = self._certificates.trust.revoked  # The lists may have changed during the handshake.
+            slot.chain = verified_chain(secure._ssl_object)  # trio has no public way to get the chain.
+            revoked = self._certificates.trust.revoked  # The revocation lists may have changed during the handshake.
             if revoked is not None and revoked.breaks(slot.chain):
                 return
             may_serve = True

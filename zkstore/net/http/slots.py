@@ -1,8 +1,8 @@
 """Limits an HTTP port's connections, and chooses which one to evict for a new one.
 
-No connection is refused, because it might be a health probe's or the server owner's. Instead, the port closes an idle
-one: a connection that is waiting for its client (to finish the handshake, send or read) or for its turn. Remote callers
-cannot keep every slot busy, because they are limited to:
+No connection is refused, because it might come from a health probe or from the server's owner. Instead, the port closes
+an idle connection, which is one that is waiting for its client (to finish the handshake, send or read) or for its turn.
+Remote callers cannot keep every slot busy, because they are limited to:
 
     a quarter of the slots   for requests in progress; further requests wait for a turn
     another quarter          for streams; further streams are refused

@@ -61,10 +61,11 @@ class PeerAdmission:
         on_ability: called whenever an entry of `abilities` was recorded.
         ensemble_version: the ensemble's protocol version, which every server must support.
         foreign_ids: for each member that belongs to another ensemble, that ensemble's id.
-        lineage_for, on_lineage: supply and receive the lineage that a Hello to or from such a member carries. Votes
-            usually carry the lineage, but such members exchange no votes.
-        run_id: random bytes that tell this process from a clone with the same server id.
-        dialled_runs: the `run_id` that answers at each member's address. The owner removes those that have ended.
+        lineage_for, on_lineage: supply and receive the lineage in a Hello to or from a member in `foreign_ids`. Votes
+            usually carry the lineage, but servers of different ensembles exchange no votes.
+        run_id: random bytes that distinguish this process from a clone with the same server id.
+        dialled_runs: the `run_id` of the process that answers at each member's address. The peer port removes an entry
+            when its connection to that process ends.
         clones: by server id, the `run_id` of the last process that was refused as a clone, and when.
         on_clone: called with a server id under which another process has called.
     """
@@ -101,7 +102,8 @@ class PeerAdmission:
     def note_heard(self, server_id: int) -> None:
         """Record that a server has called or answered.
 
-        Its id need not be proved, because the record only keeps this server from forcing a membership without it.
+        The other server need not have proved its id. The only effect of the record is that this server refuses to force
+        a new membership that leaves the other server out.
         """
         self._heard_ms[server_id] = monotonic_ms()
 
@@ -136,14 +138,17 @@ class PeerAdmission:
     def _with_ability(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return `fields` with this server's supported versions added.
 
-        They go in each side's first frame, so the proof covers them.
+        They go in each side's first frame, so the proof of the ensemble's secret covers them (see `authentication`).
         """
         flags = {name: True for name in _FLAGS if getattr(self.ability, name)}
         run = {_RUN_ID: self.run_id} if self.run_id else {}
         return with_highest_version({**fields, **flags, **run}, self.ability.versions)
 
     def fields_for(self, server_id: int, remote_host: str = "") -> dict[str, Any]:
-        """Return the extra fields for a server: its line here, with `remote_host` filling in a missing address."""
+        """Return the extra handshake fields for another server: the server.N line that this server has for it.
+
+        If a host in that line cannot be dialled, `remote_host` replaces it.
+        """
         addresses = []
         for address in self.lines.get(server_id, ()):
             if is_routable(address.host):

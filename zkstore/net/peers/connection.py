@@ -43,7 +43,10 @@ _CONGESTED_BYTES: Final[i64] = limits.PEER_PART_BYTES_MAX  # with more than this
 
 
 class _ReceiveBuffer(threading.local):
-    """A buffer to copy from. `recv` would allocate the full size and shrink it, which fragments the C heap."""
+    """A reusable buffer for `recv_into`, from which the received bytes are copied.
+
+    A plain `recv` would allocate the full size and shrink it, which fragments the C heap.
+    """
 
     def __init__(self) -> None:
         self.view = memoryview(bytearray(_SEND_BYTES))

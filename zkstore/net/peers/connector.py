@@ -151,9 +151,10 @@ class HostnameVerifier:
     dialling, only the configuration and forward DNS are trusted. There is no reverse lookup.
 
     A server that is about to join the ensemble has no line here. The ensemble's secret authenticates it. Without a
-    secret, its certificate must match the machine that it connects from: either that address, or a host that the server
-    names and that resolves to it. Apache's servers check every caller this way. It rejects a stolen certificate, but
-    accepts a client's certificate for the client's own machine if the servers' authority issued it.
+    secret, its certificate must match the machine that it connects from: either that machine's address, or a host name
+    from the server's Hello that resolves to that address. Apache's servers check every caller this way. The check
+    rejects a stolen certificate that is used on another machine. But a client can pass it with the certificate for its
+    own machine, if the servers' authority issued that certificate.
 
     `member_of` returns a member's dialler, or None for other servers.
     """

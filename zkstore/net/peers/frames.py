@@ -127,7 +127,8 @@ class FrameReader:
     def _read_all(self, data: bytes) -> Iterator[bytes]:
         at = 0
         rest = self._rest
-        if len(rest) >= _HEADER_BYTES:  # Complete that frame alone, so that the others are not copied.
+        # Complete the buffered frame first, so that joining it with `data` does not copy the frames after it.
+        if len(rest) >= _HEADER_BYTES:
             (header,) = _HEADER.unpack_from(rest)
             missing = _HEADER_BYTES + (header & _LENGTH_MASK) - len(rest)
             if missing < len(data):
@@ -217,7 +218,8 @@ def encode_hello(hello: Hello) -> bytes:
     """Encode the body of the dialling side's first frame."""
     *others, addresses, fields = hello
     if fields is not None:
-        # The map must follow the fourth address, so the address with the shortest host is repeated up to there.
+        # The map must follow the fourth address, so the address with the shortest host is repeated until there are
+        # four.
         filling = min(addresses, key=lambda address: len(address[0]), default=_PADDING_ADDRESS)
         padding = [filling] * (ADDRESSES_MAX - len(addresses))
         addresses = (*addresses, *padding)

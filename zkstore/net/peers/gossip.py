@@ -30,8 +30,8 @@ _UNSENT_BYTES_MAX = 16 * limits.PEER_QUERY_REPLY_BYTES_MAX  # more than the repl
 class Gossiper:
     """Tracks the members and their diallers, and is the `Transport` of `state`.
 
-    `dial` dials a server, and returns whether it has connected; `opened` or `ended` follows then. `queued` schedules a
-    flush of a connection's outbox. `ability_of` says what a connected server understands.
+    `dial` dials a server, and returns whether it has connected. If it has, `opened` or `ended` is called later.
+    `queued` schedules a flush of a connection's outbox. `ability_of` says what a connected server understands.
     """
 
     def __init__(
@@ -86,7 +86,8 @@ class Gossiper:
                 self._non_members.pop(server_id, None)
             if server_id not in self._members and server_id != self._server_id:
                 self._members[server_id] = Dialler(addresses, DIAL_TIMEOUT_S, self._connect)
-                self._members[server_id].look_up()  # While a connection stays open, no dial would learn a new name.
+                # Resolve the new host names now. A dial would do so too, but there is none while a connection is open.
+                self._members[server_id].look_up()
                 self.state.add_member(server_id)
         self._alarm.wake()
 
