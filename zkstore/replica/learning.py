@@ -8,8 +8,8 @@ expires sessions; a learner only reports which clients are active.
 Tickets are numbered per link. When the link breaks, the role ends, so a ticket is never awaited on another link.
 `failover` takes over the writes in flight.
 
-At most `FORWARDED_BYTES_MAX` bytes are in flight to the leader, and the rest is queued here in order. A link that fills
-faster than the leader reads would be closed.
+At most `FORWARDED_BYTES_MAX` bytes are in flight to the leader, and the rest is queued here in order. Without this
+limit, the link could fill faster than the leader reads from it, and would then be closed.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import UNKNOWN_ZXID, ConnectionState, PendingSync
 
 _MULTI: Final = int(Opcode.MULTI)
-# Send a batch of forwarded writes at this size. A larger one would keep the leader waiting for its end.
+# Send a batch of forwarded writes at this size. The leader cannot start on a batch until all of it has arrived.
 _FORWARD_BATCH_BYTES: Final = 64 << 10
 # Identities up to this size are ignored in flow control, because they cannot fill the link.
 _SHORT_IDENTITIES_BYTES: Final = 512
@@ -102,7 +102,8 @@ class LearnerRole:
         self._sent_bytes = 0
         self._has_long_identities = False  # Identities are measured only once some client has long ones.
         self._revalidating: dict[int, tuple[ClientConnection, ConnectRequest]] = {}
-        self._resuming: dict[tuple[int, bytes | None], ClientConnection] = {}  # The latest, by id and password.
+        # For each session id and password, the latest connection that has asked to resume the session.
+        self._resuming: dict[tuple[int, bytes | None], ClientConnection] = {}
         self._syncs: dict[int, PendingSync] = {}
 
     # --- load -------------------------------------------------------------------------------------
@@ -182,7 +183,10 @@ class LearnerRole:
 
     @compiled
     def _has_arrived(self, ticket: int) -> bool:
-        """Return whether the leader has read a request. It may reply to later ones first, while a session closes."""
+        """Return whether the leader has read the request with this ticket.
+
+        While a session is closing, the leader may reply to later requests before it replies to this one.
+        """
         return ticket <= self._claimed_ticket or (ticket not in self._forwarded and ticket not in self._revalidating)
 
     @compiled
@@ -344,8 +348,9 @@ class LearnerRole:
         if self._resuming.get((request.session_id, request.password)) is connection:
             del self._resuming[request.session_id, request.password]
         elif message.timeout_ms > 0:
-            # A newer connection has asked for the same session. This connection's writes would follow that Revalidate
-            # on the link, and it may reach the leader only after the session has moved once more.
+            # A newer connection has asked for the same session. The older connection's writes would follow the newer
+            # Revalidate on the link. That Revalidate may reach the leader only after the session has moved once more,
+            # and would make this server the owner again. The leader would then accept the stale writes.
             connection.end(None)
         if connection.state != ConnectionState.CONNECTING:
             return  # The client has disconnected in the meantime.

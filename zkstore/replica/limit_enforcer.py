@@ -27,7 +27,8 @@ class LimitEnforcer:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._records: dict[bytes, bytes | None] = {}  # the parent and super's znodes below it, as last read
+        # The records, as last read, of the znode `LIMITS` and of its children that have the super user's ACL.
+        self._records: dict[bytes, bytes | None] = {}
         self._stored: list[ClientLimit] = []
         self._emptied: list[bytes] = []  # the znodes that hold no limit, which the leader deletes
         self._in_force: list[ClientLimit] = []
@@ -94,8 +95,9 @@ class LimitEnforcer:
         self._retry_ms = {path: retry_ms for path, retry_ms in self._retry_ms.items() if path in self._records}
 
         if client_limits.is_protected(tree) and not tree.children.get(LIMITS):
-            # Only super can read the empty parent, which would trouble programs that copy the whole tree. It is deleted
-            # after a delay, because a command may be about to create a limit below it.
+            # Only the super user can read `LIMITS`, which would trouble programs that copy the whole tree. So that
+            # znode is deleted once it has no children. This happens after a delay, because a command may be about to
+            # create a limit below it.
             self._emptied.append(LIMITS)
             self._retry_ms[LIMITS] = self._replica.now_ms + OWN_WRITE_RETRY_MS
 

@@ -34,7 +34,7 @@ def of_error(error: AuthFailedError, default_cause: str) -> LoginFailure:
 
 
 def wrong_password(identity: Identity) -> LoginFailure:
-    """Return the failure of a known user."""
+    """Return the failure for a known user who has given a wrong password."""
     user = identity_text(identity)
     return LoginFailure(f"the password of {quoted(user)} is wrong", user)
 

@@ -1,9 +1,9 @@
 """Buffers large requests that arrive in many reads. `jute.maxbuffer` can allow up to a gigabyte.
 
-The pieces go into one growing buffer, because joining on every read takes quadratic time. Up to the default of
-`jute.maxbuffer`, a request counts as its connection's memory, and so does any multiRead in Keeper's form. The total
-size of the other requests is limited here, or a few dozen clients could fill memory with them. A single request is
-always accepted if there is memory for it.
+The pieces go into one growing buffer, because joining on every read takes quadratic time. A request that fits in the
+default `jute.maxbuffer` is charged to its connection's memory. So is a multiRead of any size in ClickHouse Keeper's
+format. The total size of the other requests is limited here, or a few dozen clients could fill memory with them. A
+single request is always accepted if there is memory for it.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class LongRequest:
 
     Attributes:
         missing_bytes: how much of the request has not arrived yet.
-        unreserved_bytes: the memory that counts as its connection's, because no reservation covers it.
+        unreserved_bytes: the memory that is charged to the request's connection, because no reservation covers it.
     """
 
     __slots__ = (

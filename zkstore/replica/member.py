@@ -78,7 +78,7 @@ class Member:
         peer, replica: the host may read these, and feed the replica's connections.
         members: the committed membership.
         were_old: the last recorded result of `old_servers`, or None if there is none. The host keeps it on disk.
-        send_now: sends a message at once, without calling back. The host may set it.
+        send_now: sends a message at once, and must not call back into this object. The host may set it.
         stall_ms: a longer gap between two ticks counts as a pause. It is half the time by which a Ping may be late.
         is_stopped: whether a Stop effect was issued. No further effects are executed after that.
     """
@@ -122,7 +122,7 @@ class Member:
         self._names_members = names_members
         self._leading: LeaderRole | None = None
         self._installed: tuple[Tree, int] | None = None
-        self._changes: deque[tuple[int, Membership]] = deque()  # The uncommitted memberships, each after its zxid.
+        self._changes: deque[tuple[int, Membership]] = deque()  # Each uncommitted change, as (zxid, membership).
         self._skipped_until_ms = replica.now_ms
         self.stall_ms = (settings.suspicion_ms - settings.ping_ms) // 2
         self._end_downgrade_ms = 0
@@ -172,9 +172,10 @@ class Member:
         self.peer.set_time(replica.running_ms())
 
     def _on_pause(self, gap_ms: int) -> None:
-        """Take the time since the last event off the running clock, before any waiting input is read.
+        """Exclude a pause of this process from the clock `running_ms`, before any waiting input is read.
 
-        One ordinary interval still counts, so that timeouts also end on a machine that is always late.
+        One polling interval of the gap still counts as running time. Otherwise timeouts would never expire on a machine
+        where every tick is late.
         """
         replica = self.replica
         paused_ms = max(0, gap_ms - self.peer.state.settings.poll_ms)
@@ -192,7 +193,7 @@ class Member:
         self._run_effects()
 
     def skip_ticks(self, until_ms: int) -> None:
-        """Note that the ticks up to that time are left out on purpose."""
+        """Note that the ticks until `until_ms` are skipped on purpose, so that the gap does not count as a pause."""
         self._skipped_until_ms = until_ms
         self.replica.load.slow.skip_ticks(until_ms)
 
@@ -213,7 +214,8 @@ class Member:
     def _end_downgrade(self) -> None:
         """Withdraw the downgrade request once all other members run 0.1.0.
 
-        They keep the ensemble's version low without it, and a stale request would block a later upgrade.
+        Those members keep the ensemble's version low even without the request, and a stale request would block a later
+        upgrade.
         """
         replica = self.replica
         if ORDER not in replica.tree.records or not replica.role.is_serving or replica.now_ms < self._end_downgrade_ms:
@@ -271,7 +273,7 @@ class Member:
         self._run_effects()
 
     def on_installed(self, effect: Install, tree: Tree, crc: int) -> None:
-        """Handle a completed Install. `tree` is the new tree, and `crc` is that of the last segment in it."""
+        """Handle a completed Install. `tree` is the new tree, and `crc` is the CRC of the last segment in it."""
         self._installed = tree, crc
         self.peer.on_disk_done(effect)
         self._run_effects()
@@ -280,7 +282,8 @@ class Member:
         """Handle the failure of a disk effect. All disk effects requested after it are abandoned too."""
         self.peer.on_disk_failed(effect, is_full, text)
         self._run_effects()
-        self.effects.append(self._recorded_version)  # The version record may have been among them, so request it again.
+        # The write of the ensemble version may have been abandoned too, so request it again.
+        self.effects.append(self._recorded_version)
 
     def on_memory_changed(self) -> None:
         """React to a change of `Replica.is_memory_tight`."""
@@ -383,7 +386,7 @@ class Member:
         return self.members.by_id.keys() - {self.replica.settings.server_id} - present
 
     def old_servers(self) -> frozenset[int]:
-        """Return the other members that would not take ClickHouse Keeper's writes as the leader.
+        """Return the other members that would not accept ClickHouse Keeper's writes if they became the leader.
 
         For a member that has not been heard since this server started, the recorded result in `were_old` applies.
         Without such a record, every voter that has not been heard counts as old.
@@ -553,7 +556,8 @@ class Member:
 
     def _dropped(self, effect: Dropped) -> None:
         if self._leading is not None and self.peer.state.role == LEADING:
-            self._leading.abort_proposals()  # It is still the leader, so no other server has seen these proposals.
+            # A leader that stays in office drops only proposals that no other server has seen.
+            self._leading.abort_proposals()
         else:
             self.replica.drop_after(effect.zxid)
         while self._changes:
@@ -582,7 +586,8 @@ class Member:
     def _lead(self, effect: Lead) -> None:
         """Become the leader, unless the peer has already stepped down.
 
-        It does so if the log held a reconfig that removes this server's vote. A `Look` effect then follows.
+        The peer steps down at once if its log held a reconfig that removes this server's vote. A `Look` effect then
+        follows.
         """
         if self.peer.state.role != LEADING:
             return
@@ -612,7 +617,8 @@ class Member:
         role = self.replica.role
         try:
             if type(effect.message) is Touch or type(effect.message) is Touched:
-                # A Touch reports active sessions (`leases`). One with an age is a repeat, and announces nothing new.
+                # A Touch reports active sessions (`leases`). If `age_ms` is set, the Touch is a repeat, and announces
+                # nothing new.
                 if self._leading is not None and type(effect.message) is Touch and not effect.message.age_ms:
                     self._leading.sessions.announce(effect.message.resumed, effect.server_id)
                 self._contact.on_link(effect.link, effect.server_id, effect.message)

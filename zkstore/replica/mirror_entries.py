@@ -30,7 +30,8 @@ Step: TypeAlias = tuple[int, Sequence[Any]]
 """A zxid, and the fields of a txn that changes one znode."""
 Entry: TypeAlias = tuple[Any, ...]
 MayRead: TypeAlias = Callable[[tuple[Acl, ...]], bool]
-_Rows: TypeAlias = tuple[list[bytes], list[bytes], int]  # Paths, their data and Stats, and the size that they count as.
+# The paths, each znode's data and Stat, and the number of bytes that these rows count towards `_ROWS_BYTES`.
+_Rows: TypeAlias = tuple[list[bytes], list[bytes], int]
 
 # A txn that is replayed from the log is a plain sequence. These are the positions of its fields (`model.txns`).
 _KIND: Final = 0
@@ -53,13 +54,14 @@ _SHORT_ENTRIES_MAX: Final = 32  # ACLs beyond these two limits are not cached.
 _SHORT_CHARACTERS_MAX: Final = 4_000
 _WALK_BYTES: Final = 4 << 10  # The fixed memory of a subtree walk.
 _SAVED_BYTES: Final = 200  # The overhead of a saved record, excluding the path and the record itself.
-_SKIPPED_BYTES: Final = 64  # A znode that is not sent counts as this size, so that no entry takes long to build.
+# A znode that is not sent still counts this much towards `_ROWS_BYTES`, so that no entry takes long to build.
+_SKIPPED_BYTES: Final = 64
 _SHALLOW_PATH_BYTES: Final = 256
 _SHARED_CHILDREN_MIN: Final = 1000
 READERS_MAX: Final = 16
 """The memory of a shared list of children is divided among at most this many readers.
 
-Each further reader is charged the same part, which limits the number of walks of a large parent.
+Each further reader is still charged 1/16 of the list, which limits the number of walks of a large parent.
 """
 
 
@@ -131,8 +133,9 @@ _shared_acl: Final = lru_cache(64)(_acl_of)
 class EntryBuilder:
     """Turns steps into entries for one client. `acl_before` returns a znode's ACL before the first step.
 
-    `all_acls` has every ACL that a znode outside /zookeeper may have then, if those are known. If `parent` returns
-    the same objects each time, as `Tree.parent_of` does, the check of a znode's ancestors is linear in its depth.
+    `all_acls` has every ACL that a znode outside /zookeeper may have before the first step. It is None if those ACLs
+    are unknown. If `parent` returns the same objects each time, as `Tree.parent_of` does, the check of a znode's
+    ancestors is linear in its depth.
 
     Attributes:
         opened: the znodes that a new ACL has made readable for the client. Their rows must be sent next.
@@ -221,7 +224,7 @@ class OldRecords:
     """The records that some steps are about to replace. All snapshots of their subtree share this.
 
     Attributes:
-        records: by path. The value is b"" if the znode does not exist yet.
+        records: the old records, by path. The value is b"" if the znode does not exist yet.
         deleted: the paths that the steps delete, and whether each stays deleted.
     """
 
@@ -250,7 +253,7 @@ class ChildList:
 
 
 ChildLists: TypeAlias = "WeakValueDictionary[bytes, ChildList]"
-"""The newest long list of each parent, while a walk is reading it."""
+"""The newest long list of each parent's children. A list is kept only while a walk is reading it."""
 
 
 class SubtreeSnapshot:

@@ -7,8 +7,8 @@ become readable must be read at exactly that txn.
 Data that exceeds a client's flow-control window is queued in its `MirrorStream`. If the queue grows too long, the
 stream ends, and the client resumes from the log. So a slow client costs bounded memory, and misses nothing.
 
-Reading a subtree is a job (`flow.turns`) of the mirror's connection. One more job sends a change to its mirrors if
-there are many.
+Reading a subtree is a job (`flow.turns`) of the mirror's connection. If a change concerns many mirrors, a separate job
+sends it to them.
 
 `top` is the path of a mirrored subtree. A ticket is a hash that names the state of a client's copy. The client presents
 it when it reconnects, so that the stream can resume from there.
@@ -56,11 +56,13 @@ SAVED_RECORDS_SLACK = 10_000  # Snapshots may save this many records on top of t
 
 _PIECE_BYTES: Final = 150  # The memory of a queued piece, excluding its body.
 _STREAM_BYTES: Final = 3 << 10  # The memory of an idle stream.
-_ROWS_BYTES: Final = 256 << 10  # The size that an unsent subtree snapshot counts as.
+_ROWS_BYTES: Final = 256 << 10  # An unsent subtree snapshot counts this much towards `QUEUED_BYTES_MAX`.
 _MARK_EVERY_MS: Final = 2000  # How often idle mirrors are advanced to the current zxid.
-_FEW_TOPS: Final = 8  # Up to this many mirrored paths, a search in a segment's bytes can rule it out.
+# With at most this many mirrored paths, a segment's bytes are first searched for them, and the segment is skipped if
+# none occurs.
+_FEW_TOPS: Final = 8
 _ACL_CACHE_SIZE: Final = 64  # The number of ACL decisions that each stream caches.
-_SENDS_AT_ONCE: Final = 64  # A segment sends to this many streams itself, and leaves the others to a job.
+_SENDS_AT_ONCE: Final = 64  # A segment's changes are sent to this many streams at once. A job sends to the others.
 _NOTHING: Final[bytes] = msgpack.packb(())
 
 
@@ -78,7 +80,10 @@ class MirrorHost(Protocol):
 
 
 class Piece(NamedTuple):
-    """A batch of entries in msgpack. If `crc` is set, it completes the state at `zxid`, the end of that segment."""
+    """A batch of entries in msgpack.
+
+    If `crc` is set, this batch makes the client's copy complete up to `zxid`, where the segment with that CRC ends.
+    """
 
     body: bytes
     zxid: int = 0
@@ -108,7 +113,8 @@ class MirrorStream:
     Attributes:
         gap: the txns that must be replayed from the log before anything in `queue` is sent.
         zxid: the zxid up to which the queued data is complete, or -1 if it ends in an incomplete state.
-        is_overrun: whether the queue has overflowed. Nothing more is queued, and the stream ends once it is sent.
+        is_overrun: whether the queue has overflowed. Nothing more is queued, and the stream ends once the queue has
+            drained.
     """
 
     def __init__(self, replica: MirrorHost, connection: ClientConnection, number: int, top: bytes) -> None:
@@ -172,7 +178,7 @@ class Mirrors:
         streams: the streams by mirrored path. While it is empty, commits do not call this class.
         read_gap: starts reading a stream's `gap` from the log, and later calls `on_gap_read`. The server sets it.
             Without it, a client that has missed changes receives the whole subtree again.
-        key: signs tickets. The server sets it if clients can learn the log's CRCs, and then trusts only signed ones.
+        key: signs tickets. The server sets it if clients can learn the log's CRCs, and then trusts only signed tickets.
     """
 
     def __init__(self, replica: MirrorHost) -> None:
@@ -285,12 +291,14 @@ class Mirrors:
         return sum([stream.weight_bytes for stream in own_streams.values()]) if own_streams else 0
 
     def on_identified(self, connection: ClientConnection) -> None:
-        """Resend a connection's mirrors after a login, because it may now read more."""
+        """Resend a connection's mirrors after a login, because the client may now be allowed to read more znodes."""
         for stream in list(self._by_connection.get(connection, {}).values()):
             if stream.identities == connection.identities:
                 continue
             if stream.queue or stream.gap is not None:
-                self._overrun(stream)  # The queued data was filtered for the old identities, and needs their tickets.
+                # The queued data was filtered for the old identities, so its tickets must be computed from those
+                # identities too.
+                self._overrun(stream)
             else:
                 stream.update_identities(self._replica)
                 self._replace(stream, has_gap=False)

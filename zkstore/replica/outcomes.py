@@ -1,8 +1,8 @@
-"""What the conditional operations of a write did, which neither its request nor its txn tells.
+"""Records what the conditional operations of a write did, because neither the request nor the txn shows that.
 
-Keeper's createIfNotExists, tryRemove and removeRecursive make no change, one, or many, and a txn holds only the
-changes. So the leader notes an outcome for each such operation, in order: the number of its changes as an int, and its
-response as a buffer. The client's server gets them along with the txn, for the reply and the audit log.
+ClickHouse Keeper's createIfNotExists, tryRemove and removeRecursive may change no znode, one, or many, and a txn holds
+only the changes. So the leader notes an outcome for each such operation, in order: the number of its changes as an int,
+and its response as a buffer. The client's server gets the outcomes along with the txn, for the reply and the audit log.
 
 Each of Keeper's writes that is sent outside a multi has one outcome, even if it is a check.
 """

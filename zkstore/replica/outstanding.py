@@ -105,7 +105,8 @@ class Outstanding:
         # For the rollback of a multi: the paths whose records it has added, and copies of the records it has changed.
         self._added: list[bytes] | None = None
         self._undo: dict[bytes, ChangeRecord] = {}
-        # The changed paths by parent. Few multis need this index, so it is built on demand, and ends with the multi.
+        # The changed paths by parent. Few multis need this index, so it is built on demand, and dropped when the multi
+        # ends.
         self._by_parent: dict[bytes, dict[bytes, None]] | None = None
 
     @compiled
@@ -234,7 +235,7 @@ class Outstanding:
         owned = []
         change: ChangeRecord | None
         for path in held:
-            # Avoid `get`: most have no change record, and it would build one.
+            # Avoid `get`: most of these znodes have no change record, and `get` would build one for each.
             change = self._changes.get(path)
             if change is None or (change.exists and change.owner == session_id):
                 owned.append(path)

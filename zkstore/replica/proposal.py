@@ -11,7 +11,7 @@ from zkstore.native import compiled, i64, use_compiled
 OPERATION_BYTES: Final = 400
 """The memory of each operation of an outstanding multi, in addition to its bytes in the request."""
 REQUEST_HEAD_BYTES: Final[i64] = 256
-"""Enough of a write's body to hold as much of its first path as the slow log shows."""
+"""How many bytes of a write's body are kept. They cover the part of its first path that the slow log shows."""
 LONG_WRITE_BYTES: Final[i64] = 256 * OPERATION_BYTES
 """Writes of this `size` take about a millisecond. Earlier replies are sent before such a write is applied."""
 
@@ -46,7 +46,7 @@ class Proposal:
         request: the request's body, if the audit log or `failover` needs it. Otherwise a write that may fail keeps only
             its first bytes, so that the logs can name its path.
         identities: for `failover`, the client's identities when it sent the request.
-        losses: for `failover`, how often the write has been lost with a leader.
+        losses: for `failover`, how often the write has been lost in a change of leader.
     """
 
     __slots__ = (

@@ -1,6 +1,6 @@
 """Decides what becomes of a server's clients while its contact with the quorum is in doubt.
 
-It chooses whether sessions have `leases`, carries their messages, and runs their timers and those of `failover`:
+It chooses whether sessions have `leases`, carries the lease messages, and runs the timers of leases and `failover`:
 
     no quorum has confirmed a report for half a tick     connections whose leases have run out are closed
     a report is a tick late, or no leader for 1.5 ticks  connecting clients are turned away
@@ -69,13 +69,14 @@ class QuorumContact:
             leases.expiry.restart_timeouts(replica.now_ms)
 
     def on_look(self, reason: str) -> None:
-        """End the replica's role. Its clients wait for the next one, unless this server is the one that fails."""
+        """End the replica's role. Its clients wait for the next leader, unless the fault lies with this server."""
         state = self.state
         replica = self._replica
         self.refresh()
         self._progress_ms = state.running_ms
         replica.go_idle(reason, expects_leader=state.expects_leader, keeps_connections=state.keeps_connections)
-        self._leases.take_newcomers()  # They are pending connections, which the next role tries again.
+        # The clients that wait to resume a session are also in `pending_connections`, so the next role retries them.
+        self._leases.take_newcomers()
         # A server that lags, or whose history may have diverged (`consensus.forks`), will not serve again soon.
         if state.is_lagging or state.forked.must_wait:
             replica.end_failover(reason)
@@ -92,11 +93,12 @@ class QuorumContact:
         Call this before any socket is read, so that no such client gets a reply.
         """
         self._close_if_out_of_touch()
-        self._leases.send_away(thirds=2)  # Those whose leases ended two thirds of their timeout ago, or earlier.
+        # Close the connections whose leases ended two thirds of their timeout ago, or earlier.
+        self._leases.send_away(thirds=2)
         self._leases.forget_departed()
 
     def _close_if_out_of_touch(self) -> None:
-        """Close the connections after syncLimit without a quorum. Their clients may have gone on elsewhere."""
+        """Close the connections after syncLimit without a quorum. Their clients may have moved to other servers."""
         state = self.state
         replica = self._replica
         real_ms = state.leaderless_ms + state.evidence.paused_ms
@@ -106,7 +108,8 @@ class QuorumContact:
         if not state.has_quorum({state.settings.server_id}):
             replica.close_all(list(replica.by_session.values()), f"no quorum was heard for {real_ms} ms")
             if state.role == LEADING:
-                replica.expiry.restart_timeouts(replica.now_ms)  # ZooKeeper would have had an election.
+                # ZooKeeper would have held an election by now, which restarts all session timeouts.
+                replica.expiry.restart_timeouts(replica.now_ms)
 
     def tick(self) -> None:
         """Run the timers."""
@@ -157,19 +160,23 @@ class QuorumContact:
 
     @property
     def _is_patient(self) -> bool:
-        """Whether a silent leader is probably slow, so that the other servers could do no more for a client."""
+        """Whether the silent leader is probably just slow, so that a client would gain nothing at another server."""
         return self.state.role != LEADING and self.state.evidence.is_patient
 
     @property
     def _limit_ms(self) -> int:
-        """How long clients wait for a quorum at most. A patient server needs time to begin the election too."""
+        """How long clients wait for a quorum at most.
+
+        A server that waits for a slow leader (`_is_patient`) starts its election later, so its clients wait longer.
+        """
         settings = self.state.settings
         return settings.sync_ms + settings.suspicion_ms if self._is_patient else settings.sync_ms
 
     def _check_writes(self) -> None:
         """Send away the clients whose writes or syncs do not get through to a quorum.
 
-        ZooKeeper's clients leave by themselves after one to two thirds of their timeout, as their pings wait in line.
+        ZooKeeper's clients would leave by themselves, because there a ping waits behind the stuck request. They do so
+        after between one third and two thirds of their session timeout.
         """
         state = self.state
         running_ms = state.running_ms
@@ -242,7 +249,8 @@ class QuorumContact:
     def on_link(self, link: int, server_id: int, message: Touch | Touched) -> None:
         """Handle a report that was repeated on a link, or its reply.
 
-        A leader without leases replies by itself: it alone expires sessions, and an older voter would never answer.
+        A leader without leases replies without asking the voters. It alone decides when sessions expire, and a voter
+        that runs an older release would never answer.
         """
         state = self.state
         leases = self._leases

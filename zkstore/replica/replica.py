@@ -9,7 +9,8 @@ same code (`commit`) applies them and replies.
     drop_after(zxid)           discard segments that will never be committed
 
 Before each event, the server sets `now_ms` (monotonic, for leases and latencies) and `time_ms` (wall clock, for
-txns). It also calls `tick` periodically, and serves clients through `flow.loop`. `clock` times the turns, in ns.
+txns). It also calls `tick` periodically, and serves clients through `flow.loop`. `clock` measures, in ns, how long each
+client's turn takes.
 """
 
 from __future__ import annotations
@@ -83,7 +84,8 @@ class Replica(ReplicaState):
         self.local_sessions.touch_all(self.now_ms)
         reconfiguration = Reconfiguration(self, ensemble, members)
         self.epoch_zxid = epoch << 32  # The epoch is the upper half of a zxid.
-        # An ensemble's leader notifies its learners before it replies, so that the writer rarely finds them behind.
+        # An ensemble's leader notifies its learners before it replies, so that a client rarely finds its own write
+        # missing on a learner.
         self._replies_early = members is None
         self.role = leading = LeaderRole(self, epoch, ensemble, reconfiguration)
         self._begin_serving()
@@ -174,7 +176,10 @@ class Replica(ReplicaState):
         self.syncs.waiting.clear()
 
     def set_tree_readable(self, has_tree: bool) -> None:
-        """Set whether the tree may be read. The server empties it if the leader's snapshot does not fit beside it."""
+        """Set whether the tree may be read.
+
+        The server empties the tree if memory cannot hold both the tree and the leader's snapshot.
+        """
         self._has_tree = has_tree
         if not has_tree:
             self._end_read_only()
@@ -184,10 +189,10 @@ class Replica(ReplicaState):
             self._become_idle("read-only mode ends")
 
     def on_paused(self, paused_ms: int, *, is_long: bool) -> None:
-        """Stop the running clock for a pause that has just ended, and prolong the sessions.
+        """Exclude a pause that has just ended from the clock `running_ms`, and prolong the sessions.
 
         Long pauses add up, whereas only the longest short pause counts. A long pause may be a suspend that includes the
-        clients' machine, and the clients may have had no time for a ping between two of them.
+        clients' machine, and the clients may have had no time for a ping between two such pauses.
         """
         self.paused_ms += paused_ms
         for tracker in (self.tracker, self.local_sessions.tracker):
@@ -250,7 +255,7 @@ class Replica(ReplicaState):
         self._end_at_last()
 
     def replace(self, tree: Tree, crc: int) -> None:
-        """Replace all state with a snapshot's tree. `crc` is that of the last segment in it."""
+        """Replace all state with a snapshot's tree. `crc` is the CRC of the last segment in it."""
         self._end_read_only()
         assert not self.role.is_serving, "the tree must not be replaced while clients are served"
         self.discard_pending()

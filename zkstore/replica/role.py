@@ -133,7 +133,10 @@ class Role(Protocol):
         """Called when a reconfig txn has been applied."""
 
     def match_proposals(self, txns: Iterable[Txn], claims: tuple[Claim, ...]) -> list[Proposal]:
-        """Return a proposal for each txn of a received segment: the one that waits for it, or one without a client."""
+        """Return a proposal for each txn of a received segment.
+
+        A txn that this server has requested gets its waiting proposal. Any other txn gets a proposal without a client.
+        """
 
     def tick(self) -> None:
         """Run the timers that are due at the replica's `now_ms`."""

@@ -14,7 +14,10 @@ from zkstore.replica.sasl import SaslSettings
 from zkstore.settings.core import CoreSettings
 
 OWN_WRITE_RETRY_MS: Final = 5_000
-"""The pause before a server repeats a write of its own. Without it, every tick would fail on a full disk, and log."""
+"""The pause before a server repeats a write of its own.
+
+Without this pause, a server with a full disk would retry at every tick, and log each failure.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,15 +66,16 @@ class ReplicaSettings(CoreSettings):
             With `ensemble`, clients may state which ensemble they expect.
         required_schemes: a client must authenticate by one of these before any request. If it is empty, none has to.
         sasl: the SASL settings, or None if SASL is disabled.
-        is_owner: whether these credentials, from this address, include the token of the server's owner, who is super.
-        derive_password: gives a local session the password that Apache's leader will store if it becomes global.
-            It is None, and passwords are random, unless this server follows such a leader.
+        is_owner: whether these credentials, from this address, include the token of the server's owner. The owner has
+            the super user's rights.
+        derive_password: gives a local session the password that Apache's leader will store if the session becomes
+            global. The attribute is None, and passwords are random, unless this server follows such a leader.
         chance: returns a random number from 0 to 1, for the connection throttle.
         turn_ns, window_ns, output_bytes_max, deferred_bytes_max: the limits of flow control; see `limits`.
         closing_batch_paths, crowd_watchers_min: see `limits`. Only tests and the simulator lower them.
         standalone_enabled: ZooKeeper's standaloneEnabled. If it is set, a reconfig must leave at least two voters.
         go_over_ms: how long all members must have supported a newer version before the ensemble switches to it.
-        given_up_zxids: the exclusive bounds of the zxids that the restore of a backup has undone. Clients may have
+        given_up_zxids: restoring a backup has undone the txns between these two zxids, exclusive. Clients may have
             seen those txns.
     """
 

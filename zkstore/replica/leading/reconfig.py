@@ -36,7 +36,8 @@ def members_in(tree: Tree) -> Membership | None:
 
     Raises ConfigError if the data is invalid. In an ensemble, only `Reconfiguration` writes it.
     """
-    record = tree.records.get(CONFIG)  # An observed ensemble of an old ZooKeeper version lacks this znode.
+    # The znode is missing if this server observes an ensemble that runs an old version of ZooKeeper.
+    record = tree.records.get(CONFIG)
     data = None if record is None else data_of(record)
     return membership.parse(data, CONFIG.decode()) if data else None
 
@@ -66,7 +67,10 @@ class Reconfiguration:
         self.pending: PendingReconfig | None = None
 
     def prepare(self, context: RequestContext, request: ReconfigRequest, preparation: TxnPreparer) -> ReconfigTxn:
-        """Validate a client's reconfig in ZooKeeper's order, and return its txn. Raises RequestError."""
+        """Validate a client's reconfig, and return its txn. Raises RequestError.
+
+        The checks run in the same order as ZooKeeper's.
+        """
         settings = self._replica.settings
         members = self.members
         if not settings.reconfig_enabled:
@@ -94,8 +98,8 @@ class Reconfiguration:
             raise errors.BadArgumentsError from error
         wanted = replace(wanted, ensemble_version=members.ensemble_version)
 
-        # Current observers do not count, as in Apache's server, where they send no acks. An observer does count if an
-        # earlier reconfig has removed it.
+        # A quorum of the new members must be in sync. Current observers do not count towards it, as in Apache's server,
+        # where they send no acks. A former observer, which an earlier reconfig has removed, does count.
         if not self._ensemble.has_synced_quorum(wanted, without=members.observers):
             raise errors.NewConfigNoQuorumError
         txn = preparation.reconfig(context, wanted.format().encode())
@@ -105,7 +109,8 @@ class Reconfiguration:
     def store_initial_members(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
         """Return the txn by which an ensemble's first leader stores the initial membership, or None if that is done.
 
-        As in Apache's server, the config version is the first zxid of the epoch. Clients' tests expect 100000000.
+        As in Apache's server, the config version is the first zxid of the epoch. The tests of client libraries expect
+        0x100000000.
         """
         if self.members is None or self.members.version or self.pending is not None:
             return None
@@ -129,7 +134,7 @@ class Reconfiguration:
 
     @property
     def next_due_ms(self) -> int:
-        """When a change of the version is due."""
+        """The time at which a change of `ensemble_version` is due."""
         replica, since_ms = self._replica, self._supported_since_ms
         if downgrade_request.ORDER in replica.tree.records:
             return replica.now_ms
@@ -138,8 +143,8 @@ class Reconfiguration:
     def change_version(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
         """Return a txn that changes the ensemble's protocol and format version, or None if no change is due.
 
-        The version rises once all members have supported it for a while. It falls at once if all members request that,
-        or a downgrade was requested.
+        The version rises once all members have supported it for a while. It falls at once if all members have
+        zkstore.upgradeHold=true, or if an operator has requested a downgrade.
         """
         if self.members is None or not self.members.version or self.pending is not None:
             return None

@@ -6,8 +6,9 @@ same length is free. A multi that creates an ephemeral may also write back an un
 is how a queue's consumer claims an item, and only consumers can make room.
 
 Reconnecting gains a client little. Sessions created after the tree filled up share a separate half of the reserve, and
-get smaller shares of it. No single address can use up either half. Only persistent znodes outlive a session, so
-ephemerals get a little extra: however often a client reconnects, the next session can still take a lock.
+get smaller shares of it. No single address can use up either half. A client that keeps reconnecting can still drain its
+part with persistent znodes, which outlive their sessions. So ephemerals get a little extra room, and the next session
+can still take a lock.
 """
 
 from __future__ import annotations
@@ -34,13 +35,13 @@ from zkstore.protocol.records import (
 from zkstore.replica.proposal import Requester
 from zkstore.replica.state import ReplicaState
 
-_ZNODE_BYTES: Final = 500  # The memory of a znode and of its entry here, excluding path and data.
-_ENTRY_BYTES: Final = 200  # The memory of the entry for a setData or setACL.
+_ZNODE_BYTES: Final = 500  # The memory of a znode and of its `_by_path` entry, excluding path and data.
+_ENTRY_BYTES: Final = 200  # The memory of the `_by_path` entry for a setData or setACL.
 _SESSION_BYTES: Final = 1 << 10  # The estimated memory of a session.
 _SESSIONS_BYTES_MIN: Final = 8 << 20  # New sessions get this much even if the reserve is smaller.
-_OLD_PARTS: Final = 64  # A session from before the limit may draw one part in this many of what is left.
-_NEW_PARTS: Final = 512  # The same for a session that was created since.
-_EPHEMERAL_EXTRA_PARTS: Final = 4  # Ephemerals may exceed a pool by one part in this many.
+_OLD_PARTS: Final = 64  # A session from before the tree filled up may draw 1/64 of what is left in its pool.
+_NEW_PARTS: Final = 512  # A later session may draw 1/512 of what is left in its pool.
+_EPHEMERAL_EXTRA_PARTS: Final = 4  # Ephemerals may exceed a pool's size by a quarter.
 
 
 class _Pool:
@@ -55,7 +56,7 @@ class _Pool:
     def left_bytes(self, size: int, host: str) -> int:
         """Return what is left for an address in a pool of `size` bytes. One address can draw three quarters.
 
-        That is because an address's own bytes count a third more than they are.
+        The limit arises because each byte that the address itself has drawn counts as 4/3 of a byte.
         """
         return size - self._drawn_bytes - self._by_host[host] // 3
 

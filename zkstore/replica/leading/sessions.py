@@ -4,13 +4,14 @@ A session outlives its connections. It is created and closed by txns, so every s
 which server owns it, and only the owner may forward its writes. So writes that are still on their way when the session
 moves are refused. They cannot take effect after the client's next read.
 
-Where connections outlive an election, the previous owner could bring such a write to the next leader. So a move is also
-marked by a no-op of the session, and each server that applies it closes the session's older connection.
+With leases, client connections stay open during an election, so the previous owner could forward such a write to the
+next leader. The leader therefore also marks a move with a no-op txn that carries the session's id. Each server that
+applies this txn closes the session's older connection.
 
 A Revalidate is a learner's request to resume a session. A Touch is its report of active sessions (`replica.leases`).
-A Revalidate can arrive after its client has given that server up and settled at another. With leases, a learner first
-announces the client in a Touch, and sends the Revalidate only if the client is still there when the reply comes. So the
-announcements arrive in the order of the client's attempts, and a move cancels the attempts announced before it.
+A Revalidate can arrive after its client has left that learner and connected to another server. With leases, a learner
+first announces the client in a Touch, and sends the Revalidate only if the client is still there when the reply comes.
+So the announcements arrive in the order of the client's attempts, and a move cancels the attempts announced before it.
 """
 
 from __future__ import annotations
@@ -104,7 +105,8 @@ class LeaderSessions:
     def check_forwarded(self, session_id: int, server_id: int) -> i64:
         """Touch the session of a write that a learner has forwarded. Return the code that refuses the write, or 0."""
         if not self.touch(session_id) and session_id not in self.opening:
-            # A client must not hear that its session has expired before that is so. "Moved" just disconnects it.
+            # A client must not hear that its session has expired while the close is still pending. SessionMovedError
+            # only disconnects the client.
             return SessionMovedError.code if session_id in self.closer else SessionExpiredError.code
         owner = self.owners.setdefault(session_id, server_id)
         return 0 if owner == server_id else SessionMovedError.code
@@ -129,7 +131,7 @@ class LeaderSessions:
         self._propose_session(connection, session_id, timeout_ms, self._replica.make_password())
 
     def open_again(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
-        """Propose a new or upgraded session of a local client again, because its txn was lost with the last leader."""
+        """Propose a client's new or upgraded session again, because its txn was lost when the leader changed."""
         if connection.session_id:
             self._replica.tracker.add(lost.session_id, lost.timeout_ms, self._replica.now_ms)
         self._queue.log_origin(lost.session_id, connection.identities, connection.peer[1])
@@ -246,7 +248,8 @@ class LeaderSessions:
         `_PendingRevalidation`. The client of a closing session is refused only once its ephemerals are gone.
         """
         try_resume = partial(self._touch_and_set_owner, session_id, password, timeout_ms, server_id)
-        # An earlier request must not be overtaken, or it would take the session back to a server that it has left.
+        # Wait behind any earlier request for this session. If that request were decided later, it would move the
+        # session back to a server that the client has left.
         granted_ms = 0 if session_id in self._undecided else try_resume()
         session = self._replica.tree.sessions.get(session_id)
         if granted_ms or (session is not None and session.password != password):

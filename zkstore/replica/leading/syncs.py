@@ -25,7 +25,8 @@ class LeaderSyncs:
         self._replica = replica
         self._ensemble = ensemble
         self._queue = queue
-        # Each entry has the ticket of a leadership check, and a local waiter or the link and the reply for a learner.
+        # Each entry pairs the ticket of a leadership check with what waits for that check. That is either a waiter on
+        # this server, or (link, reply) for a learner's sync.
         self._unconfirmed: deque[tuple[int, SyncWaiter | tuple[int, Synced]]] = deque()
 
     def sync(self, connection: ClientConnection, xid: int, body: bytes) -> PendingSync | None:

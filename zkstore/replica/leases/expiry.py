@@ -7,7 +7,8 @@ the leader expires a session only if a quorum agrees. Any two quorums share a vo
 Invariants:
 
 - A grant is never shortened, unless the client reconnects and so may have negotiated a shorter timeout.
-- The leader expires a session only if its grants on a quorum, including the leader, ended before the check was sent.
+- The leader expires a session only if a quorum of voters, including the leader, had no grant left for the session when
+  the check was sent.
 - Grants are only in memory. A server that may have missed some, after a restart for example, *presumes* that every
   client was active just then. Otherwise it could agree to an expiry that a forgotten grant would have prevented.
 
@@ -63,8 +64,9 @@ class Expiry:
     Attributes:
         grace_ms: the half tick that a grant adds to the timeout. A dead client's session must end within one tick after
             its timeout, which leaves the other half for the report and the check.
-        round_ms: how long a report waits for replies before it is repeated. A restarted server waits this long before
-            it asks for the others' grants, so that a report which it answered before the restart has reached them.
+        round_ms: how long a server waits for replies before it repeats its report of active clients. A restarted server
+            waits this long before it asks for the others' grants, so that a report which it answered before the restart
+            has reached them.
         overdue: the sessions that the leader is about to check.
     """
 
@@ -76,7 +78,8 @@ class Expiry:
         self._active: dict[int, Activity] = {}
         self._restarted_ms = -1 << 62  # No timeout starts before this time.
         self._presumed_ms: int | None = replica.now_ms  # Every client is presumed active at this time, if it is set.
-        # The presumed activity of sessions that were created after that time. Unlike a grant, it can be corrected.
+        # A session created after `_presumed_ms` is presumed active at the time stored here. Unlike a grant, this
+        # presumption can be shortened by the other voters' replies.
         self._created_ms: dict[int, int] = {}
         self._unrecovered: list[int] | None = None  # The sessions still to ask about, or None before recovery begins.
         self._recover_at_ms = replica.now_ms + self.round_ms
@@ -144,7 +147,7 @@ class Expiry:
         return active_ms + timeout_ms + self.grace_ms
 
     def presume_all_active(self) -> None:
-        """Give every session a full timeout, because this server may have missed its client."""
+        """Give every session a full timeout, because this server may have missed reports of active clients."""
         self._presumed_ms = self._replica.now_ms
         self._unrecovered = None
         self._created_ms = {}
@@ -229,7 +232,7 @@ class Expiry:
         replica = self._replica
         latest = next((check for check in reversed(self._checks.values()) if check.is_recovery), None)
         if latest is not None:
-            self._recover(voters, latest)  # Some voter is slow or gone, so a quorum has to do.
+            self._recover(voters, latest)  # Some voter is slow or gone, so settle for the replies of a quorum.
 
         if self._presumed_ms is None or replica.now_ms < self._recover_at_ms:
             return
@@ -259,8 +262,8 @@ class Expiry:
         self._recover_at_ms = now_ms
         for session_id, *ends_ms in zip(check.session_ids, *replies, strict=True):
             timeout_ms = self.last_active(session_id).timeout_ms
-            # A voter that has restarted after this server reports a later presumption. This server has forgotten no
-            # activity that late, so its own presumption is the upper bound.
+            # A voter that has restarted after this server reports a later presumption. This server can only have
+            # forgotten activity from before its own restart, so its own presumption is the upper bound.
             end_ms = min(self._end_ms(session_id), max(ends_ms))
             active_ms = end_ms - self.grace_ms - timeout_ms
             self.grant((session_id,), timeout_ms, now_ms - active_ms)
@@ -285,7 +288,8 @@ class Expiry:
 def _earliest_quorum(voters: Voters, check: _Check) -> list[list[int]] | None:
     """Return the replies of the quorum whose grants end earliest, or None if no quorum has replied.
 
-    A voter that only presumes reports late ends, which would prolong dead sessions. So it is the last choice.
+    A voter that still presumes all clients active replies with late end times, which would prolong dead sessions. So
+    such a voter is chosen last.
     """
     chosen: dict[int, list[int]] = {}
     for server_id in sorted(check.ends_ms, key=lambda each: sum(check.ends_ms[each])):

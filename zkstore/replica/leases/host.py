@@ -16,7 +16,7 @@ from zkstore.replica.flow.gate import Gate
 from zkstore.replica.settings import ReplicaSettings
 
 SESSIONS_PER_MESSAGE: Final = 4_096
-"""A longer list would hold up the server, and the votes behind it, for more than a few milliseconds."""
+"""A larger message would delay the server, and any votes queued behind the message, by more than a few milliseconds."""
 
 
 class LeaseHost(Protocol):

@@ -51,7 +51,7 @@ class NoLeases:
             self._replica.gate.release(connection)
 
     def drop(self, connection: ClientConnection) -> None:
-        """Do nothing: no connection is on record."""
+        """Do nothing: this class keeps no record of connections."""
 
     def before_resuming(
         self, connection: ClientConnection, session_id: int, timeout_ms: int, proceed: Callable[[], None]

@@ -4,12 +4,13 @@ A reply tells a client that its session, and so its locks, are alive. A server t
 server sends the voters a *report* (a Touch) of its active sessions, and each voter grants them their timeout
 (`expiry`). Once a quorum has confirmed a report, the server holds a *lease* on its sessions, and may reply.
 
-A client gives its server up after two thirds of its timeout without a reply, and needs the last third to move. So these
-times apply, counted from the last confirmed report, plus the voters' grace:
+A client leaves its server after two thirds of its timeout without a reply, and needs the last third to reconnect. That
+gives the times below. Each counts from when the last confirmed report was sent, and is extended by the *grace*, which
+is the half tick that voters add to a grant:
 
     up to 1/3 of the timeout   the server replies at once (`ClientConnection.lease_ms`)
     after that                 new requests and pings wait for the next confirmation
-    at 2/3                     a server that gets none closes the connection
+    at 2/3                     a server that still has no confirmation closes the connection
     at 3/3                     the session may expire
 
 Invariants:
@@ -67,8 +68,8 @@ class _Report:
         sent_ms, repeated_ms: when the report was first sent, and when it was last sent.
         timeouts_ms: the connections whose leases the report renews, with their timeouts.
         newcomers: the connections that wait for this report to resume their sessions.
-        pass_back: replies to the learner, if the leader sends the report on a learner's behalf. The leader does not
-            repeat such a report, because the learner does.
+        pass_back: a callback that replies to the learner. It is set if the leader sends the report on a learner's
+            behalf. The leader does not repeat such a report, because the learner does.
         epochs: the promised epoch of each voter that has replied.
         tickets: one ticket for each time that the report was sent.
         prompt: the voters that have answered the last ticket within `Expiry.round_ms`.
@@ -91,7 +92,7 @@ class Leases:
     """The leases of one server's connections.
 
     Attributes:
-        expiry: this server's side as a voter.
+        expiry: the grants that this server gives as a voter.
         round_trip_ms: how long the last confirmed report has taken. Timeouts allow for it, so that a distant server
             does not consider itself cut off.
         rounding_ms: the leader rounds sessions' deadlines up to a multiple of this. It is small, because the voters'
@@ -108,7 +109,8 @@ class Leases:
         self._replica = replica
         self._touched: dict[int, None] = replica.touched
         self._due_ms: i64 = replica.now_ms
-        self._unconfirmed_since_ms = 0  # On the running clock, so that this server's own pause does not count.
+        # This is a time from `running_ms`, so that a pause of this process does not count.
+        self._unconfirmed_since_ms = 0
         self._report_ms = replica.settings.tick_ms // _REPORTS_PER_TICK
         self.round_trip_ms = 0
         self.rounding_ms = max(1, self._report_ms // 2)
@@ -150,7 +152,8 @@ class Leases:
     @compiled
     def renew_while_connecting(self, connection: ClientConnection, session_id: int, timeout_ms: int) -> None:
         """Keep a session alive while its handshake waits for the leader, because its client cannot ping yet."""
-        # No quorum backs this lease yet. That is safe, because the handshake gets its reply only after one does.
+        # No quorum backs this lease yet. That is safe, because the handshake gets its reply only after a quorum has
+        # heard from this server about the session.
         self.begin(connection, timeout_ms, self._replica.now_ms)
         self._connecting[session_id] = connection, timeout_ms
 
@@ -177,7 +180,7 @@ class Leases:
     def before_resuming(
         self, connection: ClientConnection, session_id: int, timeout_ms: int, proceed: Callable[[], None]
     ) -> None:
-        """Call `proceed` once a quorum has the next report, and has shown that no later leader exists.
+        """Call `proceed` once a quorum has confirmed the next report, and has shown that no later leader exists.
 
         Otherwise a server that is cut off would tell a client that its session lives, while the others expire it.
 
@@ -273,10 +276,11 @@ class Leases:
     @compiled
     def send(self, voters: Voters, now_ms: i64) -> None:
         """Send the report and the expiry check, if they are due. This is called in every turn, so it must be cheap."""
-        # Newcomers need not wait for the next report, unless the leader is late: each report would add to its load.
+        # Newcomers are reported at once, unless several reports already wait for the leader. More reports would only
+        # add to the leader's load.
         is_urgent = self._newcomers and len(self._confirmed) < _IN_FLIGHT_MAX
         is_due = is_urgent or (now_ms >= self._due_ms and (self._touched or self._newcomers))
-        # A distant quorum allows more reports in flight: as many more as fall due within one round trip.
+        # To allow for distant voters, the limit grows by the number of reports that fall due within one round trip.
         if is_due and len(self._reports) < _IN_FLIGHT_MAX + self.round_trip_ms // max(1, self._report_ms):
             self._report(voters)
         if self.expiry.overdue:
@@ -374,7 +378,7 @@ class Leases:
             del self._touched[session_id]
 
     def pass_on(self, voters: Voters, learner: int, touch: Touch, reply: Callable[[Touched], None]) -> None:
-        """As the leader, get a quorum for a learner that reaches none by itself, or that has newcomers.
+        """As the leader, get a learner's report confirmed, if the learner cannot reach a quorum or has newcomers.
 
         The learner's own grant is counted at once, which saves a round trip. That is safe, because the link delivers
         the report to the learner before the leader's reply.
@@ -407,7 +411,8 @@ class Leases:
             self.expiry.withdraw(touch.resumed)
         for timeout_ms, session_ids in touch.sessions:
             self.expiry.grant(session_ids, timeout_ms, touch.age_ms)
-            # Servers switch to leases one by one. A leader that has not yet done so goes by its tracker alone.
+            # Servers switch to leases one by one. A leader that has not yet done so ignores grants, and expires
+            # sessions by the deadlines in `tracker`.
             if tracker and not (touch.age_ms and voters.state.keeps_connections):
                 for session_id in session_ids:
                     tracker.touch(session_id, now_ms, timeout_ms)
@@ -416,8 +421,9 @@ class Leases:
     def on_touched(self, voters: Voters, server_id: int, touched: Touched, *, is_of_quorum: bool = False) -> None:
         """Count a voter's reply to a report. With `is_of_quorum`, the leader replies on behalf of a quorum.
 
-        A voter that knows newer members does not count. Every quorum of the old voters includes one once the change is
-        committed, so a server that has missed it renews no lease that the new voters would not honour.
+        A reply does not count if the voter knows a newer membership than this server does. Once a membership change is
+        committed, every quorum of the old voters includes such a voter. So a server that has missed the change cannot
+        renew a lease that the new voters would not honour.
         """
         state = voters.state
         report = self._report_with(touched.ticket)
@@ -474,9 +480,9 @@ def _is_confirmed(state: PeerState, report: _Report, *, is_current: bool) -> boo
     Suppose that voter A replies, restarts, and recovers its grants from voter B before the report reaches B. Then B
     replies too, but A's grant is gone. So replies from two or more other voters count only in two cases:
 
-    - They came within one round, which is how long a restarted voter waits before it recovers.
-    - The current leader is among the voters. It expires nothing against its own grant, and a new leader restarts all
-      timeouts.
+    - They came within `Expiry.round_ms`, which is how long a restarted voter waits before it recovers.
+    - The current leader is among the voters that replied. It expires no session while its own grant lasts, and a new
+      leader restarts all timeouts.
     """
     if len(report.epochs.keys() - {state.settings.server_id}) < 2:
         return state.has_quorum(set(report.epochs))

@@ -93,13 +93,16 @@ class Namespaces:
         self._remainder = 0.5  # Summaries count whole operations, so fractions carry over to the next sample.
 
     def add(self, opcode: int, path: bytes, times: float, size: int, sent: int, records: Mapping[bytes, bytes]) -> None:
-        """Count an operation of a request with `opcode`. `size` and `sent` are its parts of the request and reply."""
+        """Count an operation of a request with `opcode`.
+
+        `size` is the operation's share of the request's bytes, and `sent` is its share of the reply's bytes.
+        """
         whole, self._remainder = divmod(self._remainder + times, 1)
         if not whole:
             return
         if opcode in WRITES:
             by_name = self.written_bytes
-        elif len(path) > PATH_BYTES_MAX:  # It was cut, so its znode cannot be looked up.
+        elif len(path) > PATH_BYTES_MAX:  # The path was truncated, so its znode cannot be looked up.
             by_name, size = self.read_bytes, size + sent
         else:
             by_name, size = self.read_bytes, len(path) + (image_end(records[path]) if path in records else 0)
@@ -131,7 +134,7 @@ class Load:
         self.requests: Sampler = Sampler(_SAMPLE_DISTANCE_NS_MAX)
         self._events: Sampler = Sampler(_SAMPLE_DISTANCE_EVENTS_MAX)
         self._event_count: i64 = 0
-        self._watch_credit = 0  # The watches that were passed since the last sampled one.
+        self._watch_credit = 0  # The number of watches skipped since the last sampled one.
         self.slow: SlowLog = SlowLog()
         self.patterns = Patterns()
         self.namespaces = Namespaces()
@@ -147,7 +150,7 @@ class Load:
     # --- paths ------------------------------------------------------------------------------------
 
     def sample_request(self, connection: ClientConnection, opcode: int, body: Reader, begin_ns: int, sent: int) -> None:
-        """Look at a request that has just been executed from `begin_ns` on, and has queued `sent` bytes."""
+        """Sample a request that has just run. Its work began at `begin_ns`, and it queued `sent` bytes of reply."""
         replica = self._replica
         weight = self.requests.weigh(begin_ns, replica.turns.work_ns)
         if not weight:
@@ -173,7 +176,10 @@ class Load:
             self.slow.add_long_step(connection, parts[0], size, int(work_ms), replica.now_ms)
 
     def on_long_read(self, connection: ClientConnection, started_ms: int, begun_ms: int, work_ns: int) -> None:
-        """Account for the work of `stats.last_request`, which was done after its turn. See `SlowLog.add_read`."""
+        """Account for the work that a read still needed after its connection's turn had ended.
+
+        The read is `connection.stats.last_request`. `SlowLog.add_read` explains the two times.
+        """
         if frame := connection.stats.last_request:
             part, _ = describe(connection, frame)
             self._add(Client.of(connection), part, (work_ns / _NS_PER_MS, 0, 0, 0, 0))
@@ -206,7 +212,10 @@ class Load:
 
     @compiled
     def on_closed(self, connection: ClientConnection) -> None:
-        """Account for a connection that has ended. Short ones can come by the thousand, so they are only added up."""
+        """Account for a connection that has ended.
+
+        There can be thousands of short connections, so their usage is only summed by host and identity.
+        """
         if connection.stats.counted is not None or connection.stats.work_ns > _SHORT_WORK_NS_MAX:
             self._read(connection, 0.0)
             return
@@ -269,7 +278,10 @@ class Load:
     # --- periods ----------------------------------------------------------------------------------
 
     def tick(self, outstanding: int, cpu_s: float) -> list[SlowRequest]:
-        """Start closing the period if it is due. `cpu_s` is the time since the last call. Return new slow requests."""
+        """Start closing the period if it is due, and return the new slow requests.
+
+        `cpu_s` is the CPU time used since the last call.
+        """
         replica = self._replica
         period = self._open
         period.cpu_s += cpu_s

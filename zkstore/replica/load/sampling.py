@@ -1,8 +1,8 @@
 """Decides which requests and events to look at, and finds the operations and paths in a request.
 
 Think of all work as a line, with marks at random distances. A request is sampled if a mark falls on it, so the request
-path needs only one comparison, and heavy requests are rarely missed. A sample stands for 1/p requests, where p is the
-chance that it had. Under light load there is no distance between the marks, and all counts are exact.
+path needs only one comparison, and heavy requests are rarely missed. A sample stands for 1/p requests, where p is its
+chance of being sampled. Under light load there is no distance between the marks, and all counts are exact.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ class Sampler:
         self._distance_max = distance_max
         self._state = 1
         self._distance = self._items = self._length = 0.0
-        self._samples_left = 4 * SAMPLES_PER_S  # A short trial of a new server then gets exact counts.
+        # Start with extra samples, so that somebody who briefly tries out a new server sees exact counts.
+        self._samples_left = 4 * SAMPLES_PER_S
 
     def weigh(self, begin: int, end: int) -> float:
         """Return how many items this one stands for, or 0 if it is not sampled."""
@@ -96,7 +97,10 @@ class Sampler:
 
 
 class Part(NamedTuple):
-    """An operation of a request, which stands for `times` operations. `path` is shortened, and empty if it has none."""
+    """An operation of a request, which stands for `times` operations.
+
+    `path` is shortened. It is empty if the operation has no path.
+    """
 
     operation: str
     path: bytes

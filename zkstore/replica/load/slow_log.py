@@ -1,6 +1,6 @@
 """The slow log: the requests that took longer than a threshold, and where their time went.
 
-    turn     the request waited for its turn or for a server that stood still, or its own work was long
+    turn     the request waited for its turn, the whole server stalled, or the request itself took long to execute
     disk     the oldest uncommitted segment was not on this server's disk yet
     quorum   the rest of a write's or a sync's time: it waited for other servers
     socket   replies waited because the client's socket was full
@@ -33,7 +33,7 @@ PER_CLIENT_MAX: Final = 5
 
 _MULTI_HEADER_BYTES: Final = 9
 _SPANS_MAX: Final = 1_024
-_TICK_MS_MAX: Final = 150  # If a tick takes longer to come, the server stands still.
+_TICK_MS_MAX: Final = 150  # A longer gap between two ticks counts as a stall of the server.
 
 
 class SlowRequest(NamedTuple):
@@ -108,7 +108,7 @@ class SlowLog:
         return entries
 
     def skip_ticks(self, until_ms: int) -> None:
-        """Note that the server sleeps up to that time, which is no stall."""
+        """Note that the server will sleep until `until_ms`, so that the gap does not count as a stall."""
         self._ticked_ms = until_ms
 
     def on_blocked_by_disk(self, duration_ms: int) -> None:
@@ -117,7 +117,10 @@ class SlowLog:
 
     @compiled
     def on_progress(self, oldest_zxid: i64, now_ms: i64) -> None:
-        """Call this before a segment is queued or committed. `oldest_zxid` ends the oldest uncommitted one, or is 0."""
+        """Call this before a segment is queued or committed.
+
+        `oldest_zxid` is the last zxid of the oldest uncommitted segment, or 0 if all segments are committed.
+        """
         if oldest_zxid > self._logged_zxid and now_ms > self._progress_ms:
             self._disk_spans.append((self._progress_ms, now_ms))
         self._progress_ms = now_ms
@@ -146,7 +149,11 @@ class SlowLog:
             self._add(connection, part, len(body), (*self._divide(started_ms, now_ms), 0), now_ms)
 
     def add_read(self, connection: ClientConnection, frame: bytes, started_ms: int, begun_ms: int, now_ms: int) -> None:
-        """Add a read that waited for its client's writes from `started_ms`, and for its turns from `begun_ms`."""
+        """Add a slow read.
+
+        From `started_ms` to `begun_ms`, the read waited for its client's earlier writes. The time after `begun_ms` is
+        attributed to the cause "turn".
+        """
         if self._admits(connection, now_ms - started_ms, now_ms):
             turn_ms, disk_ms, quorum_ms = self._divide(started_ms, begun_ms)
             part, size = describe(connection, frame)

@@ -99,7 +99,7 @@ class Table(Generic[K]):
             self.add(key, usage)
 
     def shrink(self, top_rows: int = _TOP_ROWS) -> None:
-        """Merge rows until no more are left than `top_rows` for each column, and one for the rest."""
+        """Merge rows until at most `top_rows` rows per column remain, plus one row that sums up all the others."""
         for coarser in self._steps:
             if len(self.rows) <= len(COLUMNS) * top_rows:
                 return
@@ -148,8 +148,8 @@ class Period:
 
     Attributes:
         time_ms: its start, by the wall clock.
-        clients: counted exactly.
-        paths, senders: estimated from samples. `senders` tells which client has used which path.
+        clients: each client's usage, counted exactly.
+        paths, senders: usage estimated from samples. `senders` tells which client has used which path.
         writes, write_latency_ms: the number of writes, and the sum of their latencies.
         outstanding, connections, znodes: the highest values that were seen.
         cpu_s: the CPU time of the whole process.
