@@ -83,7 +83,7 @@ class ReplicaState:
         outstanding: the changes that the leader has proposed but not applied. It is empty on other servers.
         gate: holds the connections whose requests have to wait.
         window: bounds the writes in flight.
-        turns: measures work, and queues the connections and jobs that have much of it.
+        turns: measures work, and queues the connections and jobs that have a lot of work to do.
         limiter: applies an operator's rate limits and refusals.
         memory: accounts for the connections' memory.
         load: accounts for who causes load, and keeps the slow log.
@@ -120,13 +120,14 @@ class ReplicaState:
         send_early: sends the output of `ready` during a commit, and does nothing else.
         digests: (zxid, tree digest) pairs, oldest first, taken at a segment's end about every 128 txns.
         digest_due_zxid: when to call `keep_digest` next.
-        after_commit: is called once, after the next commit. The leader sets it when it waits for room.
+        after_commit: is called once, after the next commit. The leader sets it when too much is in flight for it to
+            close more sessions.
         apply_hook: is called around each txn. It is set only while the server observes Apache ZooKeeper.
         client_log: says why clients fail. The server takes its lines.
         notices: messages for the server to log. The server empties the list.
         is_memory_tight: whether the server is at its memory limit. The server sets it.
         refuses_growth: whether the leader refuses writes that grow the tree (`leading.memory_limit`).
-        reserve_bytes: the memory that small writes may still use then (`leading.reserve`).
+        reserve_bytes: the memory that small writes may still use while growth is refused (`leading.reserve`).
     """
 
     __slots__ = (
@@ -263,7 +264,8 @@ class ReplicaState:
     def running_ms(self) -> i64:
         """Return the time of the running clock, which stops while this process is paused.
 
-        Timeouts on other servers use this clock, so that this server does not take its own pause for their silence.
+        This server uses the clock to time its waits for other servers, so that it does not mistake its own pause for
+        their silence.
         """
         return self.now_ms - self.paused_ms
 
@@ -306,7 +308,10 @@ class ReplicaState:
 
     @compiled
     def open_connection(self, peer: tuple[str, int], fixed_bytes: int = 0) -> ClientConnection:
-        """Return a new connection for a client at `peer`. While idle it takes `fixed_bytes`, or the usual memory."""
+        """Return a new connection for a client at `peer`.
+
+        `fixed_bytes` is the memory that the connection takes while idle. 0 means `limits.CONNECTION_BYTES`.
+        """
         fixed_bytes = fixed_bytes or limits.CONNECTION_BYTES
         connection = ClientConnection(peer, self.ready, self.remove_connection, self.time_ms, self.memory, fixed_bytes)
         self.connections[connection] = None
@@ -329,7 +334,8 @@ class ReplicaState:
         if self.limiter.is_active:
             self.limiter.drop(connection)
         self.pending_connections.pop(connection, None)
-        if (login := self.failed_logins.pop(connection, None)) is not None:  # Leaving early must not hide the attempt.
+        # Log a failed login even if the client has disconnected before it got the delayed reply.
+        if (login := self.failed_logins.pop(connection, None)) is not None:
             self.client_log.on_refused(connection, "a login", f"AuthFailed: {login.reason}")
         if self.by_session.get(connection.session_id) is connection:
             del self.by_session[connection.session_id]

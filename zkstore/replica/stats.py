@@ -30,10 +30,11 @@ class Stats:
         handshake_packets: packets that precede requests: four-letter words, ConnectRequests and mandatory logins.
         updates_ms: the time from reading a write to replying to it.
         segment_txns: the number of txns in each segment that this server proposed or received.
-        segment_bytes: the size of each segment that it proposed.
+        segment_bytes: the size of each segment that this server proposed.
         last_segment_bytes: the size of the latest one, or -1 if there is none.
         batching_ms: the time from reading a segment's first write to sealing the segment.
-        proposal_ms: the time from a segment's last write to its arrival at a learner, by two servers' wall clocks.
+        proposal_ms: the time from a segment's last write to its arrival at a learner. This compares the wall clocks of
+            two servers.
         commits: txns committed while this server was the leader.
         quorum_ms: the time from a segment's last write until a quorum had it. Only the leader measures it.
         propagation_ms: the time from a segment's first write until it was applied here. On a learner, this also
@@ -44,7 +45,8 @@ class Stats:
         token_deficits: the tokens missing from the connection throttle at each session request.
         non_mtls_local, non_mtls_remote: session requests without a client certificate, from this machine and from
             others.
-        requests_delayed, connections_refused: what an operator's limits have done (`limiter`).
+        requests_delayed, connections_refused: the delays and refusals that an operator's limits have caused
+            (`limiter`).
         connections_lost: connections whose clients left without closing their session.
         connection_requests, connections_resumed: session requests, and those among them for an existing session.
         old_servers: Apache servers that are still running although this ensemble has taken over from them.
@@ -79,7 +81,7 @@ class Stats:
     ensemble_auth_skips: int = 0
     ttl_created: int = 0
     ttl_reaped: int = 0
-    # Counting in a dict would cost a tenth of a read.
+    # Counting in a dict would add a tenth to the cost of each read.
     _by_opcode: list[int] = field(default_factory=lambda: [0] * (_LAST - _FIRST + 1))
     handshake_packets: int = 0
     sent: int = 0

@@ -16,7 +16,8 @@ from typing import Final
 
 from zkstore.replica.member import Member
 
-_SLEEP_MS_MAX: Final = 1_000  # Memory, files and the wall clock change without an event.
+# Memory use, files and the wall clock must be polled, because no event reports their changes.
+_SLEEP_MS_MAX: Final = 1_000
 _DELAY_MS_MIN: Final = 10
 _QUIET_SLEEPS: Final = 2  # After work, the server stays awake for as long as this many sleeps.
 

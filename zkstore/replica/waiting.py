@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, Protocol
 from zkstore.model.acl import Identity
 
 NEVER_MS: Final = 1 << 59
-"""A time that no clock reaches: the deadline of an idle part, or the `lease_ms` of a connection that needs no lease."""
+"""A time that no clock reaches: the deadline if no timer is running, and `lease_ms` if no lease is needed."""
 
 UNKNOWN_ZXID: Final = 1 << 63
 """The zxid of a sync that the leader has not replied to yet. It is larger than any real zxid."""

@@ -3,7 +3,7 @@
 Start with `service`, then read `host.host`, which takes a write to the disk and back.
 
     process, service   signals; startup, main loop and shutdown
-    assembly           recovers a service, and attaches history and `apache_service` to it
+    assembly           builds a service from recovered data, and attaches history and `apache_service` to it
     config/            settings from files, flags and environment variables
     host/              drives the replicated state machine: recovery, ticks, log writes, checkpoints
     cluster/           connections to the other servers, zkstore's or Apache's

@@ -5,8 +5,8 @@
     member zk1 2888
     option --ca /etc/zkstore/ca.pem
 
-The operating system lists a process's ports, but not their purpose. The options name the server's TLS files, with which
-its owner's commands connect. Each start rewrites the file, so it is never fsynced.
+The operating system lists a process's ports, but not their purpose. The options name the server's TLS files. Commands
+that the server's owner runs use those files to connect. Each start rewrites the file, so it is never fsynced.
 """
 
 from __future__ import annotations

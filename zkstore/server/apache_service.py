@@ -54,7 +54,8 @@ class ApacheService(Service):
         self.replica.settings = replace(self.replica.settings, derive_password=derive_password)
         if not ensemble.is_apaches:
             return super()._make_peers(ensemble)
-        from zkstore.server.cluster.apache_peers import ApachePeers  # No start after the takeover needs it.
+        # Imported lazily: a server that starts after its takeover does not need it.
+        from zkstore.server.cluster.apache_peers import ApachePeers
 
         peers = ApachePeers(
             self.member,
@@ -151,7 +152,7 @@ async def check_start(config: Config, auth: Authentication, store: Store) -> Non
 
 
 async def check_start_after_reset(config: Config, auth: Authentication, former: Path) -> None:
-    """Check the start of an empty server whose data was set aside in `former`. Raises ConfigError."""
+    """Check that an empty server, whose data was set aside in `former`, may start. Raises ConfigError."""
     ensemble = config.ensemble
     if ensemble is None or ensemble.is_apaches:
         return

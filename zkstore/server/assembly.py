@@ -1,7 +1,7 @@
 """Recovers a server, and attaches what lies outside its core: history, Apache's protocol and the takeover.
 
 `Service` imports none of these. Each is imported here when a setting or a request first needs it (see
-`runtime.late_imports`). The HTTP ports and the web UI attach from further above, in `admin.side_services`.
+`runtime.late_imports`). The HTTP ports and the web UI are attached by a higher layer, `admin.side_services`.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ logger = logging.getLogger("zkstore.server.service")  # Users' logging configura
 _SWITCH_INTERVAL_S: Final = 0.0005
 
 # Nearly all long-lived objects are bytes and dicts of bytes, which the garbage collector does not track. All clients
-# wait while it scans the rest, so the two young generations stay small enough for a few milliseconds. The last
+# wait while it scans the rest, so the two young generations stay small enough to scan in a few milliseconds. The last
 # threshold makes full collections rare.
 _GC_THRESHOLDS: Final = (10_000, 1, 3_500)
 
@@ -100,7 +100,11 @@ async def open_service(config: Config) -> AsyncIterator[Service]:
 
 
 def _close(store: Store, marker: ShutdownMarker | None) -> None:
-    """Close the store. On a full disk the marker is skipped: the next start checks more, but loses nothing."""
+    """Close the store.
+
+    On a full disk, the marker of a clean shutdown is not written. The next start then runs more checks, but no data is
+    lost.
+    """
     try:
         store.close(marker)
     except DiskFullError as error:
@@ -167,7 +171,7 @@ def _log_extension() -> None:
     level = logging.WARNING if is_missed or state in faults else logging.INFO
     description = native.describe(state, error)
     logger.log(level, "the server runs %s", description)
-    # If the description tells the user to install zkstore again, add how.
+    # If the description tells the user to install zkstore again, also log how to do that.
     if native.AGAIN in description and system.can_have_extension():
         from zkstore.installation import rebuild_advice  # Imported lazily, to keep startup fast.
 

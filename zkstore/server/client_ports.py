@@ -1,7 +1,8 @@
 """Opens the listening sockets for clients, and moves them after a reconfig.
 
-The client addresses in this server's committed line take precedence over the line that it was started with, both at
-startup and from the moment a reconfig changes them. Existing connections stay open.
+A server's own server.N line can name its client addresses. The line that the ensemble has committed takes precedence
+over the line in the server's settings, both at startup and as soon as a reconfig changes it. Existing connections stay
+open.
 """
 
 from __future__ import annotations
@@ -72,7 +73,8 @@ def open_ports(config: Config) -> Ports:
 def with_committed_addresses(config: Config, started_with: ServerLine, agreed: ServerLine | None) -> Config:
     """Return `config` with the client addresses of the `agreed` line, where they differ from `started_with`.
 
-    Both are this server's own server.N line: as the ensemble has committed it, and as the settings had it at startup.
+    Both are this server's own server.N line. The ensemble has committed `agreed`, and `started_with` comes from the
+    settings at startup.
 
     A line without a client address changes nothing. A line with only a port keeps the configured interface.
     """

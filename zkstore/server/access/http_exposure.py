@@ -1,6 +1,7 @@
 """Finds out whether the HTTP port gives strangers access to znodes, perhaps without the operator knowing.
 
-ZooKeeper's AdminServer has no API for znodes, so people open it for probes, and guard only the client port.
+ZooKeeper's AdminServer has no API for znodes, so operators often open its port for health probes, and guard only the
+client port.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ def clients_need_certificate(config: Config) -> bool:
 def exposes_znodes(config: Config, required_schemes: Set[str], addresses: Iterable[str]) -> bool:
     """Return whether strangers on other machines can reach znodes over HTTP at these addresses.
 
-    The result is False if the operator has decided the matter with `admin_znodes_need_login`.
+    The result is False if the operator has set `admin_znodes_need_login` explicitly, to either value.
     """
     if config.admin_znodes_need_login is not None or all(map(is_loopback, addresses)):
         return False

@@ -60,7 +60,7 @@ class KerberosLogIn:
 
 
 def log_in_factory(users: SaslUsers, config: Config) -> Callable[[], KerberosLogIn]:
-    """Return a factory for logins, which uses the current keys in `users`. Raises ConfigError if there are none."""
+    """Return a factory for logins, which uses the current keys in `users`. Raises ConfigError if it has no keys."""
     if config.kerberos_file is not None:
         _use_configuration(config.kerberos_file)
     gssapi.keep_replay_cache_writable(config.data_dir)

@@ -34,7 +34,10 @@ def new() -> str:
 
 
 def link(host: str, port: int, token: str, *, is_secure: bool = False) -> str:
-    """Return the web UI's URL for a listener, or "" if it is not on loopback, the only place where the token works."""
+    """Return the web UI's URL for a listener, with the token in it.
+
+    The token works only over loopback, so return "" for a listener that cannot be reached that way.
+    """
     host = "127.0.0.1" if host in ("0.0.0.0", "::") else host
     where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     scheme = "https" if is_secure else "http"

@@ -18,9 +18,9 @@ _FULL_ACCESS = "can join as a server, and read and write everything"
 def admits_non_members(config: EnsembleConfig, *, reconfig_enabled: bool) -> bool:
     """Return whether servers outside this one's server lines may connect, to sync before they become members.
 
-    If host names in certificates are all that identifies a member, they may connect only when reconfig is enabled. In
-    every other setup, such a server has either proved that it knows the secret, or could just as well claim a member's
-    id.
+    If host names in certificates are all that identifies a member, non-members may connect only when reconfig is
+    enabled. In every other setup, refusing them would gain nothing. A non-member has then either proved that it knows
+    the secret, or could just as well claim a member's id.
     """
     has_proof = config.secret is not None and not config.secret.is_optional
     relies_on_names = config.encryption is Encryption.TLS and config.tls is not None and config.tls.checks_callers

@@ -65,7 +65,7 @@ _RIGHTS: Final = {"c": acls.CREATE, "d": acls.DELETE, "r": acls.READ, "w": acls.
 class AuditEvent(NamedTuple):
     """One line of the audit log for each of `paths`, or a single line without a path.
 
-    Fields that are None are omitted. No `identities` means the server itself.
+    Fields that are None are omitted. If `identities` is empty, the server itself has acted.
     """
 
     operation: str
@@ -173,7 +173,7 @@ def _requested_path(request: bytes) -> bytes | None:
 
 
 def _requested_type(opcode: int, request: bytes) -> str | None:
-    """Return the znode type of a create request. Its flags are the last 4 bytes, unless a TTL of 8 follows them."""
+    """Return the znode type of a create request. Its flags are the last 4 bytes, unless an 8-byte TTL follows them."""
     end = len(request) - (8 if opcode == Opcode.CREATE_TTL else 0)
     return _TYPES.get(int.from_bytes(request[end - 4 : end], "big"))
 

@@ -117,12 +117,13 @@ class AuditLog:
             self._file.close()
 
     def _finish_writing(self, last: list[str]) -> bool:
-        """Let the thread write the `last` lines and end. Return False if the thread hangs."""
+        """Have the thread write the `last` lines and then exit. Return False if the thread hangs."""
         self._queue.maxsize = 0  # Lift the queue's limit, so that these last entries need not wait for room.
         self._queue.put(last)
         self._queue.put(None)
 
-        # The thread replaces `_writing` after each write. So the same list after a timeout means that it hangs.
+        # The thread replaces `_writing` after each write. If the list is still the same after a timeout, the thread
+        # hangs.
         writing = None
         while self._thread.is_alive() and writing is not self._writing:
             writing = self._writing

@@ -1,9 +1,9 @@
 """The peers of a server that observes an Apache ZooKeeper ensemble: a single link to that ensemble's leader.
 
 Only ZooKeeper's leader listens on its quorum port, and it admits any server that claims to be an observer. So this
-server dials all voters, and the one that responds is the leader. The member is then fed a finished election in which
-every voter names that leader. It joins and syncs as usual, through a `LeaderAdapter`. That *interpreter* translates
-between Apache's packets and zkstore's messages.
+server dials all voters, and the one that responds is the leader. This server's `Member` is then given simulated votes,
+in which every voter names that leader. The member joins and syncs as usual, through a `LeaderAdapter`, which this
+module calls the *interpreter*. It translates between Apache's packets and zkstore's messages.
 
 The ensemble is not changed: this server has no vote, and is not in its configuration.
 """
@@ -60,13 +60,16 @@ _VOTE_AGAIN_S: Final = 0.05
 _VOTES_MAX: Final = 100
 _LOGGED_PATHS_MAX: Final = 10
 _REPAIR_INTERVAL_S: Final = 600.0
-"""The minimum time between repairs. Each repair saves a copy of the history, and the copies must not fill the disk."""
+"""The minimum time between repairs. A repair fetches the leader's whole tree because the digests have differed.
+
+Each repair saves a copy of the history, and the copies must not fill the disk.
+"""
 
 _STABLE_LINK_S: Final = 1.0
 """The dial backoff is reset only if this server stayed in sync with a leader for this long."""
 
 _SNAPSHOT_RETRY_S: Final = 60.0
-"""The pause after an unusable snapshot. A leader that sends its whole tree on every attempt could do little else."""
+"""The pause after an unusable snapshot. Without it, the leader would be kept busy resending its whole tree."""
 
 _NO_COMMITTED_EPOCH: Final = 0
 """What a follower stores as its committed epoch: none, because it logs proposals that may never be committed."""
@@ -94,7 +97,7 @@ class TakeoverHooks(Protocol):
         """Called when the leader has sent something, or this server's disk has written something."""
 
     def keeps_zxid(self, epoch: int) -> int:
-        """Return the zxid before which a leader of that epoch must not truncate this server's log, or 0."""
+        """Return the zxid up to which this server must keep its log under a leader of `epoch`, or 0 if none."""
 
     def on_link_lost(self) -> None:
         """Called when the link is lost."""
@@ -235,7 +238,10 @@ class ApachePeers:
         await trio.sleep(self._pause_ms / 1000)
 
     def _is_taking_over(self, interpreter: LeaderAdapter) -> bool:
-        """Return whether a takeover is under way, or its outcome is unknown. The link and the log must then stay."""
+        """Return whether a takeover is under way, or its outcome is unknown.
+
+        If so, this server must neither drop its link to the leader, nor replace its log with a snapshot.
+        """
         # A takeover sets `is_exact`, which gives each txn its own segment.
         return interpreter.is_exact or bool(self._keeps_zxid(interpreter.epoch))
 
@@ -308,7 +314,7 @@ class ApachePeers:
         """Handle a message from the leader that conflicts with this server's state."""
         if isinstance(error, ForeignEnsembleError):
             self._attempts.log(f"{self._leader}: {error}. {_WRONG_ENSEMBLE_ADVICE}")
-            self._end("")  # No reason, so that it is not logged again on every attempt.
+            self._end("")  # An empty reason keeps the error from being logged again on every attempt.
             return
         self._end(str(error))
         if isinstance(error, ServerIdTakenError) and self._interpreter is not None:
@@ -349,7 +355,7 @@ class ApachePeers:
             self._is_sending = False
 
     def tick(self) -> None:
-        """Measure the lag by the time that the leader's reply to a probe takes, and hang up if it is too large."""
+        """Measure the lag as the round trip of a probe to the leader, and hang up if the lag is too large."""
         interpreter = self._interpreter
         if interpreter is None:
             return
@@ -389,7 +395,7 @@ class ApachePeers:
             nursery.start_soon(self._install_snapshot, arriving)
 
     def _is_behind(self) -> bool:
-        """Return whether this server's disk has too large a backlog to read more."""
+        """Return whether this server's disk is so far behind that reading from the leader must pause."""
         return self._member.peer.state.backlog_bytes > _BACKLOG_BYTES_MAX
 
     def _deliver(self) -> None:
@@ -433,7 +439,8 @@ class ApachePeers:
     def _hang_up(self, effect: CloseLink) -> None:
         if effect.link == self._link:
             self._link = None
-            # A member whose disk is full no longer takes part. If a snapshot was being installed, it has failed.
+            # A member whose disk is full no longer takes part in the ensemble. If it was installing a snapshot, the
+            # installation has failed.
             self._snapshot_failed = self._is_installing and not self._member.peer.state.takes_part
             self._end(effect.reason)
 
@@ -551,7 +558,7 @@ class ApachePeers:
 
 
 def _convert_snapshot(arriving: ReceivedSnapshot) -> ConvertedSnapshot:
-    """Convert a snapshot. Raises PeerMessageError if it is inconsistent, as old ZooKeeper bugs can leave it."""
+    """Convert a snapshot. Raises PeerMessageError if it is inconsistent, which old ZooKeeper bugs can cause."""
     try:
         return ConvertedSnapshot(arriving)
     except DamageError as error:

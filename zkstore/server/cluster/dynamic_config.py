@@ -1,6 +1,6 @@
 """Keeps ZooKeeper's dynamic configuration files in line with the committed membership, for operators' scripts.
 
-    zoo.cfg.dynamic.VERSION   the server lines; VERSION is that of /zookeeper/config
+    zoo.cfg.dynamic.VERSION   the server lines; VERSION is the config version in /zookeeper/config
     zoo.cfg                   refers to that file (dynamicConfigFile) instead of listing the servers
     zoo.cfg.bak               the original zoo.cfg, with its server lines
 
@@ -45,7 +45,10 @@ class DynamicConfigFiles:
         self._has_warned = False
 
     def update(self, members: Membership) -> None:
-        """Schedule a write of these members. If this server is not among them, write nothing, so that it can start."""
+        """Schedule a write of these members.
+
+        If this server is not among them, write nothing, because it could not restart from files that do not list it.
+        """
         if self._server_id in members.by_id:
             self._members = members
             self._has_update.set()
@@ -74,7 +77,7 @@ class DynamicConfigFiles:
 
 
 def write(config_file: Path, members: Membership, me: ServerLine) -> None:
-    """Write the committed membership. Raises StorageError, ConfigError and OSError, and keeps the old zoo.cfg then.
+    """Write the committed membership. Raises StorageError, ConfigError or OSError, leaving the old zoo.cfg in place.
 
     Client port settings are removed from zoo.cfg if this server's own line makes them redundant.
     """

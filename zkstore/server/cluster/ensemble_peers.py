@@ -73,9 +73,11 @@ class EnsemblePeers:
         events: Events,
         certificates: Certificates | None = None,
     ) -> None:
-        """`dispatch` runs a member event that does not come from `sources`, and `record` stores metadata.
+        """Connect `member` to the other servers.
 
-        See `PeerAddresses` for `on_client_move`.
+        `dispatch` runs a call to `member`, and then carries out the effects that the call has requested. It is needed
+        for events that do not come from the sockets in `sources`. `record` stores metadata. See `PeerAddresses` for
+        `on_client_move`.
         """
         self._config = config
         self._server_config = server_config
@@ -150,7 +152,7 @@ class EnsemblePeers:
         return links
 
     def fork_warnings(self) -> list[str]:
-        """Return a line for each fork between this server and others that it reaches."""
+        """Return a warning for each group of reachable servers whose history has diverged from this server's."""
         ran_alone = self._peer.state.adopted_epoch == self._standalone_epoch
         return fork_advice.warnings(self._peer.state, self.links.foreign_ids, self._directory, ran_alone=ran_alone)
 
@@ -211,7 +213,8 @@ class EnsemblePeers:
 
     async def resign(self) -> None:
         self._is_resigning = True
-        self._addresses.refresh()  # What has changed since the last tick must reach the files.
+        # A membership change since the last tick must still reach the dynamic configuration files.
+        self._addresses.refresh()
         await self._host.resign()
         await self.links.finish()
 

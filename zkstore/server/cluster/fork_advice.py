@@ -1,11 +1,12 @@
 """Tells an operator about a fork: what has happened, which writes only one side has, and how to resolve it.
 
 Servers have *forked* if their histories have diverged. They find that out from each other's *lineage*, a summary of
-a log's epochs (`consensus.forks`). A `ForkedPeer` has the writes that only it (`theirs`) or this server (`ours`) holds.
+a log's epochs (`consensus.forks`). In a `ForkedPeer`, `theirs` counts the writes that only that peer holds, and `ours`
+counts those that only this server holds.
 
 A *side* is a group of servers that have forked from this one in the same way. Both sides log a warning. A server
 advises `zkstore reset` only if no write can be lost by that: the server cannot serve, and a side with a leader has all
-of its writes. In any other case, the warning tells the operator how to compare the sides and choose one.
+of that server's writes. In any other case, the warning tells the operator how to compare the sides and choose one.
 """
 
 from __future__ import annotations
@@ -80,7 +81,10 @@ def _sides(state: PeerState, foreign_ids: Mapping[int, bytes]) -> list[dict[int,
 
 
 def _best_id(state: PeerState, side: dict[int, ForkedPeer]) -> int:
-    """Return the server that represents a side. Prefer one that serves, and then the one with the most own writes."""
+    """Return the server that represents a side.
+
+    Prefer a server that is serving, and then the one with the most writes that this server lacks.
+    """
     return max(side, key=lambda each: (_serves(state, side[each]), side[each].theirs or ()))
 
 
@@ -130,7 +134,8 @@ def _sentences(
 
 def _diff(sources: dict[int, tuple[str, ...]]) -> Iterator[str]:
     """Yield the command that compares two servers' trees, given the `diff_source` of each."""
-    # A source with a log directory goes first. Otherwise the order is alphabetical, so both sides print one command.
+    # A source with a log directory goes first. Otherwise the order is alphabetical, so both sides print the same
+    # command.
     first, second = sorted(sources.values(), key=lambda source: (-len(source), source))
     # `zkstore diff` takes a log directory only for its first argument. The manual covers the other cases.
     if len(second) != 1 or first == second:

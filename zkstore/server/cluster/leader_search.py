@@ -112,7 +112,7 @@ class LeaderSearch:
         return ". ".join(["; ".join(found), *filter(None, dict.fromkeys(advice))])
 
     async def _finding(self, failure: Failure) -> tuple[str, str] | None:
-        """Return what listens at the address and advice, or None if the failure's reason says it all."""
+        """Return (what listens at the address, advice), or None if there is nothing to add to the failure's reason."""
         if failure.is_unreachable or "zkstore manual" in failure.reason:  # That text comes from a zkstore server.
             return None
         if "b'HTTP/" in failure.reason:
@@ -149,7 +149,7 @@ class LeaderSearch:
     def _unconfigured_voters(self) -> list[ServerLine]:
         """Return the voters in the ensemble's configuration that this server's own configuration lacks.
 
-        They have no ids here, so they borrow the id of the first configured voter.
+        This server's settings give them no ids, so they borrow the id of the first configured voter.
         """
         configured = {(each.host, each.peer_port) for member in self._config.others for each in member.addresses}
         try:
@@ -180,7 +180,7 @@ class LeaderSearch:
 
 
 async def _probe(dialler: Dialler, query: bytes) -> bytes:
-    """Send `query` to a port, and return all that it responds within a short time."""
+    """Send `query` to a port, and return all that it sends back within a short time."""
     response = b""
     with trio.move_on_after(_PROBE_TIMEOUT_S), suppress(OSError, trio.BrokenResourceError):
         dialled = await dialler.dial()

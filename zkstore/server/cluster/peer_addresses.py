@@ -54,7 +54,7 @@ class PeerAddresses:
         self._on_client_move = on_client_move
         self._on_members = on_members
         self._memberships: tuple[Membership | None, ...] = ()
-        self._line: ServerLine | None = None  # The last line that this server had.
+        self._line: ServerLine | None = None  # This server's most recent server.N line.
         self._listens_by: ServerLine | None = None  # The line at whose addresses this server listens.
         self._is_member = True
         self._was_committed = False  # Whether a committed membership, not just its own zoo.cfg, has listed this server.
@@ -102,7 +102,10 @@ class PeerAddresses:
             self._line = now
 
     def _for_own_files(self, members: Membership) -> Membership:
-        """Return the members for this server's files. If it cannot know its own address, its line stays as written."""
+        """Return the members for this server's files.
+
+        If this server's configured line has no routable address, the line keeps the addresses that the operator wrote.
+        """
         config = self._config
         if config.lacks_routable_address:
             return with_addresses(members, config.server_id, config.me.addresses)
@@ -115,7 +118,7 @@ class PeerAddresses:
             self._peer.set_own_addresses(addresses)
 
     def _with_dialable_hosts(self, addresses: Addresses) -> Addresses:
-        """Return the peers' addresses, using this server's own lines where the committed ones cannot be dialled."""
+        """Return the peers' addresses, taking them from the local settings where the committed ones are unroutable."""
         configured = {line.server_id: line for line in self._config.others if has_routable_address(line)}
         dialable = dict(addresses)
         for server_id, found in addresses.items():

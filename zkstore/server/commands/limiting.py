@@ -1,6 +1,9 @@
-"""The HTTP commands that end a session, and that set, lift and list limits. They are for super and the owner.
+"""The HTTP commands that end a session, and that set, lift and list limits.
 
-A command only writes znodes (`model.client_limits`), so it may be sent to any server, and all of them act on it.
+Only the super user and the server's owner may call them.
+
+A command only writes znodes (`model.client_limits`), so it may be sent to any server, and all servers act on those
+znodes.
 """
 
 from __future__ import annotations
@@ -57,7 +60,7 @@ class _Call(Call):
         return fields
 
     async def limit(self, given: Fields) -> Fields:
-        """Set a target's rate. The target need not exist yet, but the reply points that out, since it may be a typo."""
+        """Set a target's rate. A target that does not exist is accepted, but the reply flags it as a possible typo."""
         limit = client_limits.parse(Action.LIMIT, given, self.who)
         fields = await self._set(limit)
         is_missing = limit.target.kind is Kind.SUBTREE and limit.target.text.encode() not in self._replica.tree.records
@@ -101,7 +104,7 @@ class _Call(Call):
             is_global = session_id in replica.tree.sessions
             ephemerals = len(replica.tree.ephemerals.get(session_id, ()))
 
-            # The order is a znode, which the server that ends the session deletes.
+            # The request to end the session is stored as a znode. The server that ends the session deletes that znode.
             order = await self._store(client, order)
             with trio.move_on_after(_CONFIRMATION_S):
                 await _until(lambda: order.path not in replica.tree.records)
@@ -179,7 +182,7 @@ class _Call(Call):
 
     @asynccontextmanager
     async def _client(self) -> AsyncIterator[Client]:
-        """Open a session on the caller's behalf. Afterwards, this server's tree has all earlier limits."""
+        """Open a session on the caller's behalf, and sync, so that this server's tree has all earlier limits."""
         await late_imports.load("zkstore.client.client")
         from zkstore.client.client import connect
         from zkstore.client.session.connection import dial_in_process
@@ -209,7 +212,8 @@ class _Call(Call):
                 if client_limits.is_protected(tree):
                     if path in tree.records:
                         return client_limits.decode(path, tree.records[path])
-                    return limit._replace(path=path, since_ms=self._replica.time_ms)  # Its session has ended already.
+                    # The znode is already gone, because the session that it targets has ended.
+                    return limit._replace(path=path, since_ms=self._replica.time_ms)
         raise CommandError(503, f"somebody keeps replacing {_PARENT}; close the ACL of /zookeeper")
 
     def _stored(self) -> list[ClientLimit]:

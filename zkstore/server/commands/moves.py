@@ -1,7 +1,8 @@
 """The HTTP commands behind `zkstore lead` and `zkstore rebalance`.
 
 Any member accepts these commands. It checks the caller's rights, audits the call, and passes an order on to the
-server that has to act. A result has `trouble` if that server cannot answer or serve, and `refusal` if it declines.
+server that has to act. The order's result has the key `trouble` if that server cannot answer or serve, and `refusal` if
+it declines.
 """
 
 from __future__ import annotations

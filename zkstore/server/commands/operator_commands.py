@@ -1,4 +1,4 @@
-"""What the HTTP commands for super and the owner share: the check of rights, the JSON body and the audit line."""
+"""Shared code of the operator's HTTP commands: checks rights, parses the JSON body, and writes the audit line."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Command(NamedTuple):
         kind: the class that represents a call of this command.
         perform: the method of that class which runs the command.
         fields: the field names that the JSON body may have.
-        operation: the command's name in the audit log. A command without this name changes nothing, and uses GET.
+        operation: the command's name in the audit log. If it is empty, the command changes nothing, and uses GET.
         needs_leader: whether the command can make its change only while the server serves clients.
     """
 

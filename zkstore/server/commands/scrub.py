@@ -9,7 +9,7 @@ from zkstore.server.commands.operator_commands import Call, Command, Fields
 
 class _Call(Call):
     async def scrub(self, given: Fields) -> Fields:
-        """Request a scrub, and return its `number`. The scrub is over when `ended` in the status reaches it."""
+        """Request a scrub, and return its `number`. The scrub is over when the status's `ended` reaches that number."""
         self.subject = "all files"
         return {"number": self._view.warnings.scrubs.request(), **await self.status(given)}
 

@@ -227,7 +227,7 @@ class Config(CoreSettings):
     admin_tls_protocols: frozenset[ssl.TLSVersion] = frozenset()
     """The TLS versions for HTTPS. If empty, HTTPS uses the versions of the port whose certificate it shares."""
     admin_tls_ciphers: tuple[str, ...] = ()
-    """The ciphers for HTTPS, with the same fallback."""
+    """The ciphers for HTTPS. If empty, HTTPS uses the ciphers of the port whose certificate it shares."""
     ensemble: EnsembleConfig | None = None
     """None for a standalone server."""
 
@@ -242,9 +242,10 @@ class Config(CoreSettings):
         return self.admin_enabled and (self.admin_port_unification or self.admin_force_https)
 
     def other_setting_with_port(self, own: str, port: int) -> str:
-        """Return the key of a setting other than `own` that uses `port`, also by default, or "" if there is none.
+        """Return the key of a setting other than `own` that uses `port`, or "" if there is none.
 
-        The OS only reports that a port is in use, which would send the operator looking for another process.
+        A setting's default value counts too. The OS only reports that a port is in use, which would send the operator
+        looking for another process.
         """
         uses_default_metrics_port = (
             self.metrics_enabled and self.metrics_port is None and self.metrics_secure_port is None

@@ -27,7 +27,7 @@ class EnsembleConfig:
 
     Attributes:
         membership: the members that a new data directory starts with, at version 0. A reconfig in the log overrides it.
-        settings: all that the user has set. The other attributes are derived from them.
+        settings: the values that the user has set. The other attributes are derived from them.
         config_file: the zoo.cfg to update after a reconfig. None if reconfig is off or the lines come from elsewhere.
         is_founder: whether an ensemble may begin with this server's empty data directory.
         listens_everywhere: listen for peers on all interfaces, regardless of this server's own line.
@@ -35,7 +35,8 @@ class EnsembleConfig:
         dials_tls: whether outgoing connections to peers use TLS.
         secret: the shared secret with which peers authenticate, if there is one.
         is_apaches: the peers are Apache ZooKeeper servers, which this server observes or follows.
-        successor: the ensemble that will take over from them, from this server's own lines. None for a pure observer.
+        successor: the ensemble that will take over from the Apache servers, as this server's server.N lines describe
+            it. None if this server only observes.
         login: the user and password for Apache servers that require SASL.
     """
 
@@ -77,9 +78,9 @@ class EnsembleConfig:
     def listen_addresses(self, me: ServerLine) -> list[tuple[str, int]]:
         """Return the hosts and ports on which to listen for peers. `me` is this server's line after any reconfig.
 
-        When listening on all interfaces, addresses that differ only by host count as one. If this server's own line has
-        no routable address, it listens on the ports of both that line and `me`, because a proxy or NAT may map one to
-        the other.
+        When listening on all interfaces, addresses that differ only by host count as one. If the line in this server's
+        settings has no routable address, the server listens on the ports of both that line and `me`, because a proxy or
+        NAT may map one to the other.
         """
         is_unroutable = self.lacks_routable_address
         is_everywhere = is_unroutable or self.listens_everywhere

@@ -4,7 +4,8 @@ The table `VARIABLES` defines them all. An empty variable counts as unset. An un
 value, or is refused if it looks like a security setting. `precedence` decides which source wins.
 
 - A `ZOO_*` variable and `JVMFLAGS` may be given as `NAME_FILE`, the path of a file that holds the value.
-- Many clients also use `ZOOKEEPER_*` variables. So these apply only if one sets a client port, as Confluent requires.
+- Many clients also use `ZOOKEEPER_*` variables. So these apply only if one of them sets a client port, which
+  Confluent's image requires.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ class Kind(Enum):
     """How a variable is read."""
 
     VALUE = auto()  # The value is used as it is.
-    OLD_PORT = auto()  # Like VALUE, unless ZOO_SERVERS has client ports.
+    OLD_PORT = auto()  # Like VALUE, but ignored if ZOO_SERVERS has client ports.
     SWITCH = auto()  # With yes, true or 1, the row's `key=value` applies. Other rows may depend on the switch.
     USERS = auto()  # User names, which are paired with PASSWORDS.
     PASSWORDS = auto()
@@ -44,7 +45,7 @@ class Kind(Enum):
     SETTINGS = auto()  # `key=value` items, separated by whitespace.
     CONFIG_FILE = auto()  # The location of the zoo.cfg; see `config_file`.
     JAVA_OPTIONS = auto()  # JVM options with `-Dkey=value`. `java_options` reads this kind and the next four.
-    KAFKA_OPTIONS = auto()  # The same, only in Confluent's image or with Kafka's zookeeper.properties.
+    KAFKA_OPTIONS = auto()  # JVM options, read only in Confluent's image or with Kafka's zookeeper.properties.
     SCRIPT = auto()  # A shell script beside the zoo.cfg, which assigns JAVA_OPTIONS variables or ZOO_LOG4J_PROP.
     LOGBACK = auto()  # A logging configuration beside the zoo.cfg. Only the log level is used.
     LOG4J = auto()
@@ -151,7 +152,7 @@ VARIABLES: Final = (
     Variable("ZOO_CFG_", kind=Kind.ANY_SETTING),
     Variable("ZOO_CFG_EXTRA", kind=Kind.SETTINGS),
     *(Variable(name, kind=Kind.CONFIG_FILE) for name in ("ZOO_CONF_DIR", "ZOOCFGDIR", "ZOOCFG")),
-    # Confluent's image. OCPS is its own spelling.
+    # Confluent's image. That image misspells OCSP as OCPS.
     Variable("ZOOKEEPER_CLIENT_PORT", "clientPort"),
     Variable("ZOOKEEPER_CLIENT_PORT_ADDRESS", "clientPortAddress"),
     Variable("ZOOKEEPER_SECURE_CLIENT_PORT", "secureClientPort"),
@@ -285,9 +286,10 @@ def names(kind: Kind) -> list[str]:
 
 
 def resolve(environ: Mapping[str, str]) -> dict[str, str]:
-    """Return `environ` without service links, and with each NAME_FILE replaced by NAME.
+    """Return `environ` with each NAME_FILE replaced by NAME, and without service links.
 
-    Raises ConfigError if such a file cannot be read.
+    A service link is a variable that Kubernetes or Docker sets to describe another service. Raises ConfigError if the
+    file in a NAME_FILE cannot be read.
     """
     resolved = {name: value for name, value in environ.items() if not _is_service_link(name, value)}
     for name, row in _ROWS.items():
@@ -371,7 +373,7 @@ def _read_row(row: Variable, environ: Mapping[str, str]) -> Iterator[RawSetting]
 
 
 def _numbered_items(row: Variable, value: str) -> Iterator[RawSetting]:
-    """Yield a setting for each item of a list. An item without a number of its own gets that of its position."""
+    """Yield a setting for each item of a list. An item without a number of its own is numbered by its position."""
     separator = _BETWEEN_SERVERS if row.setting == "server" else r"[,;\s]+"
     items = re.split(separator, value.strip("\"' "))
     for position, item in enumerate(filter(None, items), 1):
@@ -423,7 +425,7 @@ def _servers(text: str, environ: Mapping[str, str]) -> Iterator[RawSetting]:
     client_port = _unquoted(environ.get("ZOO_PORT_NUMBER", "")) or DEFAULT_CLIENT_PORT
     items = [item for item in re.split(_BETWEEN_SERVERS, text) if item]
     for count, item in enumerate(items, 1):
-        # Bitnami's form is HOST:PORT:PORT[::ID]. Without an id, the position counts.
+        # Bitnami's form is HOST:PORT:PORT[::ID]. Without an id, the item's position in the list is its id.
         address, _, number = item.partition("::")
         if address.count(":") < 2 or not (number or str(count)).isdecimal():
             raise ConfigError(

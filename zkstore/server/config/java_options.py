@@ -38,7 +38,7 @@ _ABOVE_FILE: Final = (
 
 _DEBIAN_DIRECTORY: Final = Path("/etc/zookeeper")
 _DEBIAN_DEFAULTS: Final = Path("/etc/default/zookeeper")
-"""Debian's service reads this script after those in its directory."""
+"""Debian's service reads this script after the scripts in its configuration directory."""
 
 
 class JavaOptions(NamedTuple):
@@ -58,7 +58,10 @@ class JavaOptions(NamedTuple):
 
 
 def read(environ: Mapping[str, str], directories: Sequence[Path], *, is_kafka: bool) -> JavaOptions:
-    """Read the variables, and the scripts in `directories`. The zoo.cfg is in the last one. Raises ConfigError."""
+    """Read the variables, and the scripts in `directories`. Raises ConfigError.
+
+    The last of the directories holds the zoo.cfg.
+    """
     variables = names(Kind.JAVA_OPTIONS)
     if is_kafka:
         variables += names(Kind.KAFKA_OPTIONS)
@@ -139,7 +142,7 @@ def _assigned_options(scripts: Scripts, variables: Sequence[str], of_environ: Se
 
 
 def _final_options(values: Mapping[str, str], variables: Sequence[str]) -> dict[str, Option]:
-    """Return the last option of each name after the scripts' last line."""
+    """Return the options that `variables` hold when the scripts end. If a key is repeated, its last value wins."""
     options: list[Option] = []
     for name in variables:
         # Skip an argument file whose name is not known, for example because a condition chooses it.
@@ -173,7 +176,10 @@ def _last_of_each_name(options: Sequence[Option]) -> list[Option]:
 
 
 def _why_ignored(option: Option) -> str:
-    """Return why an option is ignored although the user may expect an effect, or "". It is not for protections."""
+    """Return why an option is ignored although the user may expect an effect, or "".
+
+    Call this only for an option for which `java_protections.is_protection` is false.
+    """
     if field_of(option.setting) is None:
         return ""
     if protections.is_protection(option.key):
