@@ -58,13 +58,14 @@ class ServerView:
         started_ms: the start time, on the replica's monotonic clock.
         trace_mask: set by stmk and read by gtmk; it has no effect.
         stalls_ms: how late the server's event loop ran.
-        fsync_ms, checkpoints_ms: how long each group of writes took to reach the disk, and each checkpoint.
+        fsync_ms, checkpoints_ms: how long each group of writes took to reach the disk, and how long each checkpoint
+            took.
         recovery_ms, recovered_txns: how long recovery took, and how many txns it replayed.
         transfers: HTTP snapshots and restores that were rejected or failed, by metric name.
         restore_ms: how long each successful restore took.
         warnings: what will fail later, unless the operator acts.
-        events: its last recovery, elections and catch-ups.
-        queries: asks the other members for reports, or None if this server is no member of a zkstore ensemble.
+        events: the server's last recovery, elections and catch-ups.
+        queries: asks the other members for reports. It is None if this server is not in a zkstore ensemble.
         reporters: the `ensemble_reports.Reporter` of each report that this server gives, by name.
     """
 
@@ -139,11 +140,14 @@ class ServerView:
         return self.own_facts.read(self._mode() if self.is_serving() else "looking")
 
     def acls(self) -> Iterable[tuple[bytes, tuple[Acl, ...]]]:
-        """Return the path and ACL of each znode whose ACL may not be the open one. Any thread may iterate."""
+        """Return the path and ACL of each znode whose ACL might differ from the open ACL.
+
+        Any thread may iterate over the result.
+        """
         return ((path, extras.acl) for path, extras in self._replica.tree.special.copy().items())
 
     def distinct_acls(self) -> Iterable[tuple[Acl, ...]]:
-        """Like `acls`, without paths and with few repeats, which makes it much quicker."""
+        """Return the same ACLs as `acls`, but without paths and with most duplicates removed. This is much quicker."""
         all_extras = list(self._replica.tree.special.values())
         return (extras.acl for batch in batches(all_extras) for extras in set(batch))
 

@@ -18,8 +18,8 @@ class Setting(NamedTuple):
     """The description of one setting.
 
     Attributes:
-        field: the attribute's name. It is also the name in a TOML file, of the flag (`--client-port`) and of the
-            variable (`ZKSTORE_CLIENT_PORT`), so it cannot change after a release.
+        field: the attribute's name. The key in a TOML file, the flag (`--client-port`) and the environment variable
+            (`ZKSTORE_CLIENT_PORT`) are derived from it, so it cannot change after a release.
         key: the name in a zoo.cfg.
         secret: the value is kept out of messages and of `repr`.
         several: the values of `key.1`, `key.2` and so on are combined.
@@ -34,7 +34,10 @@ class Setting(NamedTuple):
     several: bool
 
     def without_unit(self, text: str) -> str:
-        """Convert a duration such as `2s` to a number of the unit in the field's name. Return other text unchanged."""
+        """Convert a duration such as `2s` to a plain number, in the unit that the field's name contains.
+
+        Any other text is returned unchanged.
+        """
         for unit in {"ms", "hours", "days"}.intersection(self.field.split("_")):
             with suppress(ValueError):
                 return f"{durations.parse(text, unit):.9f}".rstrip("0").rstrip(".")

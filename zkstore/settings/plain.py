@@ -41,7 +41,10 @@ UNSET: Final = object()
 EMPTY: Final = "the value is empty, so the default applies"
 
 ValueParser = Callable[[str], Any]
-"""Parses a value. The message of a ValueError completes "give ...", as in "a whole number from 1 to 9"."""
+"""Parses a value, or raises ValueError.
+
+The user sees the error's message after the word "give", so it is a phrase such as "a whole number from 1 to 9".
+"""
 
 
 class Adjusted(NamedTuple):
@@ -52,7 +55,10 @@ class Adjusted(NamedTuple):
 
 
 def whole_number(lowest: int, highest: int = INT_MAX) -> ValueParser:
-    """Return a parser for a bounded integer. It accepts any Unicode digits, and hex, as is usual for jute.maxbuffer."""
+    """Return a parser for a bounded integer.
+
+    The parser accepts any Unicode digits. It also accepts hex, in which jute.maxbuffer is often written.
+    """
 
     def parse(text: str) -> int:
         value = _number(text)
@@ -197,7 +203,7 @@ def words(text: str) -> frozenset[str]:
 
 
 def keeper_features(text: str) -> frozenset[Feature]:
-    """Parse a list of ClickHouse Keeper's feature flags, in any case."""
+    """Parse a list of ClickHouse Keeper's feature flags, ignoring case."""
     found = {word.upper() for word in words(text)}
     if found - Feature.__members__.keys() - {"*"}:
         raise ValueError(f"* or a list of {', '.join(feature.name.lower() for feature in Feature)}")

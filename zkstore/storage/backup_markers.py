@@ -4,7 +4,8 @@
                   committed, because only a later segment says so.
     sync-wanted   empty. A command holds a shared flock on it to ask a member for a sync. That needs neither a login
                   nor free space, and works on a read-only mount.
-    synced        a random id (the *ticket*), written before each such sync, and the applied zxid once it has succeeded
+    synced        a random id (the *ticket*), written before each such sync. Once the sync has succeeded, the file also
+                  holds the applied zxid.
     last-backup   when the last backup of this server was completed
 
 A sync here is ZooKeeper's `sync`: the member catches up with its leader, so that the copy has all acknowledged writes.

@@ -35,10 +35,11 @@ class CatchUpLog:
     snapshot instead, which has its own checksum and does not depend on them. Shutting down would not help: this server
     would be elected again, and fail again. `on_damage` is called once for each damaged position.
 
-    No snapshot has the `uncommitted` segments, and an election must be able to send, commit or truncate them. So their
-    copies in memory stand in for damaged ones.
+    No snapshot contains the `uncommitted` segments, yet after an election the server must be able to send, commit or
+    truncate them. So if one of them is damaged on disk, its copy in memory is used.
 
-    After `prefetch`, the answers for that zxid come from memory. Without it, they are read in the caller's thread.
+    After `prefetch(zxid)`, `end_at_or_before` and `read` answer for that zxid from memory. Otherwise they read the disk
+    in the caller's thread.
     """
 
     def __init__(self, log: Log, on_damage: Callable[[str], None], uncommitted: Uncommitted = tuple) -> None:
@@ -66,7 +67,7 @@ class CatchUpLog:
         return zxid if generation == self._log.generation else 0
 
     def prefetch(self, zxid: int, bytes_max: int) -> bool:
-        """Read the segments after `zxid` in a thread, unless they are in memory. Return True once they are."""
+        """Read the segments after `zxid` in a thread, unless they are in memory. Return whether they are ready."""
         unflushed = self._log.unflushed
         if zxid >= self._log.end.zxid or (unflushed and unflushed[0].prev_zxid <= zxid):
             return True

@@ -14,8 +14,8 @@ Invariant: the mark is committed in the same batch as the last znodes, so the ch
 its mark's zxid. For example, the checkpoint is at zxid 100, and the txns up to 900 have changed 50 znodes. The update
 writes those 50 records and the mark 900. A power cut before the sync is complete leaves the tree at 100.
 
-The environment is open only while it is written, read or copied, so that its mapped pages do not add to the server's
-memory afterwards. Calls may come from different threads, but only one at a time.
+The LMDB environment is open only while it is written, read or copied, so that its mapped pages do not add to the
+server's memory afterwards. Calls may come from different threads, but only one at a time.
 """
 
 from __future__ import annotations
@@ -153,7 +153,7 @@ class Checkpoint:
             return
         bytes_max = max(bytes_max, _BATCH_BYTES_MIN)
         size = sum(map(len, filter(None, chain.from_iterable(znodes))))  # of all paths and records
-        # Pages may stay half empty, which wastes up to a znode's size again, but at most a page for each znode.
+        # Pages may stay half empty, so each znode may waste as much space as it uses, but at most one page.
         new_bytes = size + min(size, len(znodes) * _PAGE_BYTES)
         small_bytes_max = min(bytes_max, _COMMIT_BYTES)  # the limit for each of the batches in a copy
         may_exceed = self._cost.total_bytes + len(znodes) * _PAGE_BYTES + new_bytes > bytes_max
@@ -168,7 +168,7 @@ class Checkpoint:
                 if self._is_copy:
                     self._commit_partial()
                 else:
-                    # A partial commit in the checkpoint itself would leave a tree of no single zxid.
+                    # A partial commit in the checkpoint itself would leave a mix of old and new znodes.
                     self._continue_in_copy()
                 self._cost = _BatchMemory(self._leaf_bytes())
                 self._cost.add(cost)
@@ -246,7 +246,7 @@ class Checkpoint:
         """Commit and sync all changes as the tree at `mark`, and return whether a sequence counter has overflowed.
 
         The sync is paced until `urgency` is set. Without an `urgency`, it runs at full speed. Raises GivenUpError if
-        the deadline passes first.
+        the deadline of `urgency` passes first.
         """
         has_overflowed = False
         if urgency is None:
@@ -260,7 +260,8 @@ class Checkpoint:
             has_overflowed = tree_image.write_mark(env, self._batch, mark, sessions, counts)
             failpoints.hit("checkpoint.finish.before_commit", lmdb_error)
             if not self._is_copy:
-                # The undo record must be durable first. A power cut could leave the new meta page without its pages.
+                # The undo record must be durable first. A power cut could keep the new meta page, and lose the pages
+                # that it points to.
                 with PageFile(self._file) as pages:
                     undo_record.write(self.path, pages.next_undo_record())
             self._batch.commit()
@@ -360,7 +361,7 @@ class Checkpoint:
             env.sync(urgency)
         except StorageError:
             if not self._is_copy:
-                self._close()  # Only LMDB writes into a file that it has open.
+                self._close()  # Nothing else may write to the file while LMDB has it open.
                 self._apply_undo()  # Keep the undo record: it is unknown how much of this batch is on disk.
             raise
         if self._is_copy:  # A crash leaves the old file or the new one.

@@ -99,7 +99,7 @@ class KnownDamage:
         """Return what to do after a checkpoint, in order. The caller stops at a step that finds new damage."""
         if not (is_snapshot_due or self.needs_checkpoint):
             return []
-        # A damaged snapshot goes first, because the new one may have the same name.
+        # A damaged snapshot is removed first, because the new one may have the same name.
         steps = [Step.REMOVE_DAMAGED_SNAPSHOTS, Step.TAKE_SNAPSHOT]
         if LOG in self:
             steps.append(Step.REBUILD_LOG)

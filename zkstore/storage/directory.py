@@ -14,7 +14,7 @@
     log-end         a second record of where the log ends, see `end_marker`
     opening         exists during startup and recovery; if it is left behind, that start crashed
     committed, last-backup   what the server and `zkstore backup` tell each other, see `backup_markers`
-    last-scrub      when the server last read all its files back, and how far the next scrub is
+    last-scrub      when the server last read all its files back, and how far an unfinished scrub has got
     myid            the server's id in its ensemble; written by the operator, read by the configuration
 
 The format file is written last when a directory is created, so a directory without it holds no data yet. Foreign files
@@ -291,7 +291,9 @@ def check_format_version(found: int, known: int, where: Path, *, oldest: int = 1
 
 
 def _restrict_permissions(root: Path) -> None:
-    """Make zkstore's files accessible to their owner only. An earlier version or a copy may have left them open.
+    """Make zkstore's files accessible to their owner only.
+
+    An earlier release, or a copy command, may have left them accessible to others.
 
     Foreign files, and files of another user, are left unchanged.
     """

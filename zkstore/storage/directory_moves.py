@@ -28,7 +28,7 @@ def move(source: Path, target: Path) -> None:
 
 
 def discard(source: Path, trash: Path) -> None:
-    """Like `move`, for a directory that the caller will remove at `trash`. It may be removed at once instead."""
+    """Like `move`, for a directory that the caller then deletes. If it cannot be renamed, delete it at once."""
     if not rename(source, trash):
         _begin_move_by_files(source, "")  # Moving a file out of a container image would copy it.
 

@@ -26,7 +26,10 @@ def tree_bytes(znodes: int, data_bytes: int) -> int:
 
 
 def growth_bytes(used_bytes: int, tree_bytes: int, history_bytes_max: int) -> int:
-    """Return how much a data directory can still grow if its tree keeps its size: at least by one copy of it."""
+    """Return how much a data directory can still grow if its tree keeps its size.
+
+    The result is at least the size of one copy of the tree.
+    """
     # Between two purges, the history exceeds its budget by one part in PURGE_DIVISOR.
     largest_bytes = _TREE_COPIES_MAX * tree_bytes + history_bytes_max + history_bytes_max // PURGE_DIVISOR
     return max(largest_bytes - used_bytes, tree_bytes)

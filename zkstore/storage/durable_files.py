@@ -202,7 +202,8 @@ def _is_data_directory(path: Path) -> bool:
 def _advice_on_owner(path: Path) -> str:
     """Return advice if this part of a data directory belongs to another user, or else "".
 
-    Only a data directory is named for `chown -R`, because any other one may hold the files of other programs.
+    The advice gives `chown -R` a path only if that is a data directory, because any other directory may hold the files
+    of other programs.
     """
     existing = [each for each in (path, *path.parents) if os.path.lexists(each)]
     root = next(filter(_is_data_directory, existing), None)

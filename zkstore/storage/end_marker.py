@@ -46,7 +46,10 @@ class LogEnd(NamedTuple):
     crc: int
 
     def is_ahead_of(self, store_id: bytes | None, zxid: int) -> bool:
-        """Return whether this marker belongs to the log `store_id`, and is beyond `zxid`. None matches any log."""
+        """Return whether this marker belongs to the log `store_id`, and is beyond `zxid`.
+
+        A `store_id` of None matches any log.
+        """
         return store_id in (None, self.store_id) and zxid < self.zxid
 
 
@@ -67,7 +70,10 @@ class MarkedLog(Protocol):
 
 
 def read(root: Path) -> LogEnd | None:
-    """Return the marker of a data directory, if it has one. Raises DamageError, and StorageError without access."""
+    """Return the marker of a data directory, if it has one.
+
+    Raises DamageError, or StorageError if the file cannot be accessed.
+    """
     try:
         content = (root / NAME).read_bytes()[: len(_BLANK)]
     except FileNotFoundError:
@@ -141,7 +147,7 @@ class EndMarker:
                 system.sync_data(file.fileno())
 
     def reopen(self) -> None:
-        """Open the file, and create it if it is gone. A server must be able to start on a full disk without it."""
+        """Open the file, and create it if it is gone. Ignore errors, so that a server can start on a full disk."""
         with self._lock, suppress(OSError, StorageError):
             if not os.path.lexists(self._path):  # After a power cut, a file that was never synced may hold stale bytes.
                 replace_file(self._path, _BLANK)

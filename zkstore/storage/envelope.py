@@ -53,7 +53,7 @@ def row_bytes(rows: bytes, at: int) -> int:
 
 
 def prev_zxid(rows: bytes, at: int) -> int:
-    """Return the zxid that the row at offset `at` continues."""
+    """Return the zxid that precedes the segment in the row at offset `at`."""
     _key, zxid, _crc, _segment_bytes = _FIELDS.unpack_from(rows, at)
     return int(zxid)
 

@@ -1,8 +1,8 @@
 """The storage side of `forget`: erases old versions of znodes from a data directory, in three steps.
 
-1. The checkpoint is rewritten with the same content. It holds only current data, but its free pages may hold more.
+1. The checkpoint is rewritten with the same content. It holds only current data, but its free pages may hold old data.
 2. The log is rewritten. From then on, the history shows that something was erased.
-3. The snapshots are rewritten. Until then, those within the rewritten range do not match the log, and the history
+3. The snapshots are rewritten. Until then, those in the log's rewritten range do not match it, and the history
    cannot be read there.
 
 A server starts from the checkpoint and the log after it, and the content of neither changes. So a crash at any point
@@ -115,7 +115,7 @@ def _known_committed(log: Log, zxid: int) -> int:
 
 
 def _find_joint(log: Log, as_of_zxid: int) -> SegmentEnd | None:
-    """Return the end of the first segment whose digest is of `as_of_zxid` or later, or None if there is none yet.
+    """Return the end of the first segment with a `digest_zxid` of at least `as_of_zxid`, or None if there is none.
 
     This is the *joint*, at which the rewritten chain meets the old one (see `rechaining`). All servers find the same
     position in their logs.

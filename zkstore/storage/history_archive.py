@@ -1,7 +1,8 @@
 """Archives the old history when an installed tree or a new ensemble does not continue the log.
 
     past-2026-11-24T20-45-12/     from before a snapshot sync; the oldest are removed to fit the history budget
-    former-2026-11-24T20-45-12/   from before a reset, or a snapshot that may be of another history; never removed
+    former-2026-11-24T20-45-12/   from before a reset, or from before the server installed a snapshot that may belong to
+                                  another history; never removed
 
 Each archive is a data directory of its own, which `zkstore inspect` can read. A log never leaves its volume, because
 the data volume may be much smaller. The log goes into a directory with the archive's name on its own volume, and the
@@ -191,7 +192,7 @@ def log_home(directory: DataDirectory, archive: Path) -> Path:
 
 
 def _is_volume(log: Path) -> bool:
-    """Return whether the operator has put `log/` itself on another disk, so that it must stay."""
+    """Return whether the operator has put `log/` itself on another disk, so that it cannot be moved."""
     return log.is_symlink() or log.is_mount()
 
 

@@ -1,8 +1,8 @@
 """The journal: the log's write-ahead file (WAL), which makes an append cost one contiguous write and one fsync.
 
 Even the smallest LMDB commit writes several scattered pages and a meta page. So an append goes into the journal as one
-*record*, and the segments are flushed to the segment table later, some hundred at a time. The file is preallocated at a
-fixed length, so an append neither needs space nor changes the file's size. After a flush, the file is reused from its
+*record*, and the segments are flushed to the segment table later, a few hundred at a time. The file is preallocated at
+a fixed length, so an append neither needs space nor changes the file's size. After a flush, the file is reused from its
 start.
 
 The file consists of 512-byte sectors, which disks write atomically. Each sector ends with a CRC-32 of its payload,
@@ -101,7 +101,7 @@ class Journal:
         """Write one record and fsync it. After an OSError the record may or may not be on disk; see `is_in_doubt`.
 
         `rows` are the segments, each after its `envelope`. `table_descriptor` is the segment table's open file, or -1.
-        Raises FileNotFoundError if that file has been deleted, because no start would read the record.
+        Raises FileNotFoundError if that file has been deleted, because a restart would then not read the record.
         """
         failpoints.hit("log.journal.before_write")
         self._write(self._next_sector, RECORD_HEADER.pack(key, len(rows), crc32(rows)) + rows, table_descriptor)
@@ -140,7 +140,8 @@ class Journal:
     @compiled
     def _write(self, sector: i64, content: bytes, table_descriptor: i64 = -1) -> None:
         pages = encode_sectors(sector, content)
-        # Pad to whole pages. A disk may have 4 KiB sectors, and for a partial page the cache would have to read first.
+        # Pad to whole pages. A disk may have 4 KiB sectors, and the page cache would have to read a page from disk
+        # before it could overwrite a part of it.
         end: i64 = sector + len(pages) // SECTOR_BYTES
         # The join puts a payload of zeros before each CRC, which makes a blank sector.
         pages = _ZEROS.join([pages, *self._blank_crcs[end : _whole_pages(end)]])

@@ -1,4 +1,4 @@
-"""Reads the `journal` and its generation, and finds out whether damage in them can have cost an acknowledged write.
+"""Reads the `journal` and its generation, and finds out whether damage may have destroyed an acknowledged write.
 
 The records that the segment table lacks are consecutive, starting at the journal's second page. So no write is missing
 if the sector after the last readable record provably starts no further record. Damage anywhere else is harmless.
@@ -8,8 +8,8 @@ For example, the records A and B are intact, and a record C follows that fails i
 - If each of C's sectors has a valid checksum, a crash has torn C. It was never acknowledged, so the log ends after B.
 - If one of C's sectors is corrupt, C may have been complete and acknowledged. That is reported as a `loss`.
 
-The journal and the generation file can each replace the other's damaged header. The journal names its generation's
-number, and its first record has that generation's key.
+If either the journal's header or the generation file is damaged, the other file supplies what is missing. The journal
+names its generation's number, and its first record has that generation's key.
 """
 
 from __future__ import annotations
@@ -51,9 +51,9 @@ class JournalContent(NamedTuple):
     Attributes:
         generation: what the generation file says, or should say.
         segments: the intact segments that continue the table, oldest first.
-        damage: what is wrong with the files. Without a `loss`, it has cost no write.
+        damage: what is wrong with the files. If `loss` is None, no write was lost.
         loss: why acknowledged writes after `segments` may be missing, or None.
-        stranded: the intact segments behind that gap.
+        stranded: the intact segments that follow the missing writes.
     """
 
     generation: Generation
@@ -89,8 +89,8 @@ def decode(files: JournalFiles, table_end: SegmentEnd) -> JournalContent:
     if sectors.problem and not was_emptied_after_stop:
         damage.append(DamageError(sectors.problem, where=files.path / "journal"))
 
-    # The journal moves to a new generation first, so a crash can leave it one ahead. Any other difference means that
-    # one of the files is from another time.
+    # The journal moves to a new generation first, so a crash can leave it one generation ahead. Any other difference
+    # means that one of the two files is an outdated copy.
     if newest is not None and sectors.number not in (None, newest.number, newest.number + 1):
         if not generation.is_closed:
             doubt = f"this journal is of generation {sectors.number}, the log of {newest.number}"

@@ -2,7 +2,8 @@
 
 Writes go through `Environment.write`, whose callback must be repeatable: if the map is full, the batch is aborted, the
 map is doubled and the batch runs again. The map is address space, not disk space, and only the disk limits it. Growing
-the map moves it, so no read view may be open at that time. Views are therefore short, and share a lock with growing.
+the map moves it, so no read view may be open at that time. Views are therefore short, and hold a lock that `grow` also
+takes.
 
 A failed write leaves the previous state intact. LMDB writes only to free pages, and they take effect only with its last
 step, the write of the meta page.
@@ -187,7 +188,10 @@ class Environment:
                     raise from_lmdb_error(self._panic() or error, self.path) from error
 
     def _panic(self) -> lmdb.Error | None:
-        """Return LMDB's panic after a failed write of the meta page. The next start may or may not find that batch."""
+        """Return LMDB's PanicError if it has failed to write the meta page, or else None.
+
+        After such a failure, the next start may or may not find the batch.
+        """
         try:
             self._env.begin().abort()
         except lmdb.Error as error:
@@ -306,7 +310,7 @@ class Environment:
             )
 
     def check_writable(self) -> None:
-        """Like `check_enabled`. Also raise MissingFileError for a deleted file, and DamageError for a cut one."""
+        """Like `check_enabled`. Also raise MissingFileError for a deleted file, and DamageError for a truncated one."""
         self.check_enabled()
         if self.descriptor >= 0 and os.fstat(self.descriptor).st_nlink == 0:
             raise MissingFileError(
@@ -391,7 +395,7 @@ def from_lmdb_error(error: lmdb.Error, where: Path) -> StorageError:
         return disk_full(where)  # LMDB reports a short write as EIO.
     if isinstance(error, lmdb.MemoryError):
         return out_of_memory(where)
-    if isinstance(error, _DAMAGE) or os.strerror(errno.EFAULT) in text:  # A copy was led beyond the end of the file.
+    if isinstance(error, _DAMAGE) or os.strerror(errno.EFAULT) in text:  # EFAULT: a copy read past the file's end.
         return DamageError(f"not a readable LMDB environment ({text})", where=where)
     kind = MissingFileError if os.strerror(errno.ENOENT) in text else StorageError
     return kind(f"the disk refused ({text})", where=where, advice="Check the disk and the system's log")
@@ -403,9 +407,9 @@ def from_lmdb_error(error: lmdb.Error, where: Path) -> StorageError:
 # overwrite data (btrfs, ZFS, and XFS once a file was copied). When they are full, such a write kills the process with a
 # signal. So LMDB runs without that file, and `_ReadViews` does the locking instead.
 #
-# There are two rules. A batch may reuse pages that were freed two batches earlier, so no reader may still be using that
-# state. And a view must not begin during a commit, or it could see a torn meta page. So the writer creates each view
-# between two batches, and readers take turns with the newest one. They never wait for a batch.
+# There are two rules. A batch may reuse pages that were freed two batches earlier, so no reader may still be using a
+# view that is so old. And a view must not begin during a commit, or it could see a torn meta page. So the writer
+# creates each view between two batches, and readers take turns with the newest one. They never wait for a batch.
 
 
 class _ReadViews:

@@ -4,15 +4,16 @@
     stop the held voters        all Apache voters but the leader; each resumes by itself after `hold_ms`
     wait until all have passed  each new server has every acknowledged write (see `participant_state`)
     arm all new servers         each knows where the common history ends, and can finish without the command
-    kill the held voters        each only while stopped; the takeover has succeeded once the rest are no quorum
+    kill the held voters        each only while it is stopped; the takeover has succeeded once too few voters are left
+                                for a quorum
     kill all other old servers  the leader first
 
 A voter counts as stopped only if it still follows the same leader. Otherwise there may be another leader, which the new
-servers do not know about. The leader alone is no quorum.
+servers do not know about. The leader keeps running, but cannot form a quorum alone.
 
 Any failure before the held voters are killed aborts the takeover. They are then resumed immediately and together,
-because an election takes long if one voter starts it seconds before another. The exception is when new servers were
-told to arm: those must learn of the abort first, because they would take the death of a held voter for the success of
+because an election takes long if one voter starts it seconds before another. But if the new servers were already told
+to arm, they must learn of the abort first. Otherwise they would mistake the death of a held voter for the success of
 the takeover. If enough held voters resume to form a quorum with the leader, the Apache ensemble continues.
 
 The command may die at any point, and the new servers then decide for themselves. This module is pure: the caller
@@ -47,7 +48,7 @@ class ParticipantReport(NamedTuple):
     Attributes:
         name: the name of the takeover that it takes part in, or "".
         epoch: the epoch of the Apache leader that it is in sync with, or 0.
-        barrier_zxid: the last zxid on its disk when it passed, which covers every acknowledged write.
+        barrier_zxid: the last zxid on its disk when it reached the stage PASSED. No acknowledged write is newer.
         digest_zxid, digest: the tree's digest at the newest txn that it knows to be committed. It excludes
             /zookeeper/config, which differs between Apache's servers.
         reason: why it rejected a request, or has not advanced.
@@ -73,7 +74,10 @@ class TakeoverVerb(Enum):
 
 
 class CallServer(NamedTuple):
-    """Send a request to a new server. The caller then polls its report until `Coordinator.reported` moves on."""
+    """Send a request to a new server.
+
+    The caller then polls that server, and passes each report to `Coordinator.reported`, until the step changes.
+    """
 
     server: int
     verb: TakeoverVerb
@@ -119,7 +123,10 @@ class Coordinator:
     def __init__(
         self, order: TakeoverRequest, servers: Sequence[int], held: Iterable[int], others: Iterable[int]
     ) -> None:
-        """`servers` are the new servers. `held` and `others` are Apache's, and `others` starts with the leader."""
+        """Start the attempt. `order` is the request to send to the new `servers`.
+
+        `held` are the Apache voters to stop. `others` are the remaining Apache servers, starting with the leader.
+        """
         self.step = Step.PREPARING
         self.reason = ""
         self._request = order
@@ -214,7 +221,8 @@ class Coordinator:
     def fail(self, reason: str) -> None:
         """Abort because of any other error.
 
-        From KILLING on this does nothing: the command may not know the held voters' fate, and the new servers find out.
+        From KILLING on this does nothing: the command may not know whether the held voters have died, and the new
+        servers find that out by themselves.
         """
         if self.step in (Step.PREPARING, Step.STOPPING, Step.PASSING, Step.ARMING):
             self._abort(reason)

@@ -1,4 +1,4 @@
-"""The first segment of an ensemble that replaces Apache's. From it on, all new servers have identical logs.
+"""The first segment of an ensemble that replaces Apache's. From there on, all new servers have identical logs.
 
 Until then, each server has split the old ensemble's txns into segments in its own way, so their CRCs differ. A server
 that joined later also has less history. The first segment makes them converge: its CRC is derived from the tree's
@@ -31,11 +31,14 @@ _DIGEST_BYTES: Final = 8
 
 
 class TakeoverRecord(NamedTuple):
-    """The record of a takeover in a server's log. Its field order, also in nested records, is part of the format.
+    """The record of a takeover in a server's log.
+
+    The order of the fields, here and in the nested records, is part of the format on disk.
 
     Attributes:
         founding: where the old ensemble's history ends, and the new ensemble's id and first zxid.
-        has_succeeded: the takeover is complete, and the server belongs to the ensemble in its own server lines.
+        has_succeeded: the takeover is complete, and the server belongs to the ensemble that its own `server.N` lines
+            describe.
     """
 
     founding: Founding
@@ -70,7 +73,7 @@ def _decode_record(fields: Sequence[Any] | None) -> TakeoverRecord | None:
 
 
 def begin(tree: Tree, prev_crc: int, founding: Founding) -> Segment:
-    """Apply the first txn to the tree, and return its segment. The old history's last segment has `prev_crc`."""
+    """Apply the first txn to the tree, and return its segment. `prev_crc` is the CRC of the preceding segment."""
     assert tree.zxid == founding.after_zxid, "an ensemble begins where the old one's history ends"
     # Without a /zookeeper/config to empty, the txn changes nothing. Either txn has 0 as its session and its cxid.
     txn: Txn = ErrorTxn(ERROR, 0, 0, founding.time_ms, 0)

@@ -1,9 +1,9 @@
 """Keeps a server that has taken over from serving beside Apache's ensemble.
 
-To return to ZooKeeper, an operator starts Apache's servers on the output of `zkstore export`. Such an export skips
-`EXPORT_SKIPPED_EPOCHS`, so an Apache server's epoch shows whether it continues this ensemble's tree.
-Once a majority of the old voters does, this server stops, and its directory never serves again. Any other Apache server
-is only reported, and never stops a running ensemble.
+To return to ZooKeeper, an operator starts Apache's servers on the output of `zkstore export`. Such an export raises the
+epoch by `EXPORT_SKIPPED_EPOCHS`, so an Apache server's epoch shows whether it runs on an export of this ensemble. Once
+a majority of the old voters run on one, this server stops, and its directory never serves again. Any other Apache
+server is only reported, and never stops a running ensemble.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from zkstore.storage.durable_files import replace_file
 logger = logging.getLogger("zkstore.server.takeover.participant")  # Users' logging configurations rely on this name.
 
 RETURNED_FILE: Final = "returned-to-zookeeper"
-"""A file with the name of the takeover that was undone. It does not affect a later takeover in the same directory."""
+"""This file holds the name of the takeover that was undone. It does not affect a later takeover in this directory."""
 
 _WATCH_EVERY_S: Final = 3.0
 _WATCH_CLOSELY_EVERY_S: Final = 1.0
@@ -67,7 +67,7 @@ ADVICE: Final[Mapping[Age, str]] = {
 
 
 def age_of(epoch: int | None, first_epoch: int) -> Age:
-    """Judge an Apache server by its `epoch`. This ensemble has begun with `first_epoch`."""
+    """Return the age of an Apache server's data, given that server's `epoch` and this ensemble's `first_epoch`."""
     if epoch is None:
         return Age.UNKNOWN
     if epoch < first_epoch:

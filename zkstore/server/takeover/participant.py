@@ -3,12 +3,16 @@
     requests      arrive as a four-letter word on the client port (`rpc`)
     the leader    `apache_peers` reports each message from Apache's leader
     held voters   are dialled at their election ports, to detect when they die
-    in doubt      it queries the other new servers, and sends the old ensemble a write that has no effect
+    in doubt      if this server has missed the outcome, it queries the other new servers, and sends the old ensemble a
+                  write that has no effect
     the disk      records the takeover before this server becomes ARMED, and before it acts on SUCCEEDED
 
 The *held* voters are Apache's followers, which the command stops and later kills. The *barrier* is a query to the
-leader, whose reply follows every acknowledged write. During a takeover, the adapter to Apache's leader (`interpreter`)
-`is_exact`: it gives each txn its own segment, so that the log can be cut after any txn.
+leader, whose reply arrives after every acknowledged write. The *order* is the command's request, which describes the
+takeover. The *founding* says where the old ensemble's history ends, and where the new ensemble's history begins.
+
+`interpreter` is the adapter to Apache's leader. During a takeover, its flag `is_exact` is set. It then gives each txn
+its own segment, so that the log can be cut after any txn.
 
 `run` returns when the server must switch to its own ensemble. `start_new_ensemble` then prepares the tree and the log.
 """
@@ -67,7 +71,11 @@ logger = logging.getLogger(__name__)
 _BUSY_POLL_S: Final = 0.003
 _IDLE_POLL_S: Final = 0.1
 _PROBE_INTERVAL_S: Final = 0.03
-"""How often held voters are dialled. A stopped process accepts only about fifty connections, which lasts long enough.
+"""How often held voters are dialled.
+
+Each probe stays in the listen backlog of the stopped voter, which holds only about fifty connections. At this interval,
+one new server fills the backlog in about 1.5 seconds, and several fill it sooner. Later probes time out, which does not
+count as the voter's death.
 """
 _PROBE_TIMEOUT_S: Final = 0.25
 _RESOLVE_INTERVAL_S: Final = 0.5
@@ -78,7 +86,11 @@ Authenticate = Callable[[str, bytes, str], bool]
 
 
 class TakeoverParticipant:
-    """One new server's part in a takeover. `dispatch` runs a member event from outside the client port's loop."""
+    """One new server's part in a takeover.
+
+    Its background tasks run outside the client port's loop, so they act on the `Member` through `dispatch`. That
+    function reads the clocks, runs a callback, and lets the client port finish the resulting work.
+    """
 
     def __init__(
         self,
@@ -127,6 +139,7 @@ class TakeoverParticipant:
         self.state.led(epoch)
 
     def keeps_zxid(self, epoch: int) -> int:
+        """Return the zxid below which a leader of `epoch` must not truncate the log, or 0 if there is no limit."""
         return self.state.keeps_zxid(epoch)
 
     def on_progress(self, interpreter: LeaderAdapter) -> None:
@@ -245,7 +258,7 @@ class TakeoverParticipant:
         }
 
     def _old_members(self) -> bytes:
-        """Return the membership that the leader has sent, unless a reconfig in its epoch has replaced that.
+        """Return Apache's membership: as the leader sent it, or as a reconfig in the leader's epoch has changed it.
 
         /zookeeper/config alone may be stale, because a change to the old servers' files produces no txn.
         """
@@ -322,7 +335,7 @@ class TakeoverParticipant:
                 await trio.aclose_forcefully(stream)
 
     async def _resolve_doubt(self) -> None:
-        """Find out how the takeover ended, if this server is in doubt."""
+        """Find out how the takeover ended, if this server is ARMED and did not see the outcome in time."""
         while True:
             await trio.sleep(_RESOLVE_INTERVAL_S)
             state = self.state

@@ -5,15 +5,16 @@ command drives them, and may die at any point.
 
     FOLLOWING   Normal operation.
     PREPARED    The server knows the request, and gives each txn its own segment. Only now are some voters, the *held*
-                ones, stopped for at least `hold_ms`. The rest are no quorum, so no later proposal is committed.
+                ones, stopped for at least `hold_ms`. The other voters are too few for a quorum, so no later proposal is
+                committed.
     PASSED      The server has passed the barrier: it sent the leader a query, and has logged all that preceded the
                 reply. The leader may now die, because this server has every acknowledged write.
     ARMED       All new servers have passed, and that is on disk. `Founding` says where the common history ends.
     SUCCEEDED   The held voters died while they were stopped, so nothing has been committed since.
 
 A server takes the last step by itself. A stopped process keeps its port open, while the machine of a dead one refuses
-connections. Suppose that enough held voters refuse connections, before any of them can resume, that the rest are no
-quorum. Then they died while stopped, and the takeover has succeeded. A server that could not observe this in time
+connections. So a held voter that refuses connections before `hold_ms` is over has died while stopped. Once the
+remaining voters are too few for a quorum, the takeover has succeeded. A server that could not observe this in time
 learns it from one that did, or from the command.
 
 No acknowledged write is lost. Such a write was committed before the held voters were stopped. So it was proposed before
@@ -23,9 +24,9 @@ were acknowledged to no client, and are truncated. So all new servers start with
 The two ensembles never both continue. The held voters are killed only while they are stopped, and only once all new
 servers are ARMED. If enough of them survive to form a quorum with the leader, they commit a later txn. A server that
 sees such a commit, or a newer Apache leader, returns to FOLLOWING. An ARMED server that has seen neither outcome
-(`is_doubtful`) requests a write without effect, which only a live ensemble can commit. Until then it does not let a
-leader of that epoch truncate what it has passed (`keeps_zxid`), because a leader may not know yet that it has lost its
-quorum.
+(`is_doubtful`) requests a write without effect, which only a live ensemble can commit. Until the server knows the
+outcome, it does not let the old leader truncate the txns that preceded the barrier (`keeps_zxid`), because that leader
+may not know yet that it has lost its quorum.
 
 This module is pure: the caller reports events, with their times on a monotonic clock.
 """

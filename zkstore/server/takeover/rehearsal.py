@@ -1,7 +1,7 @@
 """Tries out the connections that a new server will need after the takeover, while it still follows Apache's leader.
 
-It opens its real quorum port, and shakes hands with the other new servers, with the same secret and certificates as
-later. No vote is sent. It also asks the old voters for their epochs, as `old_ensemble` will.
+The server opens its real quorum port, and shakes hands with the other new servers, with the same secret and
+certificates as later. No vote is sent. It also asks the old voters for their epochs, as `old_ensemble` will.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class Rehearsal:
 
 
 class _NoConsensus:
-    """The `PeerEvents` of a server that is no member yet. It ignores all that follows a handshake."""
+    """The `PeerEvents` of a server that is not a member yet. It ignores everything that follows a handshake."""
 
     def on_vote(self, vote: Vote) -> None:
         pass

@@ -31,7 +31,10 @@ NOT_AUTHORISED: Final = (
 _BYTES_MAX: Final = 1 << 16
 _RESPONSE_BYTES_MAX: Final = 1 << 20
 _LISTS_MAX: Final = 500
-"""The most lists and objects in a message, which has one per server. Deeper nesting would overflow the parser."""
+"""The maximum number of lists and objects in a message. It keeps deep nesting from overflowing the parser's stack.
+
+A valid message needs only about one list for each server that it names.
+"""
 
 
 def encode(message: Mapping[str, Any]) -> bytes:

@@ -3,11 +3,12 @@
 LMDB has no checksums, and keeps old pages. So a flipped bit in a transaction's number, a page's number or a count of
 nodes can present an older state that looks sound. A chain of segments shows any gap, but not that its end is missing.
 
-The free list reveals that: each commit lists the pages that it has replaced there, under its own transaction number. So
-the free list's newest key must equal the meta page's number.
+LMDB's free list reveals a hidden commit. Each commit adds the pages that it has replaced to that list, under its own
+transaction number. So the free list's newest key must equal the transaction number in the meta page.
 
-For example, the meta pages have the numbers 8 and 9, and a flipped bit turns the 9 into 1. LMDB would open commit 8,
-and silently lose the last one. But the free list of "commit 1" ends with the key 9, which gives its true number.
+For example, the meta pages have the transaction numbers 8 and 9, and a flipped bit turns the 9 into 1. LMDB would open
+commit 8, and silently lose the last one. But the free list of "commit 1" ends with the key 9, which gives its true
+number.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ from zkstore.storage.lmdb_file.structure import StructureCheck
 def check(file: PageFile) -> list[DamageError]:
     """Raise DamageError if the newest rows may be hidden. This reads few pages, and a server may write meanwhile.
 
-    If the last commit is complete, and merely has too low a number, `file` is corrected to show it. That damage is
-    returned instead of raised, because LMDB leaves the same state if the disk fails to sync a meta page.
+    If the last commit is complete, but its transaction number is too low, `file` corrects that number in memory. That
+    damage is returned instead of raised, because LMDB leaves the same state if the disk fails to sync a meta page.
     """
     _correct_number(file)
     newest = file.newest()

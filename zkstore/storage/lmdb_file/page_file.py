@@ -110,7 +110,7 @@ class PageFile:
     Attributes:
         page_bytes: the page size, or 0 if the file is empty.
         problems: describes a damaged meta page, if the other one was usable.
-        corrected: how to read a meta page that has a wrong number; see `last_commit`.
+        corrected: maps a meta page with a wrong transaction number to its corrected form; see `last_commit`.
         active_undo: the undo record that hides the newest batch, which may be incomplete on disk; or None.
 
     Raises DamageError if neither meta page can be read, FormatTooNewError and StorageError.
@@ -159,7 +159,7 @@ class PageFile:
         undo = undo_record.read(self.path.parent)  # Read this first: once it is gone, the whole batch is on disk.
         while (heads := self._heads()) != self._heads():
             pass  # A meta page was being written.
-        # The record applies if its batch has overwritten one meta page, and no later batch the other.
+        # The record applies if its batch has overwritten one meta page, and no later batch has overwritten the other.
         is_needed = undo is not None and heads[1 - undo.page] == undo.beside and heads[undo.page] != undo.head
         self.active_undo = undo if is_needed else None
         if self.active_undo is not None:
@@ -255,7 +255,7 @@ class PageFile:
         return page.number * self.page_bytes + at
 
     def rows(self, page: TreePage, first: int = 0, *, flags_known: int = 0) -> Rows:
-        """Return a leaf's rows from index `first` on. Large values are limited to about `SLICE_BYTES`."""
+        """Return a leaf's rows from index `first` on. Stop once the large values add up to about `SLICE_BYTES`."""
         return list(zip(*self.columns(page, first, flags_known=flags_known), strict=True))
 
     def columns(

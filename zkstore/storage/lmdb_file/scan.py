@@ -1,4 +1,4 @@
-"""Checks an LMDB file within a running server: in short steps, in little memory, and from the disk if asked to.
+"""Checks an LMDB file within a running server: in short steps, in little memory, and optionally without the page cache.
 
 `structure` only has to keep a start from crashing. A scan also finds the damage that would mislead a later look-up or
 write: a key in the wrong place, or a page whose header does not match its nodes.
@@ -104,7 +104,10 @@ class ScannedFile(PageFile):
             self._reader = None
 
     def pin_last_pages(self, root: Root) -> None:
-        """Keep the pages that lead to a table's last row. An append replaces no others, so appends may then go on."""
+        """Keep the pages that lead to a table's last row.
+
+        An append replaces no other pages, so appends can then continue during the scan.
+        """
         number = root.page
         while number != NO_PAGE and number not in self._pinned:
             page = self._pinned[number] = self.page(number)
@@ -154,7 +157,7 @@ class Scan(StructureCheck):
     """One check of one file. Without `in_key_order`, leaves are read in the order of the file, which is faster.
 
     Attributes:
-        pause: called after each page, or a few large values.
+        pause: called after each page, or after every few large values.
         lowered_counts: for each entry of the free list that counts fewer pages than it holds, its position in the file
             and the right count. Such an entry hides no row, but py-lmdb 3 fails the write that reaches it.
     """
@@ -273,13 +276,17 @@ class Scan(StructureCheck):
         self._mark_used(number, what)
         page = self._file.page(number)
         flags, upper = _FLAGS_AND_UPPER.unpack_from(page.content)
-        # On disk, a page has exactly one flag. With a stray flag for pages in memory, LMDB would not write its changes.
+        # On disk, a page has exactly one flag. If it also had a flag that is meant for pages in memory, LMDB would not
+        # write the changes to that page.
         if page.is_leaf != is_leaf or flags.bit_count() != 1 or upper != min(page.offsets):
             raise self._file.page_damage(number, "its header does not fit its level or its nodes")
         return page
 
     def _check_nodes(self, page: TreePage, flags_needed: int = 0) -> None:
-        """Check that the nodes have these flags, and leave no gap between them. LMDB moves them by their sizes."""
+        """Check that the nodes have these flags, and leave no gap between them.
+
+        LMDB relies on the sizes of the nodes when it moves them within the page.
+        """
         offsets = sorted(page.offsets)
         for at, end in zip(offsets, (*offsets[1:], self._page_bytes), strict=True):
             length, flags, key_bytes = _NODE.unpack_from(page.content, at)

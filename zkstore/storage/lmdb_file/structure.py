@@ -96,7 +96,8 @@ class StructureCheck:
         for page in self._free_lists:
             self._mark_used(page, FREE_LIST, is_free=True)
         self._free_lists = []
-        # Each page should be in use or free. Only a far too high count is an error: LMDB would map that much memory.
+        # Each page should be in use or free. But the meta page's count of pages is an error only if it is far too high,
+        # because LMDB would map that much memory.
         known = self._used.count(1) + len(self._beyond)
         if self._pages > 2 * known + _STRAY_PAGES_MAX:
             raise self._file.damage(f"its metadata counts {self._pages} pages, of which {known} are known")
