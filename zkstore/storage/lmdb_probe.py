@@ -1,7 +1,7 @@
 """Walks an LMDB file in a child process, because LMDB kills its process when it reads a corrupt page.
 
 Every start checks the file's `structure`. Corruption that this check misses could still hit an assertion or a wild
-pointer in LMDB, and the probe lets that kill a child instead of the server. It takes as long as a start does, so the
+pointer in LMDB, which then kills the child instead of the server. This probe takes as long as a start does, so the
 store runs it only if the previous start did not complete. `verify` always runs it.
 
 A child that is killed from outside, by the OOM killer or an operator, proves nothing. Neither does a single crash,

@@ -129,7 +129,7 @@ def holder_of(root: Path) -> str:
     """Return the process that has locked a directory, as named in the lock file, or "" if it is not locked.
 
     This tests the lock itself and changes nothing. /proc/locks would not do: it omits the locks of other containers,
-    and on btrfs it lists them under another device than their file's.
+    and on btrfs it lists them under a device number that differs from that of the locked file.
     """
     try:
         descriptor = os.open(root / "lock", os.O_RDONLY | os.O_CLOEXEC)

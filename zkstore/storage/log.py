@@ -9,7 +9,7 @@ An append is durable once it is in the `journal`, the WAL. From there, segments 
 `segment_table` in LMDB. Readers see *unflushed* segments like any others.
 
 Large values skip the journal, so that they are written only once. But an LMDB commit needs two syncs. So if a sync
-takes longer than a second copy would, they use the journal after all.
+takes longer than writing the data a second time, large values use the journal after all.
 
 Invariants:
 
@@ -63,13 +63,16 @@ FORMAT_VERSION: Final = 4
 """The log's format, which is also the first one that was released."""
 
 _LARGE_BYTES: Final = 64 << 10
-"""An append skips the journal if its txns are this large on average. An LMDB commit's overhead is about half that."""
+"""An append skips the journal if its txns are this large on average.
+
+The overhead of an LMDB commit is about half this size.
+"""
 
 _SLOW_SYNC_S: Final = 0.002  # If a sync is quicker than this, large values always skip the journal.
-# The assumed speed of a second copy. It is below a disk's, because it is compared with measured sync times, which
-# include the writing of the first copy.
+# The assumed speed of writing the data a second time. It is lower than a disk's real speed, because the resulting time
+# is compared with measured sync times, which include the writing of the first copy.
 _COPIED_BYTES_PER_S: Final = 0.75 * CLOUD_DISK_BYTES_PER_MS * 1000
-_TIMED_APPENDS: Final = 8  # The quickest of this many large appends counts. Others may have waited for the CPU.
+_TIMED_APPENDS: Final = 8  # The sync time is the minimum over this many large appends. Some may have waited for a CPU.
 
 
 class LogState(NamedTuple):
@@ -156,8 +159,8 @@ class Log(MetadataTable):
             self._journal = Journal(self.path / "journal")
             self._generation_file = GenerationFile(self.path / "generation")
         if not self._generation.is_closed:
-            # Release 0.7.0 overwrote its epochs in place, and synced them later. After its crash, the epochs that were
-            # just read may be only in the page cache.
+            # Release 0.7.0 overwrote its epochs in place, and synced them later. If that release has crashed, the
+            # epochs that were just read may be only in the page cache.
             with suppress(DiskFullError), storage_errors(self._file):
                 system.sync_data(self._env.descriptor)
         if not self._metadata:
@@ -370,7 +373,7 @@ class Log(MetadataTable):
         """
         rewriter = LogRewriter(self.path / REWRITE_TEMP_NAME, self._table, self.start, change)
         try:
-            # Copy while appends go on, until so little is left that they can wait for the rest.
+            # Copy while appends go on, until the rest is so small that appends can wait while it is copied.
             while rewriter.catch_up() > SLICE_BYTES:
                 pass
             with self.frozen() as state:
@@ -499,7 +502,7 @@ class Log(MetadataTable):
         return self._journal
 
     def _is_worth_copying(self, size: int) -> bool:
-        """Return whether a second copy costs less than a second sync."""
+        """Return whether writing `size` bytes to the journal as well costs less than an LMDB commit's second sync."""
         return min(self._syncs_s) >= max(_SLOW_SYNC_S, size / _COPIED_BYTES_PER_S)
 
     def _write_ahead(self, journal_: Journal, segments: Sequence[Segment]) -> None:
@@ -565,7 +568,7 @@ class Log(MetadataTable):
             self._must_end_generation = False
 
     def _chain(self, after_zxid: int, slice_bytes: int) -> Iterator[Segment]:
-        """Implement `read`. A concurrent flush is safe, because segments reach the table before leaving the list."""
+        """Implement `read`. A concurrent flush is safe, because segments reach the table before leaving `unflushed`."""
         previous: SegmentEnd | None = None
         is_over = False
         while not is_over:

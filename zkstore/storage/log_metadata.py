@@ -122,7 +122,7 @@ class MetadataTable(ABC):
 
     @property
     def discarded_zxids(self) -> tuple[int, int]:
-        """The open range of zxids that clients may have seen in a history that a restore discarded, or zeros."""
+        """The exclusive bounds of the zxids that a restore has discarded, or zeros. Clients may have seen them."""
         after, before = self._get(b"given_up") or (0, 0)
         return after, before
 
@@ -153,7 +153,7 @@ class MetadataTable(ABC):
 
     @property
     def old_servers(self) -> frozenset[int] | None:
-        """The members whose release, when last heard, did not support the requests that ClickHouse Keeper adds.
+        """The members that were last seen running a release without support for ClickHouse Keeper's extra requests.
 
         It is None if that was never recorded.
         """

@@ -58,7 +58,8 @@ def restore(store: Store) -> None:
 
                 repair.rewrite_small_file(store, place)
             table = store.log.table_file
-            # A copy must leave room for the checkpoint. Otherwise `repair.rebuild_log` gives up the history.
+            # Copy the file only if that leaves room for the checkpoint. Without a copy, `repair.rebuild_log` later
+            # builds a new log, which lacks the history.
             if LOG in missing and not table.is_cut and shutil.disk_usage(store.log.path).free > 2 * table.size_bytes:
                 table.restore_file()
                 store.report_repair(LOG, "it was copied from the open file, with all its history")

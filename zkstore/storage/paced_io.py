@@ -1,8 +1,8 @@
 """Paced writing and syncing of large files, so that they do not stall the log's fsyncs.
 
 Writing hundreds of megabytes and syncing them at the end fills the disk's queue, and the log's next fsync waits for all
-of it. So a large file is flushed in chunks, and each chunk is followed by a pause as long as it took. That leaves the
-disk idle half of the time.
+of it. So a large file is flushed in chunks, and after each chunk the writer pauses for as long as that chunk took. That
+leaves the disk idle half of the time.
 """
 
 from __future__ import annotations

@@ -44,7 +44,7 @@ def begin(directory: DataDirectory, damage: DamageError) -> QuarantinePaths:
 
 
 def set_aside(directory: DataDirectory, part: Path, kind: str) -> Path:
-    """Move one checkpoint or snapshot into a quarantine of its own, and return that. Raises StorageError."""
+    """Move one checkpoint or snapshot into a quarantine of its own, and return its new path. Raises StorageError."""
     path = history_archive.new_archive_path(directory, QUARANTINE_PREFIX, f"-{kind}")
     with storage_errors(part):
         directory_moves.move(part, path)
@@ -86,7 +86,10 @@ def finish(quarantined: QuarantinePaths, log: Log) -> None:
 
 
 def record_loss(log: Log, accepted_epoch: int, ensemble_id: bytes | None) -> None:
-    """Store the old log's promised epoch and ensemble id in a new log, and withdraw its vote. Raises StorageError."""
+    """Store the old log's promised epoch and ensemble id in a new log, and record that data was lost.
+
+    This withdraws the server's vote. Raises StorageError.
+    """
     log.set_epochs(Epochs(accepted_epoch, 0))
     if ensemble_id is not None:
         log.set_ensemble_id(ensemble_id)

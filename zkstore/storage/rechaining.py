@@ -14,7 +14,8 @@ Two things could still leak the erased data:
 
 - The digests of trees that contained it. Each is replaced by the last unaffected digest.
 - The joint's CRC, which depends on all earlier data, and so could confirm a guess. To prevent that, a scratch znode of
-  random data is created and deleted beforehand, and erased as well. Without that data, the CRC reveals nothing.
+  random data is created and deleted beforehand, and erased as well. Nobody can test a guess against the CRC without
+  that random data.
 
 A server that was down, and whose log ends within the rewritten range, has different CRCs there. That is not a fork:
 `RewrittenRange` records the range, and such a server gets a snapshot.

@@ -115,7 +115,7 @@ def recover(
 
 
 def recover_from(images: Images, log: Log, up_to_zxid: int | None) -> Recovered:
-    """Choose the image that the log continues, and replay the log on it. The simulator runs this on its own disk."""
+    """Choose the image that the log continues, and replay the log on it. The simulator runs this on a fake disk."""
     _check_log_covers_snapshots(log, images.snapshots)
     installed = _recover_incoming(images, log)
     if installed is not None:
@@ -160,7 +160,7 @@ def _mark_of(loaded: Loaded | None) -> ImageMark | None:
 
 
 def _check_checkpoint(mark: ImageMark | None, images: Images, log: Log) -> None:
-    """Raise DamageError if recovery needs another image than the checkpoint. `mark` is None without a checkpoint."""
+    """Raise DamageError if recovery must start from a different image. `mark` is None if there is no checkpoint."""
     if mark is not None:
         problem = why_not_continued(mark, log.start, log.end, log.crc_at)
         if problem:

@@ -37,7 +37,7 @@ def rewrite_small_file(store: Store, place: Place) -> None:
     """Write one of `damage.SMALL_FILES` again from memory."""
     if place.part is Part.JOURNAL:
         store.log.replace_journal()
-        store.log.mark_end_in(store.directory.root)  # It may have been deleted too.
+        store.log.mark_end_in(store.directory.root)  # The end marker may have been deleted too.
     elif place.part is Part.FORMAT:
         with store.format_lock:
             replace_file(store.directory.format, store.format_content)
@@ -81,7 +81,7 @@ def _is_sound(snapshot: Snapshot) -> bool:
 def rebuild_log(store: Store, pause: Pause) -> None:
     """Replace the log's table by a new one, with the metadata from memory and the segments after the last damaged one.
 
-    Other threads may append, but must not purge. Raises GivenUpError if the checkpoint is not past the damage yet.
+    Other threads may append, but must not purge. Raises GivenUpError if no checkpoint covers the damaged txns yet.
     """
     log, mark = store.log, store.checkpoint_mark
     start = log.start

@@ -29,7 +29,7 @@ that were in flight when it was proposed, which is only a handful.
 
 
 class Replay:
-    """A replay in progress. Errors name `where`, the log's path, and `name`, the tree's origin.
+    """A replay in progress. For error messages, `where` is the log's path, and `name` says where the tree came from.
 
     Attributes:
         position: the end of the last segment that was applied.

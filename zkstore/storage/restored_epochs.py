@@ -7,8 +7,8 @@ second, so that epoch is above all that were used.
 In case the clock is wrong, the restore itself also skips a fixed number of epochs. That number is the same on all
 members, however late one of them is restored.
 
-For example, a backup is from epoch 7, and the ensemble went on to epoch 9. The restore promises epoch 1,007. A server
-that starts on that data in January 2026 leads an epoch above 31,000,000.
+For example, a backup is from epoch 7, and the ensemble went on to epoch 9. The restore *promises* epoch 1,007, so that
+no leader can use a lower one. A server that starts on that data in January 2026 leads an epoch above 31,000,000.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _WAIT_S_MAX: Final = 5
 
 
 def _epoch_at(time_s: float) -> int:
-    """Return the epoch for a time, or 0 if it is so far off that it would use up the epochs."""
+    """Return the epoch for a time, or 0 if the time is before 2025, or so late that it would use up the epochs."""
     epoch = int(time_s) - _ORIGIN_S
     return epoch if 0 < epoch < limits.EPOCH_MAX * 3 // 4 else 0
 
@@ -36,8 +36,8 @@ def _epoch_at(time_s: float) -> int:
 def promise_after(epoch: int) -> int:
     """Return the epoch that a restore promises, if the backup is from `epoch`.
 
-    Close to the clock's epoch, only one epoch is skipped. If the promise overtook the clock, two restores of the same
-    backup would begin with the same epoch.
+    If `epoch` is close to the epoch that the clock gives, only one epoch is skipped. A larger skip could overtake the
+    clock, and then two restores of the same backup would begin with the same epoch.
     """
     clock_epoch = _epoch_at(time.time())
     if clock_epoch and abs(clock_epoch - epoch) <= _EPOCHS_AHEAD:

@@ -29,10 +29,10 @@ PURGE_DIVISOR: Final = 8
 """A purge is due when the log has grown by the budget divided by this number."""
 
 PURGE_SEGMENTS: Final = 256
-"""The segments that a quiet server purges in one batch. That takes about a millisecond, plus the batch's two syncs."""
+"""How many segments a quiet server purges in one batch. That takes about a millisecond, plus the batch's two syncs."""
 
 _LOG_PER_SNAPSHOT: Final = 4
-_SMALL_TREE_BYTES: Final = 4 << 20  # Copies of this size are too cheap to put off.
+_SMALL_TREE_BYTES: Final = 4 << 20  # A snapshot of a tree this small is so cheap that it is never postponed.
 _BATCH_BYTES_MIN: Final = 4 << 20
 _BATCH_BYTES_MAX: Final = 32 << 20
 _PURGED_PER_APPENDED: Final = 8
@@ -73,8 +73,9 @@ class DropLog:
 def log_bytes_between_snapshots(tree_bytes: int, history_bytes_max: int) -> int:
     """Return how much the log must grow before another copy of the tree is worth writing.
 
-    That is a multiple of the tree, as far as the budget allows, because no purge passes the newest snapshot. If two
-    snapshots fit into the budget, so must the log between them, or no past tree could be read after a purge.
+    The result is a multiple of the tree's size. The budget caps it, because the log after the newest snapshot cannot be
+    purged. If two snapshots fit into the budget, so must the log between them, or no past tree could be read after a
+    purge.
     """
     if tree_bytes <= _SMALL_TREE_BYTES:
         return 0
@@ -142,7 +143,7 @@ def _least_useful_snapshot(history: RetainedHistory, history_bytes_max: int) -> 
         return zxids[0]
     distances = [txns_between(begins[at], begins[at + 1]) for at in range(len(begins) - 1)]
     log_budget_bytes = history_bytes_max - sum(size for _, size in history.snapshots)
-    # Only those between the first and the newest are candidates, each with the txns since its predecessor.
+    # The first and the last entry of `begins` are not candidates. `txns` counts the txns since the previous entry.
     for zxid, txns in zip(begins[1:-1], distances, strict=False):
         # A snapshot is too close if the log since its predecessor is smaller than an even share of the budget:
         # txns / sum(distances) * log_bytes < log_budget_bytes / gaps, here without the divisions.

@@ -1,8 +1,8 @@
 """Splits the segment table's long rows into chunks of one LMDB page each, so that any free page can be reused.
 
 LMDB stores a long value on contiguous pages. If history is purged as fast as it is written, the free pages are
-scattered, and the search for contiguous runs dominates the cost of a write. With chunks of two or four pages, the free
-list keeps growing, and each commit has to rewrite it.
+scattered, and the search for contiguous runs dominates the cost of a write. Even chunks of two or four pages are too
+long: the free list then keeps growing, and each commit has to rewrite it.
 
 The segment's checksum detects a missing chunk. `zkstore manual formats` has the layout.
 """

@@ -90,7 +90,7 @@ class SegmentTable:
                 segment = self._decoded(key, stored)
                 after_zxid = max(after_zxid, segment.last_zxid)
                 yield segment
-            if after_zxid == before_zxid:  # Damage hides the next row, and would do so again.
+            if after_zxid == before_zxid:  # Damage hides the next row, so another read would not get any further.
                 return
 
     def _slice(self, after_zxid: int, bytes_max: int) -> list[tuple[bytes, bytes]]:
@@ -168,7 +168,8 @@ class SegmentTable:
                 oldest = _row_key(cursor)
                 if not cursor.set_range(row_chunks.after(oldest)):
                     break
-                # Most rows need not be decoded: if the next segment starts by `zxid` + 1, this one ends by `zxid`.
+                # Most rows need not be decoded: if the next segment starts at or before `zxid` + 1, this one ends at or
+                # before `zxid`.
                 if _row_key(cursor) > next_zxid_key and self._decoded(*_row_at(cursor)).prev_zxid > zxid:
                     break
                 cursor.set_range(oldest)

@@ -59,8 +59,8 @@ class Snapshots:
 
     Attributes:
         urgency: set it while a caller waits for the snapshot in progress. Otherwise the copy is paced.
-        checks_source: check the checkpoint too, before LMDB copies it. No data depends on that, but a damaged page
-            could crash LMDB.
+        checks_source: check the checkpoint too, before LMDB copies it. The copy is verified in any case, but a damaged
+            page could crash LMDB while it copies.
     """
 
     def __init__(self, path: Path) -> None:
@@ -101,7 +101,8 @@ class Snapshots:
                 if self.checks_source:
                     image_check.check(checkpoint.path, mark, Pacer(self.urgency))
                 checksum = checkpoint.copy_to(temp_path / "data.mdb", self.urgency)
-                # The checksum would also match damage that was copied, and a purge relies on this snapshot.
+                # Verify the content, because a purge relies on this snapshot. The checksum cannot reveal damage that
+                # was copied from the checkpoint.
                 mark = image_check.check(temp_path, mark, Pacer(self.urgency))
                 failpoints.hit("snapshot.take.before_checksum")
                 replace_file(temp_path / "checksum", b"%08x\n" % checksum)

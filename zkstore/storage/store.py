@@ -7,7 +7,7 @@
     store.close(ShutdownMarker(tree.zxid, tree.digest, now_ms))
 
 One thread at a time may append and write the log's metadata. One thread at a time may write checkpoints, take snapshots
-and purge. These two, and any number of readers of `log`, may run concurrently.
+and purge. These two threads, and any number of readers of `log`, may run concurrently.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ SNAPSHOTS_KEPT: Final = 3
 
 
 class Sizes(NamedTuple):
-    """Disk usage in bytes. The log's file is larger than `log_used_bytes` by its free pages."""
+    """Disk usage in bytes. `log_file_bytes` includes the log's free pages, and `log_used_bytes` does not."""
 
     total_bytes: int
     log_file_bytes: int
@@ -86,7 +86,8 @@ class Store:
         damage: what has been found damaged since then; see `report_damage`.
         checkpoint_mark, version_state, format_content, myid_content: what those files held when they were intact.
         format_lock: held while the format file is written or compared.
-        needed_zxid: a learner needs the log after it, so `purge` keeps that if there is room. The server sets it.
+        needed_zxid: a learner needs the log after this zxid, so `purge` keeps that part if there is room. The server
+            sets this attribute.
     """
 
     def __init__(
@@ -197,7 +198,7 @@ class Store:
 
         `loaded` is the checkpoint's content, if it is already in memory; its tree is modified in place. Raises
         DamageError if the data is corrupt and cannot be repaired locally. The caller's `check` may refuse the result
-        too. No file is changed before that.
+        too. No file is changed until `check` has passed.
         """
         try:
             failpoints.hit("store.recover.before")
@@ -374,7 +375,7 @@ class Store:
         assert mark.restarts_log, "an incoming tree restarts the log"
         del arrived, tree  # Free this tree, because recovery may be about to load another one.
 
-        # The old snapshots go first. After a crash, recovery must not find them beside a log of another history.
+        # Remove the old snapshots first. After a crash, recovery must not find them beside a log of another history.
         for snapshot in self.snapshots.all():
             self.snapshots.remove(snapshot.zxid)
         self.log.restart(SegmentEnd(mark.zxid, mark.crc))  # From here on, a start finds the new tree, wherever it is.
@@ -426,7 +427,10 @@ class Store:
         return CHECKPOINT if where.is_relative_to(self.directory.root) else None
 
     def check_snapshot_content(self, snapshot: Snapshot, pause: Callable[[], None]) -> None:
-        """Raise DamageError unless a snapshot, whose checksum is right, has a tree that the log passes through."""
+        """Raise DamageError unless a snapshot's tree is intact, and belongs to the same history as the log.
+
+        The caller has already verified the snapshot's checksum.
+        """
         mark = self.snapshots.check_content(snapshot, pause)
         log = self.log
         if LOG in self.damage or (log.rewritten and log.rewritten.contains(mark.zxid)):

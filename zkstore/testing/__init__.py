@@ -1,1 +1,1 @@
-"""Real servers for your tests (`servers`), faults at their requests (`proxy`, `sweep`), and the `pytest_plugin`."""
+"""Tools for your tests: real servers (`servers`), fault injection (`proxy`, `sweep`), and the `pytest_plugin`."""

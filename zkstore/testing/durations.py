@@ -11,7 +11,7 @@ _Number = TypeVar("_Number", int, float)
 
 
 def percentile(counts: Mapping[_Number, int], fraction: float) -> _Number:
-    """Return the smallest key that covers `fraction` of a histogram's counts, or 0 if it is empty."""
+    """Return a histogram's percentile, such as the median for a `fraction` of 0.5, or 0 if the histogram is empty."""
     rank = fraction * sum(counts.values())
     seen = 0
     for key in sorted(counts):
@@ -31,7 +31,7 @@ class Times:
         self._counts[float(f"{(time.monotonic() - began_s) * 1000:.3g}")] += 1
 
     def in_ms(self) -> dict[str, float]:
-        """Return the median, the 99th percentile and the maximum, or nothing if there is no duration."""
+        """Return the median, the 99th percentile and the maximum, or an empty dict if no duration was recorded."""
         if not self._counts:
             return {}
         fractions = {"median": 0.5, "p99": 0.99, "max": 1}

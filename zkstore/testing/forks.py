@@ -1,7 +1,7 @@
 """Takes the test servers' and proxies' descriptors away from a forked child, such as a `multiprocessing` worker.
 
-The child has none of their threads. Its copies would only keep the ports, connections and directory locks of a server
-alive after the test has crashed it.
+The child has none of their threads. Its copies of the descriptors would only keep the ports, connections and directory
+locks of a server alive after the test has crashed it.
 """
 
 from __future__ import annotations

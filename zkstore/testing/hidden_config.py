@@ -1,7 +1,7 @@
 """Empties /zookeeper/config in the replies that pass the proxy, so that it looks like a standalone server's.
 
 Curator replaces its connection string with the addresses in that znode. It would then bypass the proxy's faults, and
-older releases would also leave their chroot.
+older releases of Curator would also leave their chroot.
 """
 
 from __future__ import annotations

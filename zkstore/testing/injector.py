@@ -1,9 +1,10 @@
 """Carries out the fault of a request, from the moment that the proxy holds the request until the fault is healed.
 
-The proxy only simulates an outage. Meanwhile it keeps the sessions alive, because a stopped server expires none either.
-It also enforces the shortened session timeouts itself. So lasting faults work with any server, and do not affect a
-test's direct connections. A lasting fault is one that takes at least a session timeout, such as an outage. A fault is
-healed once it is over, and each session that it cut off is back, has ended or has timed out.
+The proxy only simulates an outage. Meanwhile it keeps the sessions alive, because a stopped server would not expire
+them either. If the proxy has told a client a shorter session timeout, it enforces that timeout itself. So lasting
+faults work with any server, and do not affect a test's direct connections. A lasting fault is one that takes at least a
+session timeout, such as an outage. A fault is healed once it is over, and each session that it cut off is back, has
+ended or has timed out.
 """
 
 from __future__ import annotations
@@ -46,8 +47,8 @@ class _ClosedError(Exception):
 class _Blockade(NamedTuple):
     """Keeps one session from connecting, or all if `session_id` is 0. It keeps new sessions out in both cases.
 
-    With 0, which is an outage, new sessions are refused, and so are reconnects before `refuses_until_s`. All other
-    connections that it affects are kept waiting.
+    A `session_id` of 0 stands for an outage. New sessions are then refused, and so are reconnects before
+    `refuses_until_s`. All other connections that a blockade affects are kept waiting.
     """
 
     session_id: int
@@ -136,7 +137,7 @@ class Injector:
         absent = self._cut_off_all()
         length_s = _FAULT_LENGTH_TIMEOUTS * max((each.timeout_s for each in absent), default=0)
         end_s = clock_s() + length_s
-        # In the second half of the outage, a client that reconnects is kept waiting, as by a server that loads its
+        # In the second half of the outage, a client that reconnects is kept waiting, as if the server were loading its
         # data. More refusals would make the client's back-off long.
         with self._blocked(_Blockade(0, end_s - length_s / 2), "", f"an outage of {length_s:g} s"):
             for other in self._relays.copy() - {relay}:

@@ -16,7 +16,7 @@ from typing import Final
 from zkstore.common import system
 
 _FROM, _TO = 10_000, 32_768
-"""Below the ephemeral port ranges of Linux and macOS, where a client connection could take a port in the meantime."""
+"""This range is below the ephemeral ports of Linux and macOS, so no outgoing connection takes a reserved port."""
 
 _RANDOM: Final = random.SystemRandom()  # Parallel tests may have seeded the global generator identically.
 

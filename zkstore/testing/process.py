@@ -49,7 +49,7 @@ class ChildServer:
         self._started_at_bytes = 0
 
     def start(self, armed: str = "", flags: Sequence[str] = ()) -> None:
-        """Start without waiting. `flags` override arguments.
+        """Start the server, without waiting until it is ready. `flags` override the constructor's `arguments`.
 
         `armed` enables failpoints: with `name=crash@N`, the server crashes the Nth time that it reaches that place.
         """
@@ -72,7 +72,7 @@ class ChildServer:
             )
 
     def environ(self) -> dict[str, str]:
-        """Return the environment for the next start, which selects the code that it imports."""
+        """Return the environment for the next start. It determines which copy of zkstore the server imports."""
         return environment.for_servers() if self._environ is None else dict(self._environ)
 
     @property

@@ -49,8 +49,8 @@ if TYPE_CHECKING:
 _HOST: Final = "127.0.0.1"
 _POLL_S: Final = 0.005
 _REQUESTS_SHOWN: Final = 10
-# A fault such as an outage lasts longer than the session timeout. To save time, a timeout above _KEPT_MS_MAX then
-# becomes _SHORT_MS.
+# A fault such as an outage lasts longer than the session timeout. To save time, once such a fault is scheduled, the
+# proxy shortens any timeout above _KEPT_MS_MAX to _SHORT_MS.
 _SHORT_MS: Final = 2000
 _KEPT_MS_MAX: Final = 5000
 _EVENTS: Final = {int(each): each.name.lower().replace("_", " ") for each in EventType}

@@ -126,7 +126,10 @@ if _CAN_SWEEP:
 
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
-    """Fail a test whose faults have not fired. In the fixture's teardown, pytest would report an error instead."""
+    """Fail a test whose faults have not fired.
+
+    If the fixture's teardown checked this, pytest would report an error instead of a failure.
+    """
     if (proxy := _proxies.get(item)) is not None:
         try:
             proxy.check()

@@ -66,8 +66,8 @@ class Hooks(NamedTuple):
 
     Attributes:
         on_chunk: bytes have arrived in this direction.
-        on_handshake: returns the handshake to pass on. It is empty for a four-letter word, or TLS.
-        on_session: the server has replied to the handshake. It returns the timeout to tell the client.
+        on_handshake: returns the handshake to pass on. For a four-letter word or TLS, it is given an empty handshake.
+        on_session: the server has replied to the handshake. The hook returns the timeout to tell the client.
         on_request: records a request by its opcode and body, and gives it its fault.
         on_event: a watch event is on its way to the client.
     """
@@ -149,7 +149,7 @@ class Relay:
                 return request, partial(self._send, request, operations, frame)
             self._send(request, operations, frame)
             if opcode == Opcode.CLOSE_SESSION:
-                # No server executes what follows, so it must not become a point for a fault.
+                # No server executes what follows, so later requests are not recorded, and get no faults.
                 self._requests.copy_to(self._server)
 
     def _split(self, frame: bytes) -> tuple[int, bytes]:
@@ -238,7 +238,7 @@ class Relay:
         return False
 
     def close_session(self) -> bool:
-        """Close a detached client's session on its own connection, which has its login. Return whether that worked."""
+        """Close a detached client's session over this connection, which is logged in. Return whether that worked."""
         close = Request(0, Opcode.CLOSE_SESSION, "close", (), "")
         if self.is_detached and not self.is_broken and not self._has_server_left:
             with suppress(OSError):
@@ -248,7 +248,7 @@ class Relay:
         return close.code == 0
 
     def end_requests(self) -> None:
-        """Tell the server that no more requests come. It may still reply, as to `echo ruok | nc`."""
+        """Tell the server that no more requests come. It may still reply, as it does for `echo ruok | nc`."""
         with suppress(OSError):
             self._server.shutdown(socket.SHUT_WR)
 

@@ -1,8 +1,8 @@
 """Lookups and range scans in the named tables of an LMDB file, as of one transaction, without LMDB.
 
 A writer never overwrites a page of its two newest transactions (mdb_page_alloc, mdb_find_oldest). So a read is valid as
-long as the writer is at most one transaction ahead. This is checked after each slice, and MovedOnError means that the
-slice must be read again.
+long as the writer is at most one transaction ahead. This is checked after each *slice*, a group of rows that are read
+together. MovedOnError means that the slice must be read again.
 
 Reused pages may look damaged, so the same check precedes raising a DamageError.
 """

@@ -1,7 +1,7 @@
 """Checks that a real server keeps its acknowledged writes through crashes.
 
 ledger   the load, and the comparison of the tree with what was acknowledged
-disk     tells a full or unfit disk from a lost write
+disk     detects a full or unusable disk, so that it is not reported as a lost write
 local    crashes a server of its own
 remote   writes to running servers while an operator crashes them
 """

@@ -35,7 +35,7 @@ class Findings:
     Attributes:
         unchecked: the acknowledged writes since the last comparison with the tree.
         crashes: the number of crashes by cause: "kill -9", a failpoint, or "outage" if the operator runs the servers.
-        disk_problem: why the disk has ended the test, if it has.
+        disk_problem: the problem with the disk that has ended the test, or "".
         epochs: the epochs in which writes were acknowledged. They show elections that broke no connection.
     """
 
@@ -55,7 +55,7 @@ class Ledger:
     """Writes below a new path, and checks what is there.
 
     Attributes:
-        durable: by each writer's path, the number of its last write that was acknowledged or read back.
+        durable: maps each writer's path to the number of its last write that was acknowledged or read back.
         has_path: whether `path` is left on servers that outlive the test.
         acknowledged_s: the time of the last acknowledgement.
     """

@@ -47,7 +47,10 @@ HITS_MAX: Final = {
     "checkpoints.written": 3,
     "store.recover.after": 1,
 }
-"""The failpoints to crash at, in turn. The crash comes at a random hit of the failpoint, up to this number."""
+"""The failpoints to crash at, in turn.
+
+The server crashes the Nth time that it reaches the failpoint. N is random, and at most the number given here.
+"""
 
 _KILL_AFTER_S: Final = (0.1, 1.5)
 _FAILPOINT_S_MAX: Final = 4.0
@@ -59,7 +62,7 @@ _SETTINGS: Final = ("--checkpoint-txns=300", "--client-host=127.0.0.1", "--until
 
 
 async def run(ledger: Ledger, folder: Path, duration_s: float, progress: Callable[[str], None]) -> None:
-    """Crash a server in `folder` at least once, and until the time is up, there is a problem, or the disk fails."""
+    """Crash a server in `folder` at least once. Repeat until the time is up, a problem is found, or the disk fails."""
     try:
         await _crash_until(ledger, folder, duration_s, progress)
     except OSError as error:
@@ -178,7 +181,7 @@ class _ServerRun:
         return ""
 
     async def _blame(self, problem: str) -> None:
-        """Record a problem as the disk's if there is a sign of that, and else as the server's. Raises OSError."""
+        """Record a problem. Blame the disk if it shows signs of trouble, and otherwise the server. Raises OSError."""
         server = self._server
         findings = self._ledger.findings
         findings.disk_problem = findings.disk_problem or self._trouble() or await self._probe()

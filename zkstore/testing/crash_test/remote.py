@@ -61,7 +61,7 @@ async def _write_through_outages(ledger: Ledger, connect: Callable[[], Client], 
 
 
 async def finish(ledger: Ledger, connect: Callable[[], Client]) -> None:
-    """Check the last writes, and remove the ledger's path unless it shows a loss."""
+    """Check the last writes, and remove the ledger's path unless writes were lost."""
     findings = ledger.findings
     try:
         with trio.move_on_after(_FINISH_S_MAX), suppress(ZkStoreError):
