@@ -110,7 +110,10 @@ def _are_identities(value: tuple[Any, ...]) -> bool:
 
 @compiled
 def are_claims(value: Any) -> bool:
-    """Validate rows of (txn index, ticket, code, body). The checks are inlined, as each forwarded write has a row."""
+    """Validate rows of (txn index, ticket, code, body).
+
+    The checks are inlined for speed, because each forwarded write has a row.
+    """
     if type(value) is not tuple or len(value) > limits.PEER_LIST_MAX:
         return False
     for row in value:
@@ -126,7 +129,7 @@ def are_claims(value: Any) -> bool:
 
 @compiled
 def are_forwards(value: Any) -> bool:
-    """Validate rows with the fields of a Forward. The checks are inlined, because every write has a row.
+    """Validate rows with the fields of a Forward. The checks are inlined for speed, because every write has a row.
 
     The caller has checked the message against PEER_MESSAGE_BYTES_MAX.
     """

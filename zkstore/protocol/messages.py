@@ -84,7 +84,8 @@ class Writes(NamedTuple):
 
     Attributes:
         found: The number of writes among the txns that were read.
-        unread: The number of other txns, which may be writes too. They are purged, damaged or not reached yet.
+        unread: The number of txns that were not read, because they are purged, damaged or not reached yet. These may be
+            writes too.
         since_ms: The time of the first write that was found.
     """
 
@@ -96,7 +97,8 @@ class Writes(NamedTuple):
 class Lineage(NamedTuple):
     """An outline of the sender's history, for `consensus.forks`. Only servers that advertise `takes_lineages` get it.
 
-    The fields from `has_leader` on came with version 7. The last three are filled in only for a forked receiver.
+    The fields from `has_leader` on came with version 7. The last three are filled in only if the receiver's history has
+    forked from the sender's.
 
     Attributes:
         starts: The sender's newest epochs that have txns, oldest first.
@@ -147,7 +149,7 @@ class Vote(NamedTuple):
 
 
 class Join(NamedTuple):
-    """A learner's first message. `ensemble_id` is b"" if it has none yet, and `enrolment` is a state from above.
+    """A learner's first message. `ensemble_id` is b"" if it has none yet, and `enrolment` is its enrolment state.
 
     `version` is the highest version that both sides speak. `local_members_crc` is the CRC-32 of the learner's locally
     configured members, or 0 if its local configuration does not apply.
@@ -228,8 +230,9 @@ class SnapshotEnd(NamedTuple):
 class Propose(NamedTuple):
     """One segment for the learner to log unchanged, and the leader's commit point.
 
-    `claims` matches txns to the requests that this learner forwarded. Each is (the txn's index in the segment, the
-    Forward's ticket, the error code, the response body if the request failed or else its `replica.outcomes`).
+    `claims` matches txns to the requests that this learner forwarded. Each claim is (the txn's index in the segment,
+    the Forward's ticket, the error code, a body). If the request failed, the body is that of the response. Otherwise it
+    holds the request's outcomes (see `replica.outcomes`).
     """
 
     kind: int
@@ -264,8 +267,8 @@ class NewLeaderAck(NamedTuple):
 class UpToDate(NamedTuple):
     """Announces that a quorum has adopted the epoch. The learner may serve once it has applied `committed_zxid`.
 
-    From version 9 on, `patient_ms` says for how much longer a learner should take a silent leader for slow rather than
-    dead (see `consensus.suspicion`), or is None.
+    `patient_ms` is optional, and came with version 9. It says for how much longer the learner should assume that a
+    silent leader is slow rather than dead (see `consensus.suspicion`).
     """
 
     kind: int
@@ -282,9 +285,10 @@ class Ack(NamedTuple):
 
 
 class LeaderAck(NamedTuple):
-    """Confirms that everything up to `zxid` is on the leader's disk, to a follower that is a quorum with the leader.
+    """Confirms that everything up to `zxid` is on the leader's disk.
 
-    So these txns are committed as soon as they are on that follower's disk too, and it gets no Commit for them.
+    It is sent to a follower that forms a quorum together with the leader. The txns are committed as soon as they are on
+    that follower's disk too, so the follower gets no Commit for them.
     """
 
     kind: int
@@ -299,7 +303,10 @@ class Commit(NamedTuple):
 
 
 class Ping(NamedTuple):
-    """The leader's heartbeat. A quorum's echo of the increasing `probe` proves that no other server led at the time."""
+    """The leader's heartbeat.
+
+    `probe` is an increasing number. If a quorum echoes it, no other server was leading when the Ping was sent.
+    """
 
     kind: int
     probe: int
@@ -335,10 +342,11 @@ class Refusal(NamedTuple):
 
 
 class Forward(NamedTuple):
-    """A client's write for the leader to propose. `ticket` increases per link, and identifies it in a claim.
+    """A client's write for the leader to propose. `ticket` increases per link, and is echoed in `Propose.claims`.
 
-    `identities` are the client's (scheme, id) pairs. The first is its address, and `port` is its port. A request for a
-    new session has the opcode CREATE_SESSION, and its `body` holds the timeout and password as `replica` packs them.
+    `identities` are the client's (scheme, id) pairs. The first pair holds the client's address, and `port` is the
+    client's port. A request for a new session has the opcode CREATE_SESSION, and its `body` holds the timeout and
+    password as `replica` packs them.
 
     The kind is FORWARD_LOCAL for a local session, which only the learner knows and vouches for.
     """
@@ -381,7 +389,10 @@ class Revalidate(NamedTuple):
 
 
 OVERTAKEN: Final = -1
-"""As `Revalidated.timeout_ms`: the client has since resumed its session at another server. From version 8 on."""
+"""A special value of `Revalidated.timeout_ms`, from version 8 on.
+
+It means that the client has meanwhile resumed its session at another server.
+"""
 
 
 class Revalidated(NamedTuple):

@@ -1,8 +1,8 @@
 """The mirror protocol, a zkstore extension that streams a subtree at one zxid, followed by every later change.
 
 **Detection.** Apache's servers close the connection on an unknown opcode. So a client first calls `exists` on `PROBE`,
-an illegal path. A server that offers mirrors replies with a Stat, and any other with an error. The result is valid only
-for that connection.
+an illegal path. A server that offers mirrors replies with a Stat, and any other server replies with an error. The
+result is valid only for that connection.
 
 **Requests** have the opcode `MIRROR` and a `MirrorRequest`. Each takes effect when it is read, and gets an empty reply
 in the usual order. The client picks a `number` for each mirror on a connection. If the server lacks the memory for an
@@ -22,10 +22,10 @@ OPEN, it replies ThrottledOp.
     COUNTED   zxid, path, 1 or -1     a child that the client may not read was created or deleted
     ACL_SET   zxid, path, aversion
     REPLACED  zxid, path, has_gap     the following ROWS are all that the client may read at and below the path
-    ROWS      paths, images           parents first; a record image is the body of a getData reply
+    ROWS      paths, images           parents first; a znode's image is the body of its getData reply
 
-The client derives each Stat from these entries, as a server does from its log. It buffers them until a frame has the
-status BEHIND or CURRENT. Its copy is then the subtree at that frame's zxid, so a multi arrives atomically.
+The client derives each Stat from these entries, as a server does from its log. It buffers the entries until a frame has
+the status BEHIND or CURRENT. Its copy is then the subtree at that frame's zxid, so a multi arrives atomically.
 
 A new stream starts with REPLACED. So does a stream that the server cannot resume, and `has_gap` then shows that changes
 were missed. REPLACED is also sent when an ACL change or an authentication reveals or hides part of the subtree. A
@@ -35,10 +35,12 @@ client gets a znode if it may read that znode and all its ancestors up to the mi
 first half is a hash of the log's CRC at that zxid, the path and the client's identities, which any server of the
 ensemble can check. Its second half is a seal, made with a key that only the issuing process has.
 
-A server that does not serve `history` requests never reveals its CRCs, so it trusts the first half. It checks wrong
-tickets slowly, because a CRC has only 32 bits, and could be guessed. A server that serves them reveals CRCs in its
-replies, so it trusts only its own seal. For any other ticket it sends no more than a history request would show: if a
-znode among the missed changes is gone, the stream starts with REPLACED.
+A server that does not serve `history` requests never reveals its CRCs, so it trusts a ticket's first half. It checks
+wrong tickets slowly, because a CRC has only 32 bits, and could be guessed.
+
+A server that does serve `history` requests reveals CRCs in its replies, so it trusts only tickets with its own seal.
+For any other ticket, it sends no more than a history request would show. So if a missed change concerns a znode that no
+longer exists, the stream starts with REPLACED.
 """
 
 from __future__ import annotations

@@ -3,7 +3,8 @@
 Requests and responses are sequences of a MultiHeader (int type, boolean done, int code) and a record. A header with
 `done` set ends the sequence.
 
-ClickHouse Keeper's form of multiRead allows more kinds of reads. A failed read keeps its type there, and has no record.
+ClickHouse Keeper's form of multiRead allows more kinds of reads. In that form, the result of a failed read has the
+read's own type instead of ERROR, and has no record.
 """
 
 from __future__ import annotations
@@ -124,7 +125,7 @@ class MultiResponse(NamedTuple):
     def decode(cls, reader: Reader) -> MultiResponse:
         """Decode results up to the terminator. A failed read gives the same `Result` in Apache's and Keeper's form.
 
-        An unknown type raises `ProtocolError`, as its length is unknown.
+        An unknown type raises `ProtocolError`, because the length of such a result is unknown.
         """
         results: list[Result] = []
         while True:
@@ -197,7 +198,10 @@ def encode_result(opcode: int, body: bytes) -> bytes:
 
 
 def encode_error(code: int) -> bytes:
-    """Encode an error result. The code appears twice: the Java client reads the header's, the C client the body's."""
+    """Encode an error result.
+
+    The code appears twice, because the Java client reads it from the header, and the C client reads it from the body.
+    """
     return _HEADER.pack(Opcode.ERROR, False, code) + jute.int32(code)
 
 
@@ -209,7 +213,10 @@ def encode_failed_read(opcode: int, code: int) -> bytes:
 
 @compiled
 def _create_opcode(opcode: i64, request: CreateRequest) -> i64:
-    """Validate the flags of a create without a TTL. In a multi, they take precedence over its opcode."""
+    """Validate the flags of a create without a TTL. Return the opcode to use.
+
+    In a multi, the flags take precedence over the opcode that the client sent.
+    """
     if opcode == _CREATE_IF_NOT_EXISTS:
         return opcode  # It has no variants, and the leader checks its flags.
     flags: i64 = request.flags

@@ -22,7 +22,7 @@ class Trait(Enum):
     WALK = auto()  # It reads a whole subtree, so its cost is unknown until it is done.
     NO_PATH = auto()  # It is not about one znode.
     UNTHROTTLED = auto()  # No throttle or rate limit applies, because the session or later requests rely on it.
-    # The operations that have several variants.
+    # Each of the following traits groups the variants of one operation.
     CREATE = auto()
     DELETE = auto()
     CHECK = auto()
@@ -119,7 +119,7 @@ KEEPER_OPCODES: Final = frozenset(opcode for opcode in Opcode if opcode >= Opcod
 KEEPER_WRITES: Final = frozenset(opcode for opcode in KEEPER_OPCODES if opcode in WRITES)
 KEEPER_READS: Final = KEEPER_OPCODES - KEEPER_WRITES
 CONDITIONAL_WRITES: Final[frozenset[int]] = KEEPER_WRITES - CHECKS
-"""Keeper's writes, for which the request does not tell how many znodes change."""
+"""Keeper's writes other than its checks. Such a request does not tell how many znodes will change."""
 
 ABBREVIATIONS: Final[dict[int, str]] = {opcode: opcode.abbreviation for opcode in Opcode}
 

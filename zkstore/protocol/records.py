@@ -51,7 +51,7 @@ class ConnectRequest(NamedTuple):
 
 @compiled
 def decode_connect(reader: Reader) -> ConnectRequest:
-    """The body of `ConnectRequest.decode`, because a NamedTuple's methods cannot be compiled."""
+    """Implement `ConnectRequest.decode`. This is a function because a NamedTuple's methods cannot be compiled."""
     return ConnectRequest(
         reader.int32(),
         reader.int64(),
@@ -173,9 +173,9 @@ class DeleteRequest(NamedTuple):
 
 
 class CheckVersionRequest(NamedTuple):
-    """A check, which fails unless the znode exists with this `version`, or its opposite, checkNotExists.
+    """The request of check and of its opposite, checkNotExists.
 
-    A `version` of -1 matches any.
+    A check fails unless the znode exists with this `version`. A `version` of -1 matches any.
     """
 
     path: bytes | None

@@ -129,7 +129,10 @@ class Children2Response(NamedTuple):
 
 
 class ListWithDataResponse(NamedTuple):
-    """The response to listWithStatAndData. `stats` and `values` follow `children`, or are empty if not requested."""
+    """The response to listWithStatAndData.
+
+    `stats` and `values` are in the same order as `children`. Each is empty if it was not requested.
+    """
 
     children: tuple[bytes, ...]
     stat: Stat

@@ -4,9 +4,9 @@ Each segment contains the zxid and CRC of its predecessor, so a reader detects a
 a *digest*, the hash of the leader's tree at an earlier zxid, with which every server checks its own tree. Optional
 *origin notes* record which client made a change. `zkstore manual formats` has the layout.
 
-A segment's CRC covers its header, and so the predecessor's CRC. Two logs that have the same zxid and CRC at one point
-therefore agree on everything before that point. The exception is the range `Log.rewritten`, in which servers may have
-different segments after `zkstore forget`, or after the takeover of an Apache ensemble. A chain looks like this:
+A segment's CRC covers its header, which contains the predecessor's CRC. Two logs that have the same zxid and CRC at one
+point therefore agree on everything before that point. The exception is the range `Log.rewritten`, in which servers may
+have different segments after `zkstore forget`, or after the takeover of an Apache ensemble. A chain looks like this:
 
     txns      prev_zxid   prev_crc   crc
     1 to 3    0           0          A
@@ -151,7 +151,8 @@ def _too_new(what: str) -> FormatTooNewError:
 def txns(segment: Segment) -> list[Txn]:
     """Decode a segment's txns, oldest first. The txn at index n has the zxid `first_zxid` + n.
 
-    Raises DamageError if the body does not hold that many txns, and FormatTooNewError for an unknown kind of txn.
+    Raises DamageError if the body holds a different number of txns than the header says. Raises FormatTooNewError for
+    an unknown kind of txn.
     """
     try:
         return list(map(txn, fields(segment)))

@@ -40,7 +40,7 @@ class VersionSupport(NamedTuple):
         takes_keeper_writes: As the leader, it accepts forwarded writes of ClickHouse Keeper's kinds.
         takes_queries: It understands `messages.Query`.
         takes_lineages: It understands the `lineage` of a Vote, a Join and a NewEpoch.
-        keeps_connections: Its settings let connections outlive an election. That takes version 7.
+        keeps_connections: Its settings let connections outlive an election. This feature requires version 7.
     """
 
     versions: Versions
@@ -93,9 +93,11 @@ SUPPORTED_BY_0_1: Final = Versions(FIRST, FIRST)
 def target_version(now: int, before: int, abilities: Sequence[VersionSupport | None]) -> int:
     """Return the version that the ensemble should have: the highest that all members can store, unless one pins it.
 
-    If all members pin it, they want to roll back, and the result is `before`, the version of the older release. If only
-    some do, it is `now`, the current version. The result is also `now` if a member is None, meaning that it is offline
-    or has not advertised its versions, because it may come back as an older release.
+    `abilities` has what each member advertises. If all members pin the version, they want to roll back, and the result
+    is `before`, the version of the older release. If only some pin it, the result is `now`, the current version.
+
+    A member's entry is None if it is offline or has not advertised its versions. The result is then also `now`, because
+    that member may come back as an older release.
     """
     known = [ability for ability in abilities if ability is not None]
     if not known or len(known) < len(abilities):

@@ -2,7 +2,7 @@
 
 inventory      which servers and clients the ensemble has, and which names are valid
 certificates   the certificate authority
-keys           the issued and revoked certificates, the ensemble's secret and super's password
+keys           the issued and revoked certificates, the ensemble's secret, and the password of the user `super`
 wheels         the program, for the servers' folders; `unpack` installs it on a host
 server_files   a server's folder, or the Secret for Kubernetes; `files/` has the units and scripts
 server_folders keeps the servers' folders up to date; `change_log` numbers their changes

@@ -120,7 +120,10 @@ class Authority:
 
 
 def covers(pem: bytes, hosts: Sequence[str]) -> bool:
-    """Return whether a certificate names all these hosts. Raises ValueError, as do the functions below."""
+    """Return whether a certificate names all these hosts.
+
+    A damaged PEM raises ValueError, here and in the functions below.
+    """
     return names_in(pem).issuperset(hosts)
 
 

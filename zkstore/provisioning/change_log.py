@@ -2,7 +2,8 @@
 
 Each server's folder has a log of the changes. A line is `NUMBER CHECKSUM CAUSE`, where the checksum covers all servers'
 folders after that change. A host accepts a folder only if its log contains the last line that the host has installed.
-The number alone would not do, because two copies of the operator's folder may reach it by different changes.
+Comparing only the number is not enough, because two copies of the operator's folder may reach the same number by
+different changes.
 
 deploy.sh records the operator's manual edits in the same way. Such a line has no timestamp, so two copies with the same
 edits get the same line.
@@ -19,7 +20,10 @@ from typing import Final
 from zkstore.provisioning.changes import Changes
 
 NAME: Final = "key-changes"
-"""The log's file name. The install.sh of 0.6.0 checks this name too, so its outdated folders are also refused."""
+"""The log's file name.
+
+The install.sh of release 0.6.0 checks a file of the same name, so outdated folders of that release are also refused.
+"""
 
 
 def record_edits(files: Changes, folders: Sequence[str]) -> None:

@@ -46,7 +46,7 @@ def with_servers(text: str, former: str, servers: str) -> str:
 
 
 def with_login(text: str, login: str) -> str:
-    """Return super's profile with a new login."""
+    """Return the profile of the user `super`, with a new login."""
     user = re.escape(":".join(login.split(":")[:2]))  # "digest:super"
     # Matches the quoted "digest:super:PASSWORD", with any escapes. The lambda keeps `sub` from expanding backslashes.
     return re.sub(rf'"{user}:(?:[^"\\\n]|\\.)*"', lambda _: json.dumps(login, ensure_ascii=False), text)

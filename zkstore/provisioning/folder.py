@@ -1,7 +1,7 @@
 """The operator's folder, in which `zkstore init` keeps all files of an ensemble.
 
 inventory.json   the servers and clients
-private/         the authority's key, super's password and the ensemble's secret
+private/         the authority's key, the password of the user `super`, and the ensemble's secret
 wheels/          the program; former-wheels/ has its previous version
 server-HOST/     the files for one server; on Kubernetes, kubernetes/ has the files for all servers
 deploy.sh        installs the servers' folders on their hosts
@@ -123,7 +123,7 @@ class Folder:
     # --- what the operator asks for ---------------------------------------------------------------
 
     def add_client(self, name: str, place: str) -> None:
-        """Add a new client. This also adds a client again whose folder is gone, or whose certificate is revoked."""
+        """Add a new client, or add an earlier client again if its folder is gone or its certificate is revoked."""
         self.inventory.add_client(name, place)
         folder = client_folder(name)
         # A folder with a revoked certificate is used again. A missing or damaged certificate raises ValueError.
@@ -156,7 +156,7 @@ class Folder:
     def revoke(self, word: str) -> None:
         """Revoke the certificates that `word` names: a client, a host, a folder, or the file of a certificate.
 
-        A server or super then gets a new key. Any other client is dropped from the inventory.
+        A server, or the client `super`, then gets a new key. Any other client is dropped from the inventory.
         """
         if word == FORMER_AUTHORITY:
             self._drop_former_authority()
@@ -214,7 +214,7 @@ class Folder:
         self._files.put(keys.SECRET, keys.new_secret())
 
     def rotate_password(self) -> None:
-        """Make a new password for super."""
+        """Make a new password for the user `super`."""
         if not self.inventory.namespace:
             logins = (self._files.read(name) or b"" for name in (keys.FORMER_LOGIN, keys.LOGIN))
             self._files.put(keys.FORMER_LOGIN, b"".join(logins))

@@ -38,7 +38,8 @@ class Inventory:
         namespace: the Kubernetes namespace, if the hosts are pods.
         former_hosts: for each host, the names of the hosts that it has replaced. Its certificate includes these names,
             so that servers which still run with the old server lines accept it.
-        templates: the `server_files.checksum` of each unit and script as it was written, to tell if it was edited.
+        templates: the `server_files.checksum` of each unit and script as `zkstore init` wrote it. It shows whether the
+            operator has edited the file since.
     """
 
     servers: dict[str, int] = field(default_factory=dict)

@@ -4,8 +4,8 @@ authority.pem          the authority's key and certificate
 former-authority.pem   after a recovery, the certificate of the lost authority, which is still trusted
 issued.json            the serial numbers of all certificates so far, by folder; a renewal revokes none of them
 crl.pem                the list of revoked certificates
-secret, super.auth     the ensemble's secret and super's login
-former-super.auth      the logins that servers may have until they restart; deploy.sh deletes this file
+secret, super.auth     the ensemble's secret, and the login of the user `super`
+former-super.auth      earlier logins, which servers may accept until they restart; deploy.sh deletes this file
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ SECRET: Final = "private/secret"
 _ISSUED: Final = "private/issued.json"
 _LIST: Final = "private/crl.pem"
 _UNKNOWN: Final = "unknown"
-"""Replaces the serial number of a certificate that has no record, because 0.5.0 or a lost authority issued it."""
+"""Stands in for a serial number that is not on record, because 0.5.0 or a lost authority issued the certificate."""
 
 
 def new_secret() -> str:
@@ -76,7 +76,7 @@ class Keys:
 
     @property
     def credential(self) -> str:
-        """Super's name and password, with a colon between them."""
+        """The name and password of the user `super`, with a colon between them."""
         login = self._files.text(LOGIN).strip()
         with self._files.parsing(LOGIN, "Restore it from your copy of this folder, or use --rotate password"):
             start = login.index(f"digest:{SUPER}:")
@@ -140,7 +140,9 @@ class Keys:
             raise ConfigError(f"{file} has no certificate in PEM; name a client.pem or a server.pem") from None
         if serial is None:
             raise ConfigError(f"{file}: this ensemble's authority has not issued that certificate, so cannot revoke it")
-        if serial in self.revoked:  # Its holder may have a new key by now.
+        # If it is revoked already, return no folder. Its holder may have a new certificate by now, which must stay
+        # valid.
+        if serial in self.revoked:
             return []
         self._revoke({serial})
         return [folder for folder, issued in self._issued.items() if f"{serial:x}" in issued]

@@ -2,7 +2,7 @@
 
 The authority's key is gone, so the folder gets a new authority. Until the clients have their new folders, both
 authorities are trusted, and the servers keep their old certificates. The list of clients cannot be recovered, because
-the servers do not know their names.
+the servers do not know the clients' names.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def recover(files: Changes) -> Inventory:
     # Finds the program in a line such as "ExecStart=/opt/zkstore/bin/zkstore serve ...".
     started = re.search(r"^ExecStart=(\S+/zkstore) ", files.text(f"{first}/zkstore.service", ""), re.MULTILINE)
     inventory = Inventory(servers, max(servers.values()), program=started[1] if started else PROGRAM)
-    # An alias is a name that all certificates have, and that the hosts alone do not explain.
+    # An alias is a name that all certificates have, and that `certificate_names` does not derive from the hosts.
     shared_names = _names_in_all_certificates(files, folders)
     inventory.aliases = sorted(shared_names.difference(inventory.certificate_names(list(servers))))
 

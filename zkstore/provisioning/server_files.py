@@ -21,7 +21,10 @@ DEPLOYER: Final = "deploy.sh"
 CLIENT_LIST: Final = "crl.pem"
 QUORUM_LIST: Final = "quorum-crl.pem"
 LISTS: Final = (CLIENT_LIST, QUORUM_LIST)
-"""The revocation lists for clients and for other servers. They are equal, but `install.sh` changes the second later."""
+"""The revocation lists for clients and for other servers.
+
+Both files have the same content, but `install.sh` updates the list for servers in a later step.
+"""
 EMPTY_LIST: Final = ".empty-crl.pem"
 """The list with which `install.sh` begins on a host that has no `QUORUM_LIST` yet."""
 CHECKSUMS_OF_0_5: Final = {
@@ -34,7 +37,10 @@ CHECKSUMS_OF_0_5: Final = {
 """The checksums of the units and scripts of release 0.5.0, which did not record them in the inventory."""
 _UNITS: Final = ("zkstore-backup", "zkstore.service", "zkstore-backup.service", "zkstore-backup.timer")
 _SERVER_LINE: Final = r"(?mi)^(?P<key>[ \t]*server\.(?P<id>\d+)[ \t=:]+[\"']?)(?P<host>\[.*?\]|[^:\s]+)"
-"""Matches a server line up to its host, such as `server.1=zk1` or `server.2 = "[::1]`. `key` is all before the host."""
+"""Matches a server line up to its host, such as `server.1=zk1` or `server.2 = "[::1]`.
+
+The group `key` is everything before the host.
+"""
 
 _ZOO_CFG: Final = """\
 # Add your own settings. `zkstore init` changes only the server lines, founders, removedServers and super's digest.
@@ -98,7 +104,11 @@ def _conf(inventory: Inventory) -> str:
 
 
 def units(inventory: Inventory, sources: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Return the units and the backup script, which the operator may edit. `sources` is another release's `files/`."""
+    """Return the units and the backup script, which the operator may edit.
+
+    `sources` has the templates from the `files/` folder of another release. By default, this release's templates are
+    used.
+    """
     sources = sources or {name: _source(name) for name in (*_UNITS, "sandbox.conf")}
     texts = {name: sources[name].replace("@SANDBOX@\n", sources["sandbox.conf"]) for name in _UNITS}
     return {name: text.replace("@BIN@", _bin(inventory)) for name, text in texts.items()}

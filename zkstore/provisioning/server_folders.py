@@ -29,7 +29,7 @@ A host needs them to join those servers. deploy.sh deletes both files.
 _FOUNDERS: Final = "zkstore.founders"
 """The setting that says which servers may found a new, empty ensemble."""
 _REMOVED: Final = "zkstore.removedServers"
-"""The setting that confirms a removal. It is needed to remove half of the voters."""
+"""The setting that confirms a removal. It is needed if half of the voters, or more, are removed."""
 _DIGEST: Final = "DigestAuthenticationProvider.superDigest"
 
 
@@ -135,7 +135,7 @@ class ServerFolders:
         """Delete zkstore.removedServers from a zoo.cfg, once the ensemble has committed the removal.
 
         A removal revokes certificates, which creates `_FORMER_LIST`. deploy.sh deletes that file only after the new
-        membership is committed, so its absence is the proof.
+        membership is committed, so if the file is gone, the removal is committed.
         """
         files = self._files
         name = f"{folder}/zoo.cfg"
@@ -159,8 +159,9 @@ class ServerFolders:
     def _refresh(self, folder: str, name: str, text: str) -> None:
         """Replace a unit or a script with this release's `text`, unless the operator has edited it.
 
-        If both have changed, one version is saved as NAME~, with a warning. Only the installer is then replaced,
-        because deploy.sh needs this release's installer.
+        If the operator and the release have both changed the file, the operator gets a warning. The edited file stays,
+        and `text` is saved as NAME~. For the installer it is the other way round, because deploy.sh needs this
+        release's installer.
         """
         files = self._files
         path = f"{folder}/{name}"
@@ -217,14 +218,16 @@ class ServerFolders:
         """Return the zoo.cfg of `hosts` with zkstore.founders and zkstore.removedServers, where they are needed."""
         inventory = self._inventory
         if any(host in self.joining or host not in self._former.servers for host in hosts):
-            # New servers must not found an ensemble. Pods share their settings, and the first pod is never new.
+            # New servers must not found an ensemble. All pods share one zoo.cfg, so it names the first pod as the only
+            # founder. That pod is never a new server.
             text = _replaced(text, _FOUNDERS, "1" if inventory.namespace else "none")
 
         ids = set(inventory.servers.values())
         is_removing = not ids.issuperset(self._former.servers.values())
         if is_removing and not inventory.namespace:
-            # Earlier runs may not have been deployed either, so the hosts may have any earlier membership.
-            # Ids are given in order, so the setting is needed if, for a removed id N, half of 1 to N are gone.
+            # The results of earlier runs may not have been deployed, so the hosts may have any earlier membership. Ids
+            # are given in order, so that membership may be the servers 1 to N. The setting is needed if, for any
+            # removed id N, at least half of those servers have been removed.
             removed = [number for number in range(1, inventory.last_id + 1) if number not in ids]
             if any(2 * count >= number for count, number in enumerate(removed, 1)):
                 text = _replaced(text, _REMOVED, ",".join(map(str, removed)))
@@ -266,8 +269,8 @@ class ServerFolders:
     def _with_lists(self, folder: str, text: str) -> str:
         """Update a folder's revocation lists, and return its zoo.cfg with the settings that name them.
 
-        A zoo.cfg from 0.5.0 lacks these settings. Adding them needs a restart, so it waits until a certificate is
-        revoked or the program is upgraded.
+        A zoo.cfg from 0.5.0 lacks these settings. Adding them needs a restart, so they are not added until a
+        certificate is revoked or the program is upgraded.
         """
         files = self._files
         where = str(self._files.path / folder / "zoo.cfg")

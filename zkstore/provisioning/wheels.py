@@ -118,7 +118,10 @@ def describe(wheels: Wheels) -> str:
 
 
 def templates(wheels: Wheels) -> dict[str, str]:
-    """Return the units and scripts in zkstore's wheel. Another release's may use flags that this wheel lacks."""
+    """Return the units and scripts in zkstore's wheel.
+
+    The units and scripts of another release might use command-line flags that this wheel's program does not know.
+    """
     with zipfile.ZipFile(io.BytesIO(wheels[_own(wheels)[0].file_name])) as archive:
         names = [name for name in archive.namelist() if name.startswith(_TEMPLATES) and not name.endswith("/")]
         return {name.removeprefix(_TEMPLATES): archive.read(name).decode() for name in names}
@@ -134,7 +137,10 @@ def _normal(package: str) -> str:
 
 
 def _libraries(own: metadata.Distribution) -> Iterator[metadata.Distribution]:
-    """Yield the libraries that zkstore needs. One that only some systems need is included if it is installed."""
+    """Yield the libraries that zkstore needs.
+
+    A library that only some systems need is included if it is installed here.
+    """
     waiting = list(own.requires or ())
     seen = set()
     while waiting:

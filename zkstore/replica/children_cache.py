@@ -1,8 +1,8 @@
 """A cache of encoded getChildren responses for znodes with many children.
 
 A listing is kept as chunks of encoded names, which replies share by reference. After a change, only the chunks that
-have lost a name are encoded again. The commit reports each deletion. Creations need no report, because new children are
-the last ones in the tree's index.
+have lost a name are encoded again. The module `commit` reports each deletion. Creations need no report, because new
+children are the last ones in the tree's index.
 
 A vector is Jute's encoding of a list: a 4-byte count, and then each name with its 4-byte length. `name_at` is the
 offset at which a child's name starts in its path.
@@ -27,15 +27,15 @@ _CACHED_CHILDREN_MIN: Final = 128  # Shorter lists are so quick to encode that t
 _SHORT_BYTES: Final = 4 << 10  # Vectors up to this size are built without a memory check.
 _CHUNKS: Final = 8  # A listing is divided into about this many chunks, within the next three limits.
 _CHUNK_NAMES_MIN: Final = 64
-_CHUNK_NAMES_MAX: Final = 2730  # This many fill a dict of 4,096 slots.
+_CHUNK_NAMES_MAX: Final = 2730  # This many names fill a dict of 4,096 slots.
 _CHUNK_BYTES_MAX: Final = 128 << 10
-_DELETIONS_MAX: Final = 10_000  # More deletions drop the listing.
+_DELETIONS_MAX: Final = 10_000  # A listing is dropped if more deletions than this are pending.
 _INDEX_BYTES: Final = 40  # The memory of a name in its chunk's dict.
 _IDLE_MS: Final = 60_000  # A listing that nobody has requested for this long may be dropped.
 
 
 SizeCheck = Callable[[int], None]
-"""A callback that gets the size of many names before they are encoded, and may raise an error to prevent that."""
+"""A callback that gets the size of a long list of names before it is encoded. It may raise an error to prevent that."""
 
 
 @compiled
@@ -218,7 +218,7 @@ class ChildrenCache:
         if not count:
             return
         new: list[bytes] = list(islice(reversed(children), count))
-        # Each path loses its parent's part, and gains a length.
+        # An encoded name is the path without the parent's prefix, plus a 4-byte length.
         size: i64 = sum(map(len, new)) + (4 - listing.name_at) * count
         if size > _SHORT_BYTES and demand is not None:
             demand(size)
@@ -260,7 +260,7 @@ class ChildrenCache:
         if listing is not None:
             self.kept_bytes -= listing.kept_bytes
             if listing.kept_bytes == self._largest_bytes:
-                self._largest_bytes = 0  # The next largest takes its place when it is requested.
+                self._largest_bytes = 0  # `_keep` sets this again when another listing is requested.
 
 
 @compiled

@@ -3,8 +3,8 @@
 One throttle limits the lines about refusals on the client port. Each cause gets a few lines, each for a different
 client. Further cases are counted, and summed up in one line later.
 
-An expiry is logged by the client's last server, which knows when it last replied to the client. The leader logs the
-expiry too, because that server may be dead.
+A session's expiry is logged by the client's last server, which knows when it last replied to the client. The leader
+logs the expiry too, because that server may be dead.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class _Host(Protocol):
 
 
 class ClientLog:
-    """The lines that wait for the server's log.
+    """Collects lines until the server takes them for its log.
 
     Attributes:
         departed: the clients that have left this server without closing their sessions, by session.
@@ -202,7 +202,8 @@ class ClientLog:
             (host, port), timeout_ms, answered_ms, left_ms = departure
             state = "was still open" if connection else f"ended {now_ms - left_ms} ms ago"
             address = f"{host}:{port}"
-            when = f"was {now_ms - answered_ms} ms ago" if answered_ms else "is unknown"  # `crst` has reset it.
+            # The time is 0 if the four-letter word `crst` has reset the connection's statistics.
+            when = f"was {now_ms - answered_ms} ms ago" if answered_ms else "is unknown"
             sign = f"its last sign of life here {when}, and its connection {state}"
 
         paths = [shorten(text_of(path)) for path in islice(ephemerals, _PATHS_MAX)]

@@ -11,6 +11,6 @@ restored_watches      serves setWatches, after a client has reconnected
 replies               keeps replies in request order
 events                decides which clients receive a watch event
 eager_acl_check       rejects forbidden writes before they reach the leader
-frozen_reads          reads in slices that show one moment, and postpone events; `long_replies` sends them
+frozen_reads          long reads that see the tree at one moment; `long_replies` sends their replies
 blocking_reads        reads that take a while, and block their connection
 """

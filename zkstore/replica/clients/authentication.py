@@ -1,7 +1,8 @@
 """Client authentication by auth packets, SASL and TLS certificates.
 
 Each method adds identities to the connection, which keeps them until it closes. ACL checks of reads, writes and watches
-use them. HTTP callers are authenticated by the `verify_*` functions too, so the same limits apply everywhere.
+use these identities. HTTP callers are authenticated by the `verify_*` functions too, so the same limits apply
+everywhere.
 """
 
 from __future__ import annotations
@@ -105,7 +106,7 @@ def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, 
         add_identities(replica, connection, proved)
     except AuthFailedError as error:
         replica.stats.auth_failures += 1
-        # A client that leaves the scheme out sends its password in that place.
+        # A client that leaves the scheme out sends its password in that field, so an unknown scheme is not logged.
         scheme = quoted(packet.scheme) if packet.scheme in _KNOWN_SCHEMES else "(unknown)"
         reason = f"authentication by scheme {scheme} {_outcome(error, BAD_CREDENTIAL)}"
         _fail_later(replica, connection, xid, error.code, b"", reason)
@@ -120,7 +121,8 @@ def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, 
 def _verify_owner(settings: ReplicaSettings, token: bytes | None, address: str) -> Sequence[Identity]:
     """Return the super identity if the token is that of the server's owner. Raises AuthFailedError.
 
-    A caller with the token can read the data directory anyway. So it is super here, as it is at the HTTP port.
+    A caller with the token can read the data directory anyway. So it gets that identity here, as it does at the HTTP
+    port.
     """
     if settings.is_owner is None or not settings.is_owner([(token or b"").decode(errors="replace")], address):
         raise AuthFailedError
@@ -136,7 +138,7 @@ def _check_ensemble_name(replica: ReplicaState, connection: ClientConnection, xi
         replica.stats.ensemble_auth_successes += 1
     else:
         replica.stats.ensemble_auth_failures += 1
-        # Close without a reply, which would stop the client from trying other servers.
+        # Close without a reply, because an error reply would stop the client from trying other servers.
         connection.end(f"the client expects an ensemble named {quoted(name)} (ensembleAuthName)")
         return
     connection.reply(xid, 0, 0, b"")
@@ -200,7 +202,8 @@ def _fail_later(
     replica: ReplicaState, connection: ClientConnection, xid: int, code: int, body: bytes, reason: str
 ) -> None:
     """Stop serving the connection, and queue the reply for `reply_to_failed_logins`."""
-    delay_ms = min(FAILURE_DELAY_MS, replica.settings.tick_ms // 10)  # Clients' timeouts shrink with the tick.
+    # A short tick means short session timeouts, so the delay must be shorter too.
+    delay_ms = min(FAILURE_DELAY_MS, replica.settings.tick_ms // 10)
     connection.state = ConnectionState.CLOSING
     replica.failed_logins[connection] = FailedLogin(replica.now_ms + delay_ms, xid, code, body, reason)
 
@@ -209,7 +212,8 @@ def reply_to_failed_logins(replica: ReplicaState) -> None:
     """Send the replies that have been delayed for long enough, and end their connections."""
     failed = replica.failed_logins
     for connection in [each for each, login in failed.items() if login.due_ms <= replica.now_ms]:
-        if (login := failed.pop(connection, None)) is not None:  # The memory for one reply may end another connection.
+        # An entry may be gone: its connection may have been ended to free memory for an earlier reply.
+        if (login := failed.pop(connection, None)) is not None:
             connection.reply(login.xid, 0, login.code, login.body)
             connection.end(login.reason)
 

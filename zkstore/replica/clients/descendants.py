@@ -45,7 +45,8 @@ def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> b
     may_read = reader_of(replica, connection.identities)
     if path == ROOT and _is_plainly_open(tree, may_read):
         return pack_int32(len(tree.records) - 1)  # Every znode but the root.
-    # Try a walk first. It may take one slice, or half as long as looking up every parent in the tree.
+    # First try to walk the subtree at once. The walk may take as long as one slice, or half as long as looking up every
+    # parent in the tree, whichever is longer.
     visits = max(replica.settings.slices.items, len(tree.children) // _LOOKUPS_PER_VISIT // 2)
     found = _walk(tree, path, may_read, visits)
     return _SlicedCount(replica, connection, path, sets_watches=False) if found is None else pack_int32(found)

@@ -52,7 +52,8 @@ def send_missed(
     if may_receive(replica, connection, acl):
         connection.send_event(event_frame(event_type, path, _NO_ZXID))
     else:
-        (kind,) = CONSUMED_WATCHES[event_type]  # A missed NodeDeleted, which has two kinds, is never withheld.
+        # A missed NodeDeleted, which consumes two kinds of watches, is never withheld.
+        (kind,) = CONSUMED_WATCHES[event_type]
         withhold_one(connection, (kind, path), event_type, acl)
 
 

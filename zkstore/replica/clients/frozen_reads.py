@@ -1,7 +1,7 @@
 """Reads that take several slices, but behave as if they had run at the moment of their request.
 
-The reply shows the tree at that moment, and the read's watches count as set then. The connection's events are postponed
-while the read runs, so that they follow the reply. `long_replies` runs such a read.
+The reply shows the tree at that moment, and the read's watches behave as if they had been set at that moment. The
+connection's events are postponed while the read runs, so that they follow the reply. `long_replies` runs such a read.
 
 A znode may change after the request, but before the read reaches the znode and sets its watch. So for each watch that
 the read might set, `PostponedEvents` remembers the first event that would have fired it. If the read then sets that
@@ -136,7 +136,8 @@ class PostponedEvents:
         ordered += late.get(len(self._pieces), ())
 
         self._connection.stats.events += len(self._due)
-        self._connection.stats.sent += len(self._pieces) + len(self._due) - 1  # `send_event` counts one more.
+        # Subtract 1, because `send_event` itself counts one packet.
+        self._connection.stats.sent += len(self._pieces) + len(self._due) - 1
         self._connection.send_event(b"".join(ordered))
 
 

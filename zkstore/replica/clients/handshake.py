@@ -39,7 +39,7 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
         _count_packet(replica, connection)
         reply = replica.words[word](connection, data[4:])
         if reply is None:
-            connection.inbox = data  # stmk takes an argument, which has not arrived yet.
+            connection.inbox = data  # The word `stmk` takes an argument, which has not arrived yet.
         elif isinstance(reply, bytes):
             connection.send_frame(reply)
             connection.end(None)
@@ -66,7 +66,8 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
     _count_packet(replica, connection)
     connection.wants_read_only_byte = request.read_only is not None
     if options.refusal:
-        # ClickHouse reports the version in the response. After that, it tries again without compression by itself.
+        # The response does not echo the requested protocol version, and ClickHouse reports that. If it has asked for
+        # compression, it then tries again without compression by itself.
         sessions.refuse(replica, connection, options.refusal)
         return
     connection.xid_bytes = options.xid_bytes

@@ -53,7 +53,7 @@ from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
 
 PIECE_BYTES: Final[i64] = 128 << 10
-"""A piece of a response ends with the item that passes this size."""
+"""A piece of a response ends with the item that takes the piece over this size."""
 _NO_DETAILS: Final = 2 * pack_int32(0)
 """The empty vectors of Stats and of data that end a listWithStatAndData."""
 
@@ -210,7 +210,8 @@ class _KeeperRead(FrozenRead):
         self._paths = []
         yield from descendants.collect(self.frozen, request.path or ROOT, request.znodes_max, allows, self._paths)
         if 0 < len(self._paths) == request.znodes_max:
-            # Keep a truncated list for the second pass. A deletion changes the order, and so which paths are left out.
+            # Keep a truncated list for the second pass. If the list were collected again, it might have other paths,
+            # because a deletion changes the order of the children.
             self._cut_subtrees[request] = self._paths
             self._kept_bytes += _COPIED_BYTES * (len(self._paths) + 10)  # The 10 is an allowance for the entry itself.
         return self._paths

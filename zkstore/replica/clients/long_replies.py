@@ -1,7 +1,7 @@
 """Sends the reply to a `FrozenRead`: in slices, and with little memory whatever its length.
 
-A frame begins with its length. So a long response is encoded twice: first to measure it, and then as fast as the client
-reads it. While the client is behind, the job waits (`flow.gate`).
+A frame begins with its length. So a long response is encoded twice: first to measure it, and then to send it as fast as
+the client reads. While the client is behind, the job waits (`flow.gate`).
 
 The reply shows the tree at the time of the request. So later events are postponed until it is sent, and none can
 overtake the reply that tells the client of its watch.
@@ -105,7 +105,7 @@ class LongReply:
         read.events.send()
 
     def _measure(self) -> _Slices:
-        """Find the response's size, and keep it in the buffer if it is short."""
+        """Find the response's size, and keep the response in the buffer if it is short."""
         for step in self._read.pieces():
             piece = self._take(step)
             self._size += len(piece)

@@ -29,7 +29,11 @@ def should_hold(replica: ReplicaState) -> bool:
 
 
 def expect_leader(replica: ReplicaState, is_likely: bool) -> None:
-    """Set how long clients may wait after the current role ends. A leader is likely unless this server is at fault."""
+    """Set how long clients may wait after the current role ends.
+
+    `is_likely` says whether this server is likely to have a new leader soon. It is False if the server itself cannot
+    follow a leader, for example because its disk hangs.
+    """
     if not is_likely:
         replica.hold_until_ms = replica.now_ms
     elif replica.role.is_serving:
@@ -68,7 +72,10 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
 
 
 def on_eof(replica: ReplicaState, connection: ClientConnection) -> None:
-    """Record that a client has closed its side while it is owed replies. If it waits to resume a session, end it."""
+    """Record that a client has closed its side of the socket before it got all its replies.
+
+    If the client is waiting to resume a session, end the connection.
+    """
     connection.left_ms = connection.left_ms or replica.now_ms
     if connection in replica.pending_connections and replica.pending_connections[connection].session_id:
         connection.end(None)

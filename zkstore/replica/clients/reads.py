@@ -77,7 +77,10 @@ class MultiResults:
 
     @compiled
     def add(self, path: bytes, part: bytes, is_shared: bool) -> None:
-        """Add a part of the result for `path`. One small request can name a large znode a thousand times."""
+        """Add a part of the result for `path`.
+
+        The size is checked after each part, because one small request can name a large znode a thousand times.
+        """
         self._size += len(part)
         check_reply_size(self._replica, path, self._size)
         if is_shared and len(part) >= _SHARED_PART_BYTES:
@@ -151,7 +154,8 @@ def listing(
 ) -> Response:
     """Return the children's names, the Stat, and the parts in `after_stat`. If that is None, return only the names.
 
-    Many new names are first encoded in slices. The reply then shows the tree at the end of that job.
+    If the cache lacks many of the names, a job first encodes them in slices. The reply then shows the tree at the end
+    of that job.
     """
     if replica.children_cache.is_far_behind(path):
         serve = partial(listing_now, replica, connection, path, watch, after_stat)
@@ -255,8 +259,9 @@ def uncached_parents(replica: ReplicaState, ops: list[Op]) -> list[bytes]:
 def multi_read_now(replica: ReplicaState, connection: ClientConnection, ops: list[Op]) -> tuple[bytes, ...]:
     """Serve a multiRead in one step, so that all its results show the same tree.
 
-    If several operations exceed the size limit, the connection is closed. Java's client closes it on an oversized reply
-    from Apache's server, so programs such as Pulsar split a multiRead after a lost connection, and not after an error.
+    If the request has several operations and its reply exceeds the size limit, the connection is closed. With Apache's
+    server, Java's client itself closes the connection on an oversized reply. So programs such as Pulsar split a
+    multiRead only after a lost connection, and not after an error.
     """
     results = MultiResults(replica, connection)
     try:

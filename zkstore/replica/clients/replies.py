@@ -55,7 +55,10 @@ _NO_NODE: Final[i64] = NoNodeError.code
 _USUAL_FRAME_BYTES_MAX: Final[i64] = 4 + limits.FRAME_BYTES_MAX
 
 THROTTLED: Final = 1 << 32
-"""A pseudo-opcode for a request that was throttled instead of executed. It does not fit the wire's 32 bits."""
+"""A pseudo-opcode for a request that was throttled instead of executed.
+
+No client can send it, because an opcode on the wire has only 32 bits.
+"""
 _REFUSALS: Final = {
     THROTTLED: ThrottledOpError.code,
     TOO_LARGE: BadArgumentsError.code,
@@ -284,7 +287,10 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
 
 
 def _serve_when_sent(replica: ReplicaState, connection: ClientConnection) -> None:
-    """Let the queued reads wait for their client. They leave the window, because no commit will serve them."""
+    """Let the queued reads wait until the client has read its output.
+
+    They no longer count as work in flight (`flow.window`), because no commit will serve them.
+    """
 
     def serve() -> Iterator[None]:
         connection.flow.has_late_reads = False
