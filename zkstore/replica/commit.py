@@ -170,8 +170,8 @@ class Committer:
     def _check_digest(self, segment: Segment) -> None:
         """Raise InvariantError if this tree differed from the leader's at the zxid that the segment names.
 
-        A server whose tree has diverged would otherwise go on serving wrong data. The leader may have sealed the
-        segment several commits ago, so its digest is compared with one that was kept.
+        A server whose tree has diverged would otherwise go on serving wrong data. The leader may have built the segment
+        several commits ago, so the segment's digest is compared with the earlier digests that this server has kept.
         """
         digests = self._digests
         zxid, digest = digests[0]
@@ -219,7 +219,7 @@ class Committer:
                 self.commit(proposal, zxid)
 
             if self._events_ns and writer is not None:
-                # Flow control expects as many events from this client's next writes.
+                # Flow control expects this client's next writes to cause about as many events as this one.
                 writer.flow.events_ns += self._events_ns // (len(proposal.operations) or 1) // AVERAGED_WRITES
             self._events_ns = 0
             zxid += 1
@@ -236,8 +236,8 @@ class Committer:
     def _note_latency(self, proposals: list[Proposal]) -> None:
         """Tell the write window how long the segment's last write from this server's clients has taken.
 
-        If a leader's own clients have no writes in flight, it uses its other proposals. The window must adapt then too,
-        because its size also limits how fast sessions are closed.
+        If a leader's own clients have no writes in flight, the leader's other proposals are measured instead. The
+        window must adapt then too, because its size also limits how fast sessions are closed.
         """
         window = self._replica.window
         proposal: Proposal
@@ -490,8 +490,8 @@ class Committer:
             self._replica.keep_alive.begin(connection, txn.timeout_ms, proposal.started_ms)
             admit(self._replica, connection, txn.session_id, txn.timeout_ms, txn.password)
         elif not txn.timeout_ms:
-            # This is a tombstone: a large session begins to close in steps (`leading.closing`). Its client must not go
-            # on as if it still had its ephemerals.
+            # This is a tombstone: a session with many ephemerals begins to close in steps (`leading.closing`). Its
+            # client must not go on as if it still had its ephemerals.
             session_id = closing_session_id(txn.timeout_ms, txn.password) or 0
             if not txn.cxid:  # No client has requested the close.
                 self._replica.client_log.on_expired(session_id, self._tree.ephemerals.get(session_id, ()))

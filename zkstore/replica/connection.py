@@ -46,7 +46,9 @@ _ENDED: Final = ConnectionState.ENDED
 
 _WAITING_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
 _SHARED_BYTES: Final = 64 << 10  # A longer reply body is queued by reference instead of being copied.
-_SHARED_IN_BACKLOG_BYTES: Final = 4 << 10  # The limit behind a backlog of output, which may hold that body already.
+# This lower limit applies if the connection has a backlog of output, because the backlog may hold the same body
+# already.
+_SHARED_IN_BACKLOG_BYTES: Final = 4 << 10
 _BACKLOG_BYTES: Final = 1 << 20
 
 
@@ -215,14 +217,16 @@ class ClientConnection:
         waiting: the queue of requests that await their reply, in order.
         deferred_bytes: the estimated size of the queued reads and syncs, including their replies.
         has_keeper_flags: whether the client has read Keeper's feature flags, and so gets its form of multiRead.
-        has_size_limit: whether it has read `/keeper/max_request_size`, and so expects a reply up to that size.
+        has_size_limit: whether it has read `/keeper/max_request_size`, and so expects a reply to any request up to that
+            size.
         lease_ms: until when the server may reply without asking a quorum (`leases.renewal`).
         left_ms: when the client has closed its side, or None. It may have given up, or still wait for its replies.
-        resumed_zxid: the txn that marks the move of its session here, until that is applied; otherwise 0.
+        resumed_zxid: the zxid of the txn that marks the session's move to this connection. It is 0 if there is no such
+            txn, or once the txn is applied.
         is_local: whether the session is known only to this server.
         is_preauthenticated: whether the code that opened the connection has already authorized the client.
-        http_address: the address of the HTTP caller that the connection acts for, or "". `peer` does not have this
-            address if it may be a proxy's.
+        http_address: the address of the HTTP caller that the connection acts for, or "". If that address may belong to
+            a proxy, it is kept only here, and not in `peer`.
     """
 
     __slots__ = (
@@ -431,7 +435,7 @@ class ClientConnection:
         """Queue the output that has waited."""
         frames, self.postponed_frames = self.postponed_frames, None
         self.continue_long_reply(b"".join(frames or ()))
-        self._ready[self] = None  # The network layer then reports to the gate.
+        self._ready[self] = None  # Even without new output, the network layer must report to `flow.gate`.
 
     @compiled
     def _reply_start(self, xid: i64, zxid: i64, code: i64, body_bytes: i64) -> bytes:
@@ -440,7 +444,11 @@ class ClientConnection:
 
     @compiled
     def send_event(self, events: bytes) -> None:
-        """Queue the frames of one or more watch events. All watchers may share them, so their xids have 32 bits."""
+        """Queue the frames of one or more watch events.
+
+        All watchers may share the given frames, so these always have 32-bit xids. The xids are widened here if this
+        connection needs 64 bits.
+        """
         if self.postponed_events is not None:
             self.postponed_events.append(events)
             return

@@ -1,8 +1,9 @@
 """Accounts for the memory of all client connections, and enforces a limit on the total.
 
 A connection holds partly received requests, queued requests, unsent replies and events, identities, watches and
-mirrors. `_measure` adds these up. Freed memory is never subtracted, so the counts cannot drift. Instead, a connection
-is measured again whenever it has grown by an eighth, and all are measured again before any is penalized.
+mirrors. `_measure` adds these up. Single allocations and frees are not tracked, because such counts could drift.
+Instead, a connection is measured again whenever it has grown by an eighth, and all are measured again before any is
+penalized.
 
     near the limit    the largest connections are refused further watches, mirrors and long replies
     at the limit      the largest connection is closed, but its session survives
@@ -10,7 +11,7 @@ is measured again whenever it has grown by an eighth, and all are measured again
 Watches that a reconnecting client restores raise the limit while it stays connected, because the remaining servers have
 to take the clients of a server that has failed. Output that many connections share counts once.
 
-So a client that holds little memory is always served. The tree is not counted here; see `leading.reserve`.
+A client that holds little memory is always served. The tree is not counted here; see `leading.reserve`.
 """
 
 from __future__ import annotations
@@ -32,9 +33,9 @@ _SLACK_PARTS: Final = 8  # A connection is measured again when it has grown by o
 _FRAME_BYTES: Final = 48  # Python's overhead for each queued frame.
 _REFERENCE_BYTES: Final = 9  # The part of that overhead which a shared frame has in every queue.
 _IDENTITY_BYTES: Final = 128  # Python's overhead for each identity.
-_LONG_BYTES: Final = 64 << 10  # A reply above this size is refused only after a recount.
+_LONG_BYTES: Final = 64 << 10  # A reply above this size is refused only after all connections are measured again.
 _FEW_FRAMES: Final = 64  # An output queue is inspected frame by frame up to this length.
-_INSPECTED_BYTES: Final = 4 << 10  # That length grows by one frame for each so many bytes in the queue.
+_INSPECTED_BYTES: Final = 4 << 10  # One more frame is allowed for every 4 KiB in the queue.
 # Limits how often all connections are measured, so that this takes at most about 5% of the time.
 _MEASUREMENTS_PER_MS: Final = 20
 _FRAMES_PER_MEASUREMENT: Final = 32
@@ -99,7 +100,10 @@ class ConnectionMemory:
         self._restored_bytes = 0
 
     def set_limit(self, server_bytes_max: int, room_bytes: int) -> None:
-        """Derive the limit from the server's. `room_bytes` is how far the tree may still grow, and can be negative."""
+        """Derive the connections' limit from the server's memory limit.
+
+        `room_bytes` is how far the tree may still grow, and can be negative.
+        """
         self.room_bytes = room_bytes
         self._least_bytes = guaranteed_bytes(server_bytes_max)
         self._share_bytes = server_bytes_max // limits.CONNECTIONS_PARTS_MIN
@@ -122,7 +126,7 @@ class ConnectionMemory:
         self._lasting_bytes_max = max(self.bytes_max // 2, self.bytes_max - self._least_bytes - 2 * self._margin_bytes)
 
     def allow_restored(self, connection: ClientConnection, size: int) -> None:
-        """Raise the limit for watches that a client is about to restore, until it leaves."""
+        """Raise the limit for watches that a client is about to restore, until that client disconnects."""
         if self.bytes_max is not None and connection in self._counted:
             self._restored[connection] = self._restored.get(connection, 0) + size
             self._restored_bytes += size
@@ -189,8 +193,8 @@ class ConnectionMemory:
             connection.unsent_bytes_max = self.unsent_bytes_max + connection.excused_bytes
         elif connection in self._counted:
             spare = self._lasting_bytes_max - self.counted_bytes
-            # It may grow unmeasured by an eighth of its size. As spare memory runs out, that shrinks to an eighth of
-            # its queued bytes.
+            # The connection may grow by an eighth of its size before it is measured again. As spare memory runs out,
+            # that allowance shrinks to an eighth of its queued bytes.
             slack = max(min(held, connection.queued_bytes()), min(held, spare)) // _SLACK_PARTS
             self._account(connection, held, slack)
             if self.counted_bytes > self.bytes_max:
@@ -325,7 +329,10 @@ def guaranteed_bytes(server_bytes_max: int) -> int:
 
 @compiled
 def _is_inspected(connection: ClientConnection) -> bool:
-    """Return whether to look at each queued frame. A backlog of short ones would take long, and shares little."""
+    """Return whether to look at each queued frame.
+
+    A long backlog of short frames is not inspected, because that would be slow, and such frames share little memory.
+    """
     return len(connection.out) <= _FEW_FRAMES + connection.out_bytes // _INSPECTED_BYTES
 
 

@@ -1,7 +1,8 @@
 """Connection throttling: a rate limit on session requests. It is off by default.
 
 After an outage, all clients reconnect at once. Spreading their sessions over a few seconds keeps the server responsive
-to those that are connected. A client that finds the bucket empty is disconnected, and retries.
+to those that are connected. Each session takes tokens from a bucket. A client that finds the bucket empty is
+disconnected, and retries.
 """
 
 from __future__ import annotations
@@ -10,7 +11,9 @@ from zkstore.replica.settings import ReplicaSettings
 
 
 class TokenBucket:
-    """The bucket that the `throttle_*` settings describe. They give its size and its refills in new sessions.
+    """The bucket that the `throttle_*` settings describe.
+
+    The settings give the bucket's size and each refill as a number of new sessions.
 
     With `throttle_freeze_ms`, it also drops connections at random before its tokens run out. That is BLUE, an algorithm
     for active queue management.

@@ -1,11 +1,13 @@
-"""Sends the events of a segment to crowds of watchers, at a cost of events plus watchers instead of their product.
+"""Sends a segment's events to crowds: large groups of clients that watch the same path.
 
 A thousand clients may each have a recursive watch on the root, and one segment may change a thousand znodes. So events
 for crowds (`model.watches`) are held until the segment ends. Then each watcher gets all of its events as one piece of
-bytes, which it shares with the watchers that get the same ones.
+bytes, which it shares with the watchers that get the same events. So the cost grows with the sum of events and
+watchers, and not with their product.
 
 A connection must `catch_up` before it is sent anything else. That keeps the order of its events and replies. It is also
-why a crowd need not be copied: within a segment, a client's watches change only in reads that follow a reply to it.
+why a held event needs no copy of its crowd. Within a segment, a client's watches change only in reads that follow a
+reply to that client, and by then the client has caught up.
 """
 
 from __future__ import annotations
@@ -121,7 +123,7 @@ class FanOut:
             joined = self._joined[mask, start] = b"".join(frames), len(frames)
         events, count = joined
         if count:
-            connection.stats.sent += count - 1  # `send_event` counts one more.
+            connection.stats.sent += count - 1  # `send_event` itself counts one packet.
             connection.stats.events += count
             connection.send_event(events)
 

@@ -1,8 +1,11 @@
 """Decides which of ClickHouse Keeper's features a server announces, and which of their requests it serves.
 
-A client reads the flags once for each connection, and a connection ends with its leader. So what is served depends only
-on the settings and the leader, and never changes under a client. A feature is announced only if every other member has
-it too, because a client that has come to depend on the feature would lose it when an older release leads.
+A client reads the flags once for each connection, so the requests that are served must not change while it is
+connected. They depend only on the settings and on the leader's release. While a member is known to run a release
+without Keeper's requests, a change of leader ends all connections.
+
+A feature is announced only if every other member has it too, because a client that has come to depend on the feature
+would lose it when an older release leads.
 
 The znodes that announce features exist only for getData. They are not stored, so clients may create `/keeper` and
 anything below it, and then read what they wrote. The exception is a copy of Keeper's own znodes that a migration has
@@ -44,7 +47,7 @@ class KeeperFeatures:
     Attributes:
         refused: the opcodes that get Unimplemented, alone or in a multi.
         request_bytes_max: the size that `/keeper/max_request_size` announces (`clients.request_sizes`).
-        old_servers: returns the members that do not know Keeper's requests, or may not. The member sets it.
+        old_servers: returns the ids of the servers that might not know Keeper's requests. `Member` sets this callback.
     """
 
     __slots__ = (
@@ -73,7 +76,10 @@ class KeeperFeatures:
         self.set_leader(is_able=True)
 
     def set_leader(self, *, is_able: bool) -> None:
-        """Set whether the new leader knows Keeper's requests. An older one would close the link over them."""
+        """Set whether the new leader knows Keeper's requests.
+
+        A leader of an older release would close the link if such a request were forwarded to it.
+        """
         self._has_able_leader = is_able
         self.refused = frozenset(
             each for each in KEEPER_OPCODES if not is_able or Feature[each.name] not in self._enabled
@@ -124,7 +130,7 @@ class KeeperFeatures:
         """Return a znode's data, which is empty if the server has nothing to say there."""
         if path == keeper.FEATURE_FLAGS:
             return keeper.encode_features(features)
-        if path == keeper.API_VERSION:  # Each version includes the one before it. Keeper stays at 2.
+        if path == keeper.API_VERSION:  # Each version includes the one before it. Keeper itself reports 2.
             if Feature.FILTERED_LIST not in features:
                 return b"0"
             return b"2" if Feature.MULTI_READ in features else b"1"

@@ -1,6 +1,6 @@
 """Decides what becomes of a long request. As in ZooKeeper, one above `jute.maxbuffer` closes its connection.
 
-There are two exceptions for ClickHouse, which loses its session with its connection:
+There are two exceptions for ClickHouse, which loses its session whenever it loses its connection:
 
     a multiRead in Keeper's form    It stands for any number of plain reads, and reaches neither a peer nor the log.
                                     So it may be as long as `/keeper/max_request_size` says.

@@ -2,9 +2,11 @@
 
 A read is served from the tree immediately, unless the connection has an outstanding write; then it is queued behind
 that write (`replies`). A write goes to the server's role as soon as it is read. A ping overtakes them all, because
-a client that gets no ping replies assumes that the server is dead. It waits only for its lease (`replica.leases`).
+a client that gets no ping replies assumes that the server is dead. A ping waits only if its session's lease has to be
+renewed (`replica.leases`).
 
-A request that `flow.admission` does not admit is kept at the gate, and `resume` executes it in its connection's turn.
+A request that `flow.admission` does not admit is kept at the gate (`flow.gate`), and `resume` executes it in its
+connection's turn.
 
 A request's frame has a 4-byte length, an xid of `connection.xid_bytes`, a 4-byte opcode, and then the body.
 """
@@ -147,7 +149,8 @@ def _frame_end(replica: ReplicaState, connection: ClientConnection, data: bytes,
 def _keep(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
     """Keep new input that cannot be executed yet: whole frames at the gate, and the rest in `inbox`.
 
-    The first ping overtakes the held requests. Further pings are held too, so that a flood of them takes turns.
+    The first ping overtakes the held requests. Further pings are held too, so that a flood of pings has to take turns
+    with other clients.
     """
     offset: i64 = 0
     has_pinged: bool = False
@@ -201,7 +204,7 @@ def _serve_frames(
 ) -> i64:
     """Execute the whole frames between two offsets, until one is not admitted. Return the offset that was reached.
 
-    `throttled_ms` is how long they have waited, if they were held and there is a request throttle.
+    `throttled_ms` is how long the frames have waited, if they were held and there is a request throttle.
     """
     body = Reader(data)
     offset: i64 = start
@@ -261,7 +264,8 @@ def _serve_request(
 
     turns.charge(connection)
     if flow.in_flight_ns > in_flight_ns:
-        # The request stays in flight, so the part of its forecast that it has not used yet counts in this turn too.
+        # The request stays in flight, so some of its estimated work is still to come. That work counts against this
+        # turn too.
         turns.charge_ahead(began_ns + flow.in_flight_ns - in_flight_ns - turns.work_ns)
     if turns.work_ns >= replica.load.requests.due:
         sent = max(0, connection.out_bytes - out_bytes)
@@ -290,7 +294,8 @@ def _execute(replica: ReplicaState, connection: ClientConnection, xid: i64, opco
 def _write(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: i64, body: Reader) -> None:
     if opcode == _CLOSE_SESSION:
         connection.state = ConnectionState.CLOSING
-        if connection.is_local:  # It ends at once, and the reply follows those to earlier requests.
+        # A local session ends at once. The reply is queued like a read's, behind the replies to earlier requests.
+        if connection.is_local:
             replica.local_sessions.remove(connection.session_id)
             _read(replica, connection, xid, opcode, body)
             return
@@ -332,7 +337,8 @@ def _execute_other(replica: ReplicaState, connection: ClientConnection, xid: int
     elif opcode == HISTORY and replica.read_history is not None:
         blocking_reads.enqueue(replica, connection, xid, body.rest(), replica.read_history)
     else:
-        # Execute a mirror request now, between segments: a queued request is served in the middle of one.
+        # A mirror request must run between the commits of two segments, so execute it now. If it were queued, it would
+        # run in the middle of a segment's commit.
         if opcode == MIRROR and not replica.mirrors.handle_request(connection, MirrorRequest.decode(body)):
             opcode = THROTTLED  # Clients retry after this reply.
         _read(replica, connection, xid, opcode, body)

@@ -43,7 +43,7 @@ def restore(replica: ReplicaState, connection: ClientConnection, request: SetWat
         replica.watches.watch_data(path, connection)
     for path in parents:
         replica.watches.watch_children(path, connection)
-    # Send events last: too many of them close the connection, which must not register watches afterwards.
+    # Send events last: too many events close the connection, and no watch may be set on a closed connection.
     _send_missed(replica, connection, missed, replica.tree)
     return b""
 
@@ -59,7 +59,8 @@ class _SlicedRestore(FrozenRead):
         connection = self._connection
         request = self._request
         empty = SetWatches2(request.relative_zxid, (), (), (), (), ())
-        # Persistent watches get no missed events, so they go first, and in slices of full length.
+        # Persistent watches get no missed events, so they must be set as early as possible. They go first, and always
+        # in slices of the full size.
         slice_size_by_field = {
             "persistent": SLICE_ITEMS,
             "persistent_recursive": SLICE_ITEMS,

@@ -37,7 +37,7 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
     """Process a ConnectRequest. The checks run in ZooKeeper's order.
 
     Unlike in ZooKeeper, a request with the wrong password does not disconnect the session's client. Session ids are not
-    secret, because the Stat of every ephemeral znode contains its owner's.
+    secret, because the Stat of every ephemeral znode contains its owner's session id.
     """
     settings = replica.settings
     replica.stats.note_connect(connection, is_resumed=request.session_id != 0, deficit=replica.throttle.deficit)
@@ -111,7 +111,7 @@ def admit(
 ) -> None:
     """Attach a new or resumed session to the connection, and send the ConnectResponse.
 
-    Requests that arrived in the meantime are processed in its next turn.
+    Requests that arrived in the meantime are processed in the connection's next turn.
     """
     if end_if_outdated(connection, timeout_ms, replica.now_ms):
         return  # This server was paused, so what the leader has said may no longer be true.
@@ -148,8 +148,9 @@ def readmit(
     """Like `admit`, but for a resumed session.
 
     The client's reads wait for a sync, so that they see the writes that it sent on earlier connections. Those
-    connections can add no further write: one on this server has ended, and the leader refuses what another server still
-    forwards. Pings need not wait, so a slow commit does not cost the client its session.
+    connections can add no further write. An earlier connection to this server has been ended, and the leader refuses
+    any write that another server still forwards for the session. Pings need not wait, so a slow commit does not cost
+    the client its session.
 
     `zxid` is the zxid of the no-op that marks the session's move, or 0 if there is none.
     """
@@ -215,7 +216,8 @@ def upgrade(replica: ReplicaState, connection: ClientConnection) -> tuple[int, b
     assert password is not None, "the session is not local"
     replica.local_sessions.remove(connection.session_id)
     connection.is_local = False
-    replica.keep_alive.begin(connection, connection.timeout_ms, replica.now_ms)  # Its timeout begins with its txn.
+    # The global session's timeout begins with its createSession txn.
+    replica.keep_alive.begin(connection, connection.timeout_ms, replica.now_ms)
     return connection.timeout_ms, password
 
 

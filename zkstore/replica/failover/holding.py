@@ -44,7 +44,7 @@ class Failover:
         self._epoch_zxid = replica.epoch_zxid
 
     def take_from_role(self) -> None:
-        """Take over what the ending role has in flight, and close the gate."""
+        """Take over what the ending role has in flight, and close the gate, so that new requests wait."""
         replica = self._replica
         self._epoch_zxid = replica.epoch_zxid
         for connection in [each for each in replica.by_session.values() if not self._can_keep(each)]:
@@ -76,7 +76,7 @@ class Failover:
         """Run a job once this server has applied each of its earlier writes that will ever commit.
 
         In a new epoch, this server has applied them all before it serves. But if it has rejoined the same leader, some
-        may still be in that leader's queue, so the job waits for a sync.
+        of those writes may still be in that leader's queue, so the job waits for a sync.
         """
         replica = self._replica
         role = replica.role

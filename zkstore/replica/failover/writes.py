@@ -57,7 +57,7 @@ class HeldWrites:
 
     def claim(self, txn: Txn, zxid: int, end: Callable[[ClientConnection, str], None]) -> Proposal | None:
         """Return the held write that has produced `txn`, which is applied next, or None if no held write has."""
-        # A special createSession txn marks that a large session begins to close (`leading.closing`).
+        # A special createSession txn marks that a session with many ephemerals begins to close (`leading.closing`).
         closing_id = closing_session_id(txn.timeout_ms, txn.password) if type(txn) is CreateSessionTxn else None
         connection, writes = self._by_session.get(closing_id or txn.session_id, (None, None))
         if connection is None or not writes or connection.state is ConnectionState.ENDED:
@@ -65,10 +65,10 @@ class HeldWrites:
 
         write = writes[0]
         if zxid <= connection.resumed_zxid:
-            return None  # It came through the session's previous connection.
+            return None  # This txn came through the session's previous connection.
         if write.opcode == Opcode.CLOSE_SESSION:
             if type(txn) is not CloseSessionTxn:
-                return None  # A large session ends in steps.
+                return None  # A session may close in several txns, and only the last one answers the request.
         elif write.txn != txn and (closing_id or not self._restore_result(connection, write, txn, zxid)):
             end(connection, _UNCERTAIN)
             return None
@@ -131,7 +131,8 @@ class HeldWrites:
         for connection, writes in self._by_session.values():
             for write in writes:
                 if not (write.identities or isinstance(write.txn, CreateSessionTxn)):
-                    connection.end(_UNCERTAIN)  # Its request was not kept, or it is a session that was refused.
+                    # Either the write's request was not kept, or the write is a createSession that was refused.
+                    connection.end(_UNCERTAIN)
                 elif write.losses >= _LOSSES_MAX:
                     connection.end(f"one of its writes was lost {write.losses + 1} times")
                 elif isinstance(write.txn, CreateSessionTxn) and connection.state is not ConnectionState.ENDED:
@@ -149,7 +150,7 @@ class HeldWrites:
             replica.role.on_identified(connection)
 
     def _propose(self, connection: ClientConnection, lost: Proposal) -> Proposal:
-        """Propose a write with the identities that its client had then. A later login gives it no more rights."""
+        """Propose a lost write again, with its original identities, so that a later login gives it no more rights."""
         role = self._replica.role
         identities = connection.identities
         connection.identities = lost.identities

@@ -1,13 +1,13 @@
 """Flow control: decides when a request is executed, so that no client holds up another or fills the server's memory.
 
-A request is executed as it arrives, unless `admission.admit` finds one of these reasons. Then the gate holds it, and
-all later requests of its connection wait behind it. Only pings overtake them.
+A request is executed as it arrives, unless `admission.admit` finds one of these reasons. Then the module `gate` holds
+it, and all later requests of its connection wait behind it. Only pings overtake them.
 
     reason      why the request waits                                      until
     QUORUM      there is no leader, or the session's lease has run out     there is a leader, or the lease is renewed
     OUTPUT      the client has not read its earlier replies                those replies are sent
     LONG_READ   the client's earlier reads are being served in slices      those reads have their replies
-    PIPELINE    the client has many writes, or long replies behind them    those writes commit
+    PIPELINE    the client has many writes or long replies outstanding     its writes commit
     WINDOW      the server has too many writes in flight                   enough writes commit
     TURN        the connection has had its share of this turn              the connection is first in the fair queue
     RATE        an operator's rate limit has no token left                 the limit has a token again
@@ -21,8 +21,8 @@ Three rules hold for every reason, because the gate goes on reading a held conne
     2. A client that has gone silent loses its session on time. Executing its old requests does not renew the session.
     3. A client that sends much before it reads is not deadlocked.
 
-Reading ahead is bounded by memory. Beyond that bound the server cannot hear the client. It then presumes the client
-alive for as long as its socket takes all replies.
+The server reads ahead only as far as its memory allows. After that, it cannot hear the client. It then assumes that the
+client is alive for as long as the client's socket accepts all replies.
 
     admission   checks the reasons, in the order above
     gate        holds and releases connections, keeps their requests, and decides whether to read on

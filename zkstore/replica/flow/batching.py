@@ -1,13 +1,15 @@
 """Decides when a leader seals its open writes into a segment. Each segment costs every server a sync.
 
-The rule is that of a group commit: **the batch is sealed when the disks are free, and no more writes are arriving.**
-The network has no part in it, so any number of segments may be on their way to a distant quorum.
+The *batch* is the writes that are not in a segment yet. The rule is that of a group commit: **the batch is sealed when
+the disks are free, and no more writes are arriving.** The network has no part in it, so any number of segments may be
+on their way to a distant quorum.
 
 A batch that waits for the disk loses nothing, because it could not be stored sooner. The leader sees only its own disk.
 It assumes that the followers' disks are busy for 1 ms after each seal, unless the segment commits sooner.
 
-Under heavy load, a batch waits only for that millisecond, because a long turn could otherwise make it miss the next
-sync. Large values count as heavy load if writing them takes longer than a sync. Smaller values gain by sharing a sync.
+Under heavy load, a batch waits only for that millisecond, and not for the leader's disk. Otherwise a long turn of the
+event loop could make the batch miss the next sync. Large values count as heavy load if writing them takes longer than a
+sync. Smaller values do not count, because they gain by sharing a sync.
 
 Batching never changes the order of writes, and each of its waits has a deadline. `Batching._wait_ns` has an example.
 """
@@ -26,7 +28,8 @@ from zkstore.replica.flow.window import WriteWindow
 
 _SHORT_WAIT_S: Final = 0.001  # The resolution of epoll's timeout.
 _LONG_WAIT_S: Final = 0.004  # Other trio tasks are delayed this long, but no longer than they are under load.
-# Clients that got their replies together send again in a burst. A longer gap means that the rest is not coming.
+# Clients that got their replies together send again in a burst. After a gap longer than this, no more writes of the
+# burst are expected.
 _LINGER_NS: Final[i64] = 50_000
 _FOLLOWERS_NS: Final[i64] = 1_000_000  # How long the followers' disks are assumed to be busy with a segment.
 _LATE_DISK_NS: Final[i64] = LATE_DISK_MS * 1_000_000  # If this disk takes longer, the followers can commit without it.
@@ -39,7 +42,7 @@ class Batching:
     """One member's open batch. `run_effects` executes the effects that the member leaves to its host.
 
     Attributes:
-        is_waiting: something becomes due by time alone, so the caller must come back even if nothing happens.
+        is_waiting: whether something waits for a deadline. If so, the caller must call again even if no input arrives.
     """
 
     __slots__ = (
@@ -131,7 +134,8 @@ class Batching:
         is_heavy: bool = self._window.size_bytes > heavy_bytes or self._window.holds_writers() or self._turns.is_busy
 
         if count > open_count:  # An earlier segment is not committed yet, so the disks may be busy.
-            # If more is queued for the disk, it goes on to its next sync without a pause, so waiting gains nothing.
+            # If several writes are queued for the disk, the disk goes on to its next sync without a pause, so waiting
+            # gains nothing.
             awaits_own_disk: bool = self._member.peer.state.disk_queue_length == 1 and not is_heavy
             free_ns: i64 = self._sealed_ns + (_LATE_DISK_NS if awaits_own_disk else _FOLLOWERS_NS)
             if now_ns < free_ns:

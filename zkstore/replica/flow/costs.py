@@ -1,7 +1,8 @@
 """Forecasts the work of the requests that a commit will serve, and the length of their replies.
 
-Other work is measured (`turns`). But a commit cannot pause, so the window has to know beforehand what it takes on. The
-forecast also says which held request is the lightest. Its figures are rough nanoseconds of the compiled build.
+Other work is measured (`turns`). But a commit cannot pause, so the write window (`window`) has to know the cost of a
+request before it admits the request. The forecast also says which held request is the lightest. Its figures are rough
+nanoseconds of the compiled build.
 """
 
 from __future__ import annotations
@@ -79,25 +80,27 @@ def write_ns(connection: ClientConnection, proposal: Proposal, each_ns: i64) -> 
     count: i64 = len(proposal.operations)
     walks: bool = _REMOVE_RECURSIVE in proposal.operations if count else proposal.opcode == _REMOVE_RECURSIVE
     walk_ns: i64 = SLICE_NS if walks else 0
-    size: i64 = proposal.size + connection.identities_bytes  # A learner forwards them with each write.
-    size -= OPERATION_BYTES * count  # That is memory, which is not written.
+    size: i64 = proposal.size + connection.identities_bytes  # A learner forwards the identities with each write.
+    size -= OPERATION_BYTES * count  # This part of `proposal.size` is only memory overhead, and is not written.
     return WRITE_NS + _PART_NS * count + _WRITTEN_BYTE_NS * size + walk_ns + each_ns * (count or 1)
 
 
 @compiled
 def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, body: Reader) -> i64:
-    """Return what ACLs, watchers and depth add to a write that is not decoded yet, or to a multi's first operation.
+    """Return the extra cost that ACLs, watchers and a deep path add to a write that is not decoded yet.
+
+    For a multi, only the first operation is examined.
 
     Neither a commit nor the leader can make a write wait, so the client's server has to foresee this work. It counts a
     znode's own watchers if they are many, and otherwise expects as many events as the client's last writes caused.
-    Watchers whose events `fan_out` batches are left out. They mostly cost one send for each watcher and commit, so
-    shorter commits would add work.
+    Watchers whose events `fan_out` batches are left out. Their cost is mostly one send for each watcher in each commit.
+    Counting them would make commits smaller and more frequent, which would add work.
     """
     data = body.data
     end = body.end
     at: i64 = body.offset
     if (opcode == _MULTI or has_at(data, QUOTA_ROOT, at + 4)) and data.find(STATS_NAME, at, end) >= 0:
-        return SLICE_NS  # A new quota counts its subtree.
+        return SLICE_NS  # When a quota is created, the server has to count its whole subtree.
     if opcode == _MULTI:
         opcode = _number_at(data, at, end)
         at += _OPERATION_HEAD_BYTES
@@ -278,7 +281,10 @@ def is_plain_listing(opcode: int, request: object) -> bool:
 
 @compiled
 def _written_bytes(replica: FlowHost, connection: ClientConnection) -> i64:
-    """Return the size of a value in flight that a queued read may return: the client's largest, or the average."""
+    """Estimate the size of a value that is still being written, and that a queued read may return.
+
+    The estimate is this client's largest recent write or the average write in flight, whichever is larger.
+    """
     if not connection.waiting:
         return 0
     return max(connection.flow.written_bytes, replica.window.size_bytes // max(1, replica.role.outstanding_count))

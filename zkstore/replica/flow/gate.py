@@ -56,8 +56,8 @@ class HeldConnection:
 
     Attributes:
         queued_ms: when the connection last joined the fair queue.
-        released_ms: when its last wait for something other than a turn ended, such as its own replies or a rate limit.
-            The request throttle counts only the time since then.
+        released_ms: when the connection last finished waiting for its own replies, a rate limit, or anything else but
+            its turn. The request throttle counts only the time since then.
         pinged_ms: when `Gate.tick` last sent it a reply for a ping that may be waiting in its unread socket.
     """
 
@@ -181,8 +181,8 @@ class Gate:
     def on_sent(self, connection: ClientConnection) -> bool:
         """Release what has waited for a connection's output, and return whether to read its socket.
 
-        The network layer calls this for each connection in `ready`, after sending what the socket takes. It may leave
-        out one that is not held and had little output.
+        The network layer calls this for each connection in `ready`, after sending what the socket takes. It may skip a
+        connection that is not held and had little output.
         """
         # The connection was held for its own replies, and that reason no longer applies.
         if connection.flow.hold in _OWN and self.own_reason(connection) is not connection.flow.hold:
@@ -204,7 +204,7 @@ class Gate:
         if connection.flow.held_bytes < limits.RECEIVE_BYTES // 2:
             return True
         if connection.out:
-            most = limits.UNBLOCKING_BYTES_MAX  # The client may not read before it has sent everything.
+            most = limits.UNBLOCKING_BYTES_MAX  # The client might read only after it has sent everything.
         else:
             most = limits.READ_AHEAD_BYTES_MAX if self._waited_ms(connection) >= _BRIEF_MS else 0
         return connection.flow.held_bytes < most and self._has_spare_memory()

@@ -91,7 +91,10 @@ class _Networks:
 
 
 def _is_exempt(connection: ClientConnection) -> bool:
-    """Return whether this is super or the owner at the HTTP port, who must always be able to lift a limit."""
+    """Return whether the connection acts for an HTTP caller that is the super user or the server's owner.
+
+    Such a caller must always be able to lift a limit.
+    """
     return connection.is_preauthenticated and acls.has_super(connection.identities)
 
 
@@ -124,13 +127,17 @@ class Limiter:
         self._subtree_bytes_max: i64 = -1  # The length of the longest key, or -1 if no subtree is limited.
         self._by_connection: dict[ClientConnection, tuple[tuple[Identity, ...], list[Bucket]]] = {}
         self._busy: dict[Bucket, None] = {}  # the buckets at which connections wait
-        # The tokens that each delayed request still needs. It waits at the first bucket, and passes once none is left.
+        # The tokens that each delayed request still needs. The request waits at the first of its buckets, and passes
+        # once no bucket is left.
         self._owed: dict[ClientConnection, dict[Bucket, int]] = {}
         self._delayed_ms: dict[ClientConnection, int] = {}
         self._probed_ms: dict[ClientConnection, int] = {}
 
     def update(self, limits: Iterable[ClientLimit]) -> None:
-        """Put these rates and refusals in force, instead of the earlier ones. Of two for one target, the last wins."""
+        """Put these rates and refusals in force, instead of the earlier ones.
+
+        If two limits have the same action and target, the later one wins.
+        """
         before = {bucket.limit: bucket for bucket in self.buckets.values()}
         wanted = {(limit.action, limit.target): limit for limit in limits}
         self.buckets = {key: before.pop(limit) if limit in before else Bucket(limit) for key, limit in wanted.items()}
@@ -287,7 +294,7 @@ class Limiter:
         return released
 
     def is_delaying(self, connection: ClientConnection, now_ms: int) -> bool:
-        """Return whether a connection waits, or has had to in the last seconds. Any thread may call this."""
+        """Return whether a rate limit delays a connection, or has done so recently. Any thread may call this."""
         return connection.flow.hold is Hold.RATE or now_ms - self._delayed_ms.get(connection, -_RECENT_MS) < _RECENT_MS
 
     def drop(self, connection: ClientConnection) -> None:

@@ -57,7 +57,8 @@ class TurnLoop:
     def finish(self, reports: Sequence[Callable[[], object]]) -> None:
         """Take steps 2 to 4. Each of `reports` is a callback that handles news from the disk or the peers."""
         replica = self._replica
-        # Read this before the reports. Queued work for which they make room can wait until new input has been read.
+        # Read `is_busy` before the reports run. They may make room in the write window for queued work, but that work
+        # can wait until new input has been read.
         is_busy = self._turns.is_busy
         if reports and replica.window.holds_writers():
             self._propose()  # The disk can then sync new writes during a long commit.

@@ -7,9 +7,9 @@ One thread serves everybody, in turns. A turn has two parts:
     the queue    Connections with more to do, and jobs that run in slices, share `turn_ns` by weighted fair queuing: the
                  one that would finish its next step first, if all ran at equal speed, goes first.
 
-Work is measured: the clock is read after each request and each slice, and the time is charged to its connection. A
-request that stays in flight counts in its turn as no less than its forecast, so that the room for writes in flight
-(`window`) is shared fairly too.
+Work is measured: the clock is read after each request and each slice, and the time is charged to its connection. If a
+request stays in flight, as a write does, at least its estimated cost (`costs`) counts against its turn. That way, the
+room for writes in flight (`window`) is shared fairly too.
 """
 
 from __future__ import annotations
@@ -178,7 +178,8 @@ class Turns:
         for queue, next_ns, entry in self._entering:
             self._count += 1
             flow: FlowState = entry.flow
-            # An entry that was idle does not start ahead of the others, and one that was busy not too far behind.
+            # An entry that was idle does not start ahead of the others, and an entry that was busy does not start too
+            # far behind them.
             flow.finish_ns = min(max(flow.finish_ns, self._virtual_ns), self._virtual_ns + _DEBT_NS_MAX)
             heappush(queue, (flow.finish_ns + next_ns, self._count, entry))
         self._entering.clear()

@@ -6,11 +6,11 @@ This *window* has three limits:
     bytes   their memory; the server lowers the limit if it has little
     work    what `costs` forecasts for them, and for the reads and syncs that are served with their commit
 
-The request that crosses a limit is still admitted, so a request of any size fits. A light client's write has to wait
-for all writes in flight, on each server. So while light clients write, a connection that pipelines gets only a share of
-the window.
+The request that crosses a limit is still admitted, so a request of any size fits. A *light* client has little in
+flight, but its write has to wait for all writes in flight, on each server. So while light clients write, a connection
+that pipelines gets only a share of the window.
 
-A slow disk or a distant quorum delays every write anyway, and a short window would only leave the link empty. So the
+A slow disk or a distant quorum delays every write anyway, and a short window would only leave the network idle. So the
 limit on work grows with the base latency: the latency of a write with no queue before it. If the window never empties,
 a rise of the base latency cannot be measured. So the limit also grows, more slowly, with the actual latency.
 """
@@ -25,14 +25,15 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.waiting import ConnectionState
 
-_BASE_MS_PER_WINDOW: Final[i64] = 16  # Each 16 ms of base latency add the usual limit on work once more.
-# The limit on work also aims at one usual limit for each 36 ms of actual latency, if that is more.
-# With a smaller value, the latency that a long window itself causes could keep that window long.
+# For every 16 ms of base latency, the limit on work grows by its usual value (`settings.window_ns`).
+_BASE_MS_PER_WINDOW: Final[i64] = 16
+# The limit on work also grows towards its usual value times the actual latency divided by 36 ms, if that is more. If
+# this constant were smaller, the latency that a long window itself causes could keep that window long.
 _LATENCY_MS_PER_WINDOW: Final[i64] = 36
 # A connection's share is at least this many writes, because fewer would waste a slow sync. Large writes are still
 # bounded by the whole window.
 _PIPELINED_MIN: Final[i64] = 64
-_SHARED_COMMITS: Final[i64] = 100  # For so many commits after a light write, another one is expected.
+_SHARED_COMMITS: Final[i64] = 100  # After a light client's write, shares are enforced for this many commits.
 _GROWTH_MAX: Final[i64] = 20  # The limit on work grows to at most this multiple of the usual one.
 _ENDED: Final = ConnectionState.ENDED
 
@@ -44,7 +45,7 @@ class WriteWindow:
 
     Attributes:
         count, work_ns: the writes of this server's connections, and their work.
-        size_bytes: the memory of all proposals, including learners' at a leader.
+        size_bytes: the memory of all proposals, including, on a leader, the writes that learners have forwarded.
         overtaken_ns: the work that light clients have added ahead of the connections that wait for room.
         holds_pipeline: whether a connection has been held since the last commit, because it has enough in flight.
         was_empty: whether the writes of the next commit had no queue before them. A leader also sets this for txns that
@@ -88,7 +89,7 @@ class WriteWindow:
 
     @compiled
     def holds_writers(self) -> bool:
-        """Return whether writes wait for a commit to make room. The open batch gains nothing by waiting for those."""
+        """Return whether writes wait for a commit to make room. If so, `batching` should not wait for them."""
         return self.holds_pipeline or self.is_full()
 
     @compiled

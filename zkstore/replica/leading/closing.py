@@ -4,7 +4,7 @@ A session ends in one closeSession txn, which also deletes its ephemeral znodes.
 knows that all are gone. Only a session that owns too many for one txn ends in steps:
 
     createSession   of a tombstone (`model.sessions`), which says that the session is closing
-    delete, ...     its ephemerals in slices, newest first, because programs take their lock before the rest
+    delete, ...     its ephemerals in slices, newest first; a program creates its lock first, so that goes last
     closeSession    of the session, and then of the tombstone; only now does its client get a reply
 
 The tombstone is replicated state, so a later leader finishes the job. Otherwise it would let the client resume a
@@ -80,11 +80,12 @@ class SessionCloser:
         self._replica = replica
         self._queue = queue
         self._opening = opening
-        # A batch is the heaviest close that may skip the queue. The other weights are fractions of it.
+        # A batch is the heaviest close that may skip the queue. The other limits are fractions of a batch.
         self._batch_weight = most = replica.settings.closing_batch_paths
-        self._slice_weight = 1 + most // 8  # What one slice of the job proposes.
+        self._slice_weight = 1 + most // 8  # The weight that one slice of the job proposes.
         self._session_weight = 1 + most // 256  # A session itself costs about as much as four znodes.
-        self._light_weight_max = most // 64  # Such a close costs no more than other requests, so it never waits.
+        # A close up to this weight is light. It costs no more than other requests, so it never waits.
+        self._light_weight_max = most // 64
         self._room_weight_min = 1 + most // 2  # The limit on the weight in flight while commits are quick.
         self._in_flight: deque[tuple[int, int]] = deque()  # Each entry is (last zxid, weight).
         self._in_flight_weight = 0
@@ -102,7 +103,8 @@ class SessionCloser:
         replica = self._replica
         if session_id in self._closings:
             closing = self._closings[session_id]
-            if closing.proposal.connection is None and proposal is not None:  # An earlier leader has begun it.
+            # An earlier leader has begun this close, and the client's request now takes it over.
+            if closing.proposal.connection is None and proposal is not None:
                 proposal.txn = closing.proposal.txn
                 closing.proposal = proposal
             else:
@@ -115,7 +117,8 @@ class SessionCloser:
         replica.tracker.remove(session_id)
         self._opening.discard(session_id)
 
-        # In the log, a cxid of 0 means an expiry. Some clients send their close with xid 0, so 0 and XID_EXPIRY swap.
+        # In the log, a cxid of 0 means an expiry. Some clients send their close with xid 0, so such a close is logged
+        # with the cxid XID_EXPIRY. A close that is sent with XID_EXPIRY is logged with 0, like an expiry.
         if proposal is None or proposal.xid == XID_EXPIRY:
             cxid = 0
         else:
@@ -207,7 +210,7 @@ class SessionCloser:
 
     @compiled
     def _weight_of(self, session_id: int) -> int:
-        """Return the weight of a session's ephemerals. Beyond one batch, their number is exact enough."""
+        """Return the weight of a session's ephemerals. If their number exceeds a batch, return just that number."""
         held, proposed = self._replica.outstanding.ephemeral_candidates(session_id)
         count = len(held) + len(proposed)
         if not count or count > self._batch_weight:
@@ -254,7 +257,8 @@ class SessionCloser:
     def _has_room(self) -> bool:
         """Return whether the weight in flight is below its limit.
 
-        The limit rises by one batch for each turn's worth of work by which the write window has grown.
+        The limit grows with the write window. For every `TURN_NS` by which the window's limit on work exceeds its usual
+        value, this limit rises by one batch.
         """
         self._drop_applied()
         window = self._replica.window

@@ -160,7 +160,7 @@ class LeaderRole:
 
     @compiled
     def _prepare(self, requester: Requester, proposal: Proposal, context: RequestContext, body: Reader) -> Txn:
-        """Decode a write and turn it into a txn. One that may grow the tree is refused if memory is too low."""
+        """Decode a write and turn it into a txn. If memory is too low, refuse a write that may grow the tree."""
         opcode = proposal.opcode
         replica = self._replica
         if opcode == _RECONFIG:
@@ -218,7 +218,8 @@ class LeaderRole:
 
     def propose_own(self, opcode: int, body: bytes) -> None:
         """Propose a write on the server's own behalf, as the super user. Nobody waits for its reply."""
-        session_id = new_session_id(self._replica)  # No session has it. It lets the log attribute the write.
+        # No session has this id. It only links the write to its origin in the log.
+        session_id = new_session_id(self._replica)
         requester = RemoteRequester(0, self._replica.settings.server_id, 0, session_id, (SUPER,), is_local=True)
         self.queue.log_origin(session_id, requester.identities, 0)
         proposal = self.propose_request(requester, 0, opcode, Reader(body))
@@ -248,7 +249,7 @@ class LeaderRole:
         if isinstance(txn, CloseSessionTxn) and txn.session_id in replica.tree.sessions:
             replica.tracker.add(txn.session_id, replica.tree.sessions[txn.session_id].timeout_ms, replica.now_ms)
             if txn.session_id in replica.by_session:
-                # Its requests since then were dropped without a reply, so the client has to reconnect.
+                # Since the close began, the client's requests were dropped without a reply, so it has to reconnect.
                 replica.by_session[txn.session_id].end("its session could not be closed, because the disk is full")
         if isinstance(txn, CreateSessionTxn):
             replica.tracker.remove(txn.session_id)
@@ -295,9 +296,9 @@ class LeaderRole:
             self.queue.memory_limit.on_report(server_id, is_tight=message.is_at_memory_limit)
             self.on_memory_changed()
             for session_id in message.touched:
-                # Accept this from any server, because `owners` may be stale: a Revalidate from the server that the
-                # client left can arrive after the one from its current server.
-                # This also tells the voters about the session, which a learner without leases does not do itself.
+                # Accept this from any server, because the leader's record of which server has the session may be stale.
+                # A Revalidate from the client's former server can arrive after the one from its current server. `touch`
+                # also tells the voters about the session, which a learner without leases does not do itself.
                 self._replica.role.touch(session_id)
         elif isinstance(message, SyncRequest):
             self._syncs.sync_learner(link, message)
@@ -310,7 +311,8 @@ class LeaderRole:
     def _revalidate(self, link: int, server_id: int, message: Revalidate) -> None:
         session_id = message.session_id
         is_overtaken = self.sessions.is_overtaken(session_id, message.password, server_id)
-        # The client may have gone on to another server, which must keep the session. Older learners lack this reply.
+        # The client may have gone on to another server, which must keep the session. A learner before 0.7 does not
+        # understand the reply OVERTAKEN.
         if is_overtaken and self._ensemble.speaks(server_id, RELEASE_0_7):
             self._ensemble.relay(link, Revalidated(REVALIDATED, message.ticket, OVERTAKEN))
             return
@@ -414,8 +416,8 @@ class LeaderRole:
     def on_config_applied(self) -> None:
         """Finish the pending reconfig, so that the next one can start."""
         if self.queue.reconfiguration.on_applied():
-            # The version was lowered. A further txn records on every disk that this is committed, so that an older
-            # release can start there.
+            # The ensemble's format version was lowered. A further txn records on every disk that this change is
+            # committed, so that an older release can start there.
             self.queue.propose_noop()
 
     def on_memory_changed(self) -> None:

@@ -3,8 +3,8 @@
 Every member applies every txn, so a follower cannot protect itself by refusing only its own clients. Instead, each
 learner reports in every heartbeat whether it is at its memory limit. The leader refuses growth for all clients while
 it, or any voter in sync with it, is at the limit. Otherwise the operating system would kill that voter, which could not
-restart because its tree no longer fits. The ensemble would tolerate one failure fewer, and the next smallest voter
-would follow.
+restart because its tree no longer fits. The ensemble would tolerate one failure fewer, and the voter with the next
+smallest memory would be killed next.
 
 Observers are ignored. Losing one affects only its own clients, and a small read-only machine should not limit how much
 the ensemble can store.

@@ -1,8 +1,8 @@
 """Writes origin records into the log, which say where clients write from (`model.origins`).
 
-The leader logs its own clients when they connect or authenticate, and a learner's clients when they write. A record
-stays valid until a newer one replaces it. But old log files are purged, so the records are repeated after every
-`limits.ORIGINS_REPEAT_BYTES` of log.
+The leader logs the origin of its own clients when they connect or authenticate. It logs the origin of a learner's
+clients when they write. A record stays valid until a newer one replaces it. But old log files are purged, so the
+records are repeated after every `limits.ORIGINS_REPEAT_BYTES` of log.
 """
 
 from __future__ import annotations

@@ -273,7 +273,8 @@ class TxnPreparer:
     def _overflow_counter(self, created: int) -> tuple[int, int]:
         """Return the txn kind and the next counter for a create that takes its parent's counter past 31 bits."""
         if created and not self._may_overflow():
-            return CREATE, 0  # Wrap to 0 as release 0.1.0 does, because such servers may still have to read this.
+            # Wrap to 0 as release 0.1.0 does, because servers of that release may still have to read this txn.
+            return CREATE, 0
         # `created` is 2**31, which wraps to -2**31 like a Java int, or it has counted up from -1 to 0.
         return CREATE_OVERFLOWING, -created
 
@@ -578,7 +579,10 @@ class TxnPreparer:
 
     @compiled
     def _check_quota(self, path: bytes, count: int, difference_bytes: int) -> None:
-        """Refuse a write that exceeds a hard limit of the nearest quota. As in ZooKeeper, committed usage counts."""
+        """Refuse a write that exceeds a hard limit of the nearest quota.
+
+        As in ZooKeeper, only the usage in the committed tree counts, and outstanding txns are ignored.
+        """
         if not self._tree.quotas:
             return
         governed = quotas.governing(self._tree, path)
@@ -596,7 +600,8 @@ class TxnPreparer:
 
     @compiled
     def _check_acl(self, permission: i64, acl: tuple[Acl, ...], context: RequestContext, path: bytes) -> None:
-        # Super's znodes below /zookeeper control the servers, as limits on clients do. So not even skipACL opens them.
+        # Some znodes below /zookeeper are only for the super user, because they control the servers. The limits on
+        # clients are an example. Their ACL is checked even with skipACL.
         if acl is OPEN_ACL or (self._settings.skip_acl and not (acl == SUPER_ACL and paths.is_reserved(path))):
             return
         if not acls.allows(acl, permission, context.identities, self._settings.sasl_any_user):

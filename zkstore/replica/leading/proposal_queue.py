@@ -98,7 +98,7 @@ class ProposalQueue:
 
     @property
     def newest_zxid(self) -> int:
-        """The zxid of the newest txn. `proposed_zxid` is not a real txn until the epoch has its first."""
+        """The zxid of the newest txn. Until this epoch has a txn, `proposed_zxid` is not the zxid of any txn."""
         return self.proposed_zxid if self.outstanding_count else self._replica.tree.zxid
 
     @compiled
@@ -146,7 +146,8 @@ class ProposalQueue:
         self.proposed_zxid = self._sealed_zxid = max(replica.tree.zxid, self._base_zxid)
         self.reconfiguration.pending = None
         self.origins = Origins()
-        for session_id, connection in replica.by_session.items():  # At once, because they must precede the next write.
+        # Log the origins at once, and not in slices, because they must precede the next write.
+        for session_id, connection in replica.by_session.items():
             self.log_origin(session_id, connection.identities, connection.peer[1])
         return lost
 
@@ -250,7 +251,7 @@ def claims_of(proposals: list[Proposal]) -> Claims:
 
 
 def _count_within(proposals: list[Proposal], bytes_max: int) -> int:
-    """Return how many of the leading proposals fit into one segment, which is at least one."""
+    """Return how many proposals from the start of the list fit into one segment. The first one always fits."""
     size = 0
     for count, proposal in enumerate(proposals[: limits.SEGMENT_TXNS_MAX]):
         size += proposal.size
