@@ -49,9 +49,9 @@ class Events:
         self.add(logger, "recovery", store.log.epochs.current, text)
 
     def on_looking(self, reason: str, silent_ms: int = 0) -> None:
-        """Note why this server has no leader. The first reason is the cause, and later ones are failed attempts.
+        """Note why this server has no leader. Keep only the first reason; later ones describe failed retries.
 
-        `silent_ms` is how long the leader was silent before this server gave it up. It counts as part of the outage.
+        `silent_ms` is how long the leader was silent before this server gave up on it. That time is part of the outage.
         """
         if self._served_epoch is not None and self._lost is None:
             self._lost = monotonic_ms() - silent_ms, reason
@@ -90,7 +90,7 @@ class Events:
 
 
 def _counted(count: int, noun: str) -> str:
-    """Format a count without the separators that the commands print, because scripts parse these lines."""
+    """Format a count without thousands separators, because scripts parse these log lines."""
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 

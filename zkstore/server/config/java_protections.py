@@ -32,7 +32,7 @@ _TLS_SECURITY_PROPERTIES: Final = ("jdk.tls.disabledAlgorithms", "jdk.certpath.d
 _JAVA_PREFIXES: Final = ("java.", "com.sun.", "jdk.")
 # CLIENT_JVMFLAGS, ZK_CLI_OPTS and the like.
 _CLIENT_VARIABLE: Final = r"\w*CLI(ENT)?_\w*(FLAGS|OPTS)"
-# A line of comment, or a written \n or \t, whose letter would otherwise join the next name.
+# A comment line, or the two characters \n or \t. In "\nskipACL", the n would otherwise be read as part of the name.
 _COMMENT_OR_ESCAPE: Final = r"(?m)^[ \t]*#.*|\\[nt]"
 # A word that may name an option: "-Dzookeeper.skipACL=yes", also with a typographic dash, or a bare "skipACL" that is
 # not part of a path or a variable. The group `value` is only the "=", and matches only if a value follows it.
@@ -93,7 +93,8 @@ def _client_variables(passages: Sequence[Passage], server_variables: Collection[
     for_server = set(server_variables)
     for each in reversed(passages):
         if each.variable:
-            # The variables that this assignment reads, as $NAME or ${NAME}, serve the same side as its target.
+            # If this assignment affects only clients, so do the variables that it reads as $NAME or ${NAME}.
+            # Otherwise those variables affect the server.
             side = for_clients if each.variable in for_clients - for_server else for_server
             side.update(re.findall(r"\$\{?(\w+)", each.text))
     return for_clients - for_server
@@ -115,7 +116,7 @@ def _names_protection(found: re.Match[str], *, computes_names: bool) -> bool:
     key = found["key"]
     if found["flag"]:
         return is_protection(key) and not key.endswith(".")
-    # The script may add the -D, or the prefix, elsewhere.
+    # A bare name counts too, because the script may add the "-D" or the prefix "zookeeper." elsewhere.
     setting = settings.find(key.removeprefix(PREFIX))
     is_key = is_protection(key) or (setting is not None and setting.key == key and protections.is_protection(key))
     return is_key and (computes_names or found["value"] is not None)
@@ -157,5 +158,6 @@ def _unapplied(key: str, place: Place, problem: str) -> Unapplied:
         return Unapplied(None, f"{place}: {key}: {problem}; write it plainly in SERVER_JVMFLAGS, or remove it")
     line = f"{bare if setting.several else setting.key}=VALUE"
     message = f"{place}: {key}: {problem}; move it to zoo.cfg, as {line}"
-    # Java's own options override a zoo.cfg. So name no field, or a line in zoo.cfg would silence this error.
+    # An option of Java itself, such as java.*, overrides zoo.cfg, so a line in zoo.cfg must not silence this error.
+    # Such a line would silence it if the `Unapplied` named a field.
     return Unapplied(None if key.startswith(_JAVA_PREFIXES) else setting.field, message)

@@ -38,8 +38,8 @@ def load(
     """Return the configuration and the warnings about it.
 
     Without `config_path` no file is read, except `$ZOO_CONF_DIR/zoo.cfg` if it exists. `flags` are keyed by
-    field name. `is_survivor` tells whether a single server.N line means the last member of an ensemble, instead of a
-    standalone server.
+    field name. `is_survivor` is called if there is only one server.N line. It returns whether this server is the last
+    member of an ensemble, rather than a standalone server.
 
     Raises:
         ConfigError: a file cannot be read, a value is invalid, or a setting asks for security or replication that
@@ -53,7 +53,7 @@ def load(
     winners = _winners(gathered, warnings, is_member=place is not None)
     if "data_dir" not in winners:
         warnings.extend(precedence.data_dir_warnings(gathered, default_dir))
-    if place is None:  # Files for a standalone server may set these to 0.
+    if place is None:  # A standalone server ignores initLimit and syncLimit, which its file may set to 0.
         winners = {name: given for name, given in winners.items() if name not in ("init_limit", "sync_limit")}
     else:
         demand = peer_auth_requirement(given for source in gathered.sources for given in source.given)
@@ -119,7 +119,8 @@ def _with_admin_tls(config: Config, values: Mapping[str, Any], of_ensemble: Ense
 
         config = replace(config, admin_quorum_tls=ensemble_config.tls_settings(of_ensemble))
 
-    # Prefer the settings that belong to the certificate, and fall back to those of the other port.
+    # Take protocols and ciphers from the group that supplies the certificate: `ssl.*` or `ssl.quorum.*`.
+    # If that group sets none, take them from the other group.
     prefixes = ("tls_", "quorum_tls_") if has_own else ("quorum_tls_", "tls_")
     protocols = (values.get(prefix + name) for prefix in prefixes for name in ("protocols", "protocol"))
     ciphers = (values.get(f"{prefix}ciphers") for prefix in prefixes)

@@ -30,7 +30,7 @@ def with_ensemble(
     membership, server_id, where, _, followed = place
     ensemble = ensemble_config.build(membership, server_id, settings)
     # `followed` are the Apache voters that this server follows until a takeover. If there are any, the server.N lines
-    # describe the zkstore ensemble that will take over. It is checked first, and wrapped by `_following` at the end.
+    # describe the zkstore ensemble that will take over. The checks below apply to that zkstore ensemble.
     if followed:
         ensemble = replace(ensemble, is_apaches=False)
     if settings.ensemble_proof and not ensemble.authenticates_peers:

@@ -24,7 +24,7 @@ def find_server_id(data_dir: Path, given_id: int | None, label: str) -> int:
     """Return this server's id, from a setting or from the file `myid`. If both have one, they must agree.
 
     Raises:
-        ConfigError: neither has an id, the file is invalid, or it contradicts the setting at `label`.
+        ConfigError: neither has an id, the file is invalid, or the ids differ. `label` names the setting in messages.
     """
     path = my_id_file(data_dir)
     try:

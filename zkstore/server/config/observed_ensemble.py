@@ -26,7 +26,7 @@ _PORT_MAX: Final = 65535
 _QUORUM_ADDRESS: Final = r"(?P<host>\[[0-9a-fA-F:.%\w]+\]|[^:/|\s\[\]]+)(?::(?P<port>[0-9]{1,5}))?"
 
 _IDS: Final = range(100, 255)
-"""Ids for observers. Few ensembles use ids this high, and higher ones would not fit into a session id."""
+"""Ids for observers. Few ensembles use ids this high, and ids above this range would not fit into a session id."""
 
 _OWN_ADDRESS: Final = PeerAddress("localhost", QUORUM_PORT, ELECTION_PORT)
 """A placeholder for this server's address. No peer connects to an observer, so the ports stay closed."""
@@ -81,7 +81,7 @@ def membership(voters: Sequence[ObservedVoter], server_id: int) -> Membership:
 
 
 def is_successor(voters: Sequence[ObservedVoter], own: Membership) -> bool:
-    """Whether the membership `own` describes a different ensemble from the observed one."""
+    """Whether `own`, the membership in this server's server.N lines, is a different ensemble from the observed one."""
     observed = {(each.host, each.peer_port) for voter in voters for each in voter.addresses}
     return observed.isdisjoint((each.host, each.peer_port) for member in own.members for each in member.addresses)
 

@@ -2,7 +2,8 @@
 
     -D options of a JVM  <  ZOOKEEPER_*  <  ZOO_*  <  file  <  -D options without a zoo.cfg key  <  ZKSTORE_*  <  flags
 
-In an image, which sets ZOO_CONF_DIR, a file disables most ZOO_* variables, as it does in ZooKeeper's images.
+A container image sets ZOO_CONF_DIR. If that variable is set, a configuration file disables most ZOO_* variables, as it
+does in ZooKeeper's images.
 """
 
 from __future__ import annotations
@@ -19,13 +20,14 @@ from zkstore.server.config.sources import RawSetting
 from zkstore.server.config.validation import field_of, is_known, misspelling_of
 
 _TICK_TIME: Final = RawSetting("tickTime", "3000", "the default tickTime")
-"""ZooKeeper's default for a zoo.cfg without tickTime. Its sample file and the images set 2000."""
+"""ZooKeeper's default for a zoo.cfg without tickTime. Its sample file and its container images set 2000."""
 
 
 class SettingsSource(NamedTuple):
     """The settings from one source, in their original order. `where` names the source in messages.
 
-    If one source with `warns_on_override` overrides another, that is probably a mistake and gets a warning.
+    If two sources both have `warns_on_override`, and one overrides a setting of the other, that is probably a mistake.
+    The user then gets a warning.
     """
 
     where: str
@@ -113,10 +115,10 @@ def _disabled(given: RawSetting, path: Path | None) -> Unapplied:
 
 
 def use_image_data_dir(gathered: GatheredSettings, default: Path) -> list[str]:
-    """If no data directory is set, use the default of the image whose variables are set, and return a warning.
+    """If no data directory is set, use the one that a ZooKeeper container image would use, and return a warning.
 
-    The image has a volume there, whereas `default` would be lost with the container. If `default` already holds data,
-    it stays in use.
+    The environment variables show which image that is. The image has a volume at its data directory, whereas data in
+    zkstore's own `default` would be lost with the container. If `default` already holds data, it stays in use.
     """
     given = [each for source in gathered.sources for each in source.given]
     is_named = any(settings.find(each.key) is settings.BY_NAME["data_dir"] for each in given)

@@ -77,7 +77,10 @@ def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
 
 
 def without(text: str, gone: Collection[int]) -> list[str]:
-    """Return the lines of `text` without the properties that start at the lines `gone`, or trailing blank lines."""
+    """Return the lines of `text`, less the properties that start at the line numbers in `gone`.
+
+    Blank lines at the end are dropped too.
+    """
     kept = []
     is_gone = False
     for number, line in enumerate(lines(text), start=1):

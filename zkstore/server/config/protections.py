@@ -52,7 +52,7 @@ _STRICTEST: Final[dict[str, object]] = {
 """The protections that are switches, each with its most restrictive value."""
 
 _GRANTS: Final = r".*super_|sasl_any_user|sasl_passwords|four_letter_words|kerberos_(rules|no_|realm)|admin_names"
-"""Matches the start of the fields that give somebody more rights, such as `super_digest` and `kerberos_no_host`."""
+"""Matches the names of the fields that give somebody more rights, such as `super_digest` and `kerberos_no_host`."""
 
 _OTHERS: Final = r"auth_providers|kerberos_file|digest_algorithm|ensemble_names|admin_host|metrics_(host|ca_)"
 """Matches the remaining protections, beyond those of `settings.is_security_setting`."""
@@ -99,7 +99,7 @@ def loosens(given: RawSetting) -> bool:
 
 
 def require_applied(unapplied: Iterable[Unapplied], config: Config) -> None:
-    """Raise ConfigError for the first of these protections that the server would miss."""
+    """Raise ConfigError for the first of these protections. Skip those that need TLS, if no port speaks TLS."""
     has_peer_tls = config.ensemble is not None and config.ensemble.tls is not None
     speaks_tls = config.speaks_tls or config.admin_speaks_tls or has_peer_tls or config.metrics_secure_port is not None
     for each in unapplied:
@@ -116,13 +116,15 @@ def not_overridden(unapplied: Collection[Unapplied], others: Iterable[RawSetting
 def require_exact_names(lines: Sequence[RawSetting], below: Sequence[RawSetting]) -> None:
     """Raise ConfigError if a line of a zoo.cfg switches a check off under a name that Apache ZooKeeper ignores.
 
-    Such a line may have stood in the file for years without any effect. `below` are the settings of lower sources.
+    Such a line may have stood in the file for years without any effect. zkstore accepts more spellings than ZooKeeper,
+    so the line would suddenly take effect. `below` are the settings of the sources that rank below the file.
     """
     demanded = {field_of(given) for given in (*below, *lines) if is_strictest(given)}
     last = {field: given for given in lines if (field := field_of(given)) in _STRICTEST}
     for field, given in last.items():
         key = settings.BY_NAME[field].key
-        # A label ends with the name as it was written, as in "zoo.cfg:3: skipacl", whereas `key` may be corrected.
+        # Compare labels, because a label ends with the name as the user wrote it, as in "zoo.cfg:3: skipacl".
+        # In `each.key`, the name may have been corrected when the file was read.
         exact = [each for each in lines if each.label.endswith((f": {key}", f": {field}"))]
         if is_strictest(given) or any(each.value == given.value for each in exact):
             continue

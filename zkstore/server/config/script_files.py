@@ -20,8 +20,8 @@ from zkstore.server.config.script_words import COMPUTED, UNKNOWN, WORD, expand
 
 # What makes a shell read a file: a program such as `cat `, a single `<`, or the command `. ` after a quote or a "(".
 _READER: Final = r"\b(?:cat|e?grep|sed|awk|cut|head|tail|paste|sort|xargs|sh|bash|source) |(?<!<)<(?!<)|[\"'(]\. "
-# The words after a `_READER`, such as "-v x FILE" in `grep -v x FILE`, or those of a script's call, `$(opts.sh a)`.
-# A lookahead captures them, so that another reader among them is found too.
+# The words after a `_READER`, such as "-v x FILE" in `grep -v x FILE`. Also the words of a call of another script, such
+# as `$(opts.sh a)`. A lookahead captures the words, so that another `_READER` among them is found too.
 _ARGUMENTS: Final = rf"(?:{_READER}|\$\((?=\S+\.sh\b))(?=((?: *{WORD})+))"
 # The FILE in Java's `@FILE` or `-XX:VMOptionsFile=FILE`.
 _ARGUMENT_FILE: Final = r"""(?:[\s"'=(]@|VMOptionsFile=)"?([^\s"')]+)"""
@@ -68,7 +68,7 @@ def input_files(command: str, variables: Mapping[str, str], directory: Path) -> 
         return
     command = re.sub(r"`([^`]*)`", r"$(\1)", command)  # Backticks mean the same as $(...).
     words = re.findall(_ARGUMENT_FILE, command)
-    # Look for readers only where the script takes in what they read: with $(...), < or eval.
+    # A command such as `cat FILE` matters only if the script uses the text that it reads: through $(...), < or eval.
     if re.search(r"\$\(|<|^eval ", command):
         words += re.findall(WORD, " ".join(re.findall(_ARGUMENTS, command)))
 

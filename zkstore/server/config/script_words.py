@@ -57,7 +57,7 @@ def commands(text: str) -> Iterator[Command]:
     for match in re.finditer(_TOKEN, text):
         token = match.group()
         if match["separator"] and words:
-            if token == "|":  # Keep the pipe, so that a piped `echo` is not mistaken for a message.
+            if token == "|":  # Keep the pipe, because `scripts` skips an `echo` whose output is only printed.
                 words.append("|")
             yield Command(words, first_line, len(block_ends) + chained, is_in_function=function_depth is not None)
             chained = chained + 1 if token.startswith(("&&", "|")) else 0
@@ -100,7 +100,8 @@ def expand(word: str, variables: Mapping[str, str], *, is_quoted: bool = False) 
             return expand(reference["default"], variables)
         return f"{UNKNOWN}${reference['name']}" if value is None else value
 
-    # Within double quotes, a backslash escapes only a few characters. Outside them, it escapes any, and a word may have
-    # quoted strings or be an array. Expressions and plain variables ($NAME, $@, $*) are replaced in both places.
+    # Within double quotes, a backslash escapes only a few characters. Outside them, it escapes any character, and a
+    # word may contain quoted strings or be an array.
+    # Expressions and plain variables ($NAME, $@, $*) are replaced both inside and outside double quotes.
     quoting = r'\\[$`"\\\n]' if is_quoted else rf"\\.|{_QUOTED}|^{_PARENTHESES}"
     return re.sub(rf"(?s){quoting}|{_EXPRESSION}|\$(?:\w+|[@*])", replacement, word)

@@ -4,9 +4,9 @@ Only plain assignments are evaluated, including those in sourced files. The text
 they read, is kept so that `java_protections` can search it. The server refuses to start if a script cannot be read or
 located.
 
-Two flags recur. A file `is_taken` if its assignments are evaluated; otherwise it is only searched. A line `is_sure` if
-it runs whatever the script's conditions turn out to be. In a value, `UNKNOWN` marks a part that could not be expanded,
-and `COMPUTED` replaces a part that only a shell could work out.
+Many functions take two flags. A file `is_taken` if its assignments are evaluated; otherwise it is only searched. A line
+`is_sure` if it always runs, whichever of the script's conditions are true. In a value, `UNKNOWN` marks a part that
+could not be expanded, and `COMPUTED` replaces a part that only a shell could work out.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ _SYSTEM_SCRIPT: Final = r"/etc/(profile.*|.*bashrc)|.*/(init-functions.*|init\.d
 class Passage(NamedTuple):
     """A piece of a script, as it is written.
 
-    If it is an assignment that was evaluated, `variable` is its target, and `value` and `sure_value` are its result
-    under `Scripts.values` and `Scripts.sure_values`.
+    If it is an assignment that was evaluated, `variable` is its target. `value` is the assigned text, expanded with the
+    variables in `Scripts.values`. `sure_value` is the same text, expanded with those in `Scripts.sure_values`.
     """
 
     text: str
@@ -52,7 +52,8 @@ class Scripts:
 
     Attributes:
         values: the variables after all assignments, as if each condition held.
-        sure_values: the variables without what conditional lines add. A value that such a line replaces is COMPUTED.
+        sure_values: the part of each variable that is certain. Words that a conditional line adds are left out. If a
+            conditional line replaces the value, the variable is COMPUTED here.
         notes: warnings for the log.
     """
 
@@ -97,7 +98,7 @@ class Scripts:
     def _keep(self, words: list[str], place: Place, *, is_taken: bool) -> None:
         """Record a command's words as passages, and evaluate the assignments among them."""
         if words[0] not in _DECLARES and not all(re.match(_ASSIGNMENT, word) for word in words):
-            place = place._replace(is_sure=False)  # An assignment may hold only for this command.
+            place = place._replace(is_sure=False)  # In `NAME=value command`, only that command gets the value.
         for word in _as_assignments(words):
             if assignment := re.fullmatch(_ASSIGNMENT, word):
                 self._assign(assignment, place, is_taken=is_taken)
@@ -138,7 +139,7 @@ class Scripts:
             self._report_missing(name, place, is_optional=is_optional)
 
         possible = set(locate(sure_name, directory))
-        if name != sure_name:  # A condition chooses the file, so each value that a variable has had may be meant.
+        if name != sure_name:  # The name depends on a condition, so try every value that its variables have had.
             for each in self.passages:
                 if each.variable and each.variable in word:
                     for value in (each.value, *each.value.split()):  # A loop takes one word at a time.

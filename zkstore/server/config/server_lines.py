@@ -101,9 +101,9 @@ def dynamic_config_setting(source: Iterable[RawSetting]) -> RawSetting | None:
 def from_file(named: RawSetting) -> MemberLines:
     """Read the membership lines from the dynamicConfigFile. Raises ConfigError.
 
-    The version in the file's name or content is ignored: a new data directory starts at version 0, and later versions
-    come from its log. Servers write 0.0.0.0 as the client address if none was given, so that address is dropped and
-    does not conflict with clientPortAddress.
+    The membership's version, in the file's name or content, is ignored: a new data directory starts at version 0, and
+    later versions come from its log. When a server writes this file, it puts 0.0.0.0 where no client address was given.
+    That address is dropped here, so that it does not conflict with clientPortAddress.
     """
     try:
         path = value_parsers.path(named.value, "the path of a file")
@@ -263,7 +263,10 @@ def _comparable(text: str) -> str | IPv4Address | IPv6Address:
 
 
 def _names_successor(lines: MemberLines | None, values: Mapping[str, Any]) -> bool:
-    """Whether the lines describe a successor ensemble and this server has an id. Raises ConfigError."""
+    """Whether the lines describe an ensemble that will take over from the observed one, and this server has an id.
+
+    Raises ConfigError.
+    """
     if lines is None or len(lines.servers) == 1:
         return False
     data_dir = values.get("data_dir", DEFAULT_DATA_DIR)
@@ -290,7 +293,7 @@ def _observer_position(
 def _take_id_as_images_do(
     lines: MemberLines, winners: dict[str, RawSetting], values: dict[str, Any], warnings: list[str]
 ) -> None:
-    """Choose the server id as ZooKeeper's images do: the file `myid` first, then the variable, then 1."""
+    """Choose the server id as ZooKeeper's container images do: the file `myid` first, then ZOO_MY_ID, then 1."""
     given = winners.get("my_id")
     file = my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))
     if given is None and lines.where == "ZOO_SERVERS" and not file.exists():
@@ -337,7 +340,7 @@ def _member_lines(ranked: Sequence[SettingsSource], warnings: list[str]) -> tupl
 
 
 def _winners(ranked: Iterable[SettingsSource], fields: Collection[str]) -> dict[str, RawSetting]:
-    """Return the highest-ranking setting for each of `fields`, which are needed before all others."""
+    """Return the highest-ranking setting for each of `fields`. These are needed before the other fields are parsed."""
     return {
         setting.field: given
         for source in ranked

@@ -124,7 +124,8 @@ def from_flags(flags: Mapping[str, str]) -> list[RawSetting]:
 
 def _cleaned(given: RawSetting, *, may_have_comment: bool) -> RawSetting:
     setting = settings.find(given.key.removeprefix("zookeeper."))
-    # Quotes and # may be part of a password, but not of a digest. Keys in the wrong case are not corrected yet.
+    # Quotes and # may be part of a password, but not of a digest.
+    # An unknown key may be a password's key in the wrong case, because `_correct_case` runs later.
     if setting is None:
         is_password = "password" in given.key.lower()
     else:

@@ -86,7 +86,10 @@ def peer_auth_requirement(source: Iterable[RawSetting]) -> RawSetting | None:
 
 
 def is_known(key: str) -> bool:
-    """Whether a setting has exactly this name. A glob does not count, since it may match another program's key."""
+    """Whether a setting, supported or not, has exactly this name.
+
+    A glob in `unsupported_settings`, such as `log.*`, does not count, since it may match another program's key.
+    """
     bare = key.removeprefix("zookeeper.")
     unsupported = unsupported_settings.find(bare, is_member=True)
     return settings.find(bare) is not None or (unsupported is not None and unsupported.pattern == bare)
@@ -170,7 +173,7 @@ def parse_values(winners: Mapping[str, RawSetting], warnings: list[str]) -> dict
         if setting.parse is directory:
             existing = value_parsers.existing_data_dir(given.written)
             if existing is not None:
-                values[name] = existing  # Existing data would not be found under the cleaned name.
+                values[name] = existing  # Keep any quotes or comment in the name: the data is stored under that name.
                 continue
         if not given.value and setting.key in _DEFAULT_IF_EMPTY:
             warnings.append(f"{describe(given)}: {EMPTY}")

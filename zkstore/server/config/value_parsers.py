@@ -119,7 +119,10 @@ def path(text: str, what: str) -> Path:
 
 
 def existing_data_dir(written: str) -> Path | None:
-    """Return `written` as a path if a data directory with that literal name exists, as older releases created it."""
+    """Return `written` as a path if a data directory with exactly that name exists, or else None.
+
+    Older releases did not remove quotes or comments from the value, so they may be part of the directory's name.
+    """
     try:
         directory = Path(written)
         return directory if written and (directory / "format").is_file() else None
@@ -133,7 +136,7 @@ def directory(text: str) -> Path:
 
 
 def file(text: str) -> Path:
-    """Parse a file's path. Its reader checks whether it is readable."""
+    """Parse a file's path. The code that opens the file checks whether it is readable."""
     return path(text, "the path of a file")
 
 
@@ -202,7 +205,7 @@ def server_ids(text: str) -> frozenset[int]:
 
 
 def four_letter_words(text: str) -> frozenset[str] | Adjusted:
-    """Parse the whitelist. An unknown word is dropped with a warning."""
+    """Parse the whitelist of four-letter words. An unknown word is dropped with a warning."""
     found = frozenset(word.lower() for word in words(text))
     unknown = found - FOUR_LETTER_WORDS - {"*"}
     if not unknown:

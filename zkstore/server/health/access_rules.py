@@ -1,4 +1,6 @@
-"""Compares the members' access rules. A server that has missed a revocation or a new password looks healthy otherwise.
+"""Compares the members' access rules, to find a server that has missed a revocation or a new password.
+
+Such a server shows no other fault.
 
 Members send each other fingerprints of their rules. A fingerprint could confirm a guessed password, so callers learn
 only which servers differ.

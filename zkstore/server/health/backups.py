@@ -30,7 +30,11 @@ from zkstore.storage import backup_markers
 from zkstore.storage.backup_markers import SyncMarker
 
 _ACL: Final = (*SUPER_ACL, Acl(READ, "world", "anyone"))
-"""Only super can set this ACL, so nobody else can forge the time. Tools that copy the whole tree can read the znode."""
+"""The ACL of the znode that holds the time of the newest backup.
+
+Only the super user can set this ACL, so nobody else can forge the time. Anybody may read the znode, so that tools can
+still copy the whole tree.
+"""
 
 _INTERVAL_S: Final = 0.25
 _RETRY_MS_MIN: Final = 1_000
@@ -73,14 +77,14 @@ class BackupTracker:
                 is_over.set()
 
     def _poll_files(self, token: trio.lowlevel.TrioToken, syncs: bool, is_over: threading.Event) -> None:
-        """Poll the marker files in a thread. Wake the event loop only for a change, since that costs far more."""
+        """Poll the marker files in a thread. Waking the event loop costs far more, so do it only after a change."""
         read_stamp = None
         while not is_over.is_set():
             if syncs and backup_markers.is_sync_wanted(self._data_dir):
                 token.run_sync_soon(self._sync_wanted.wake)
             if (stamp := backup_markers.last_backup_stamp(self._data_dir)) != read_stamp:
                 file_ms = backup_markers.read_last_backup(self._data_dir)
-                read_stamp = None if stamp and file_ms is None else stamp  # A read may fail for a while.
+                read_stamp = None if stamp and file_ms is None else stamp  # After a failed read, try again.
                 if file_ms != self._file_ms:
                     token.run_sync_soon(self._on_backup, file_ms)
             is_over.wait(_INTERVAL_S)
@@ -100,8 +104,8 @@ class BackupTracker:
         while True:
             await self._sync_wanted.sleep_until(math.inf)
             self._is_syncing = True
-            # A random ticket names this sync. The file shows it first alone, and then with the zxid, so that a command
-            # can tell a sync that began after its request from an earlier one.
+            # A random ticket names this sync. The file gets the ticket before the sync, and the zxid after it.
+            # A command can thus tell a sync that began after its request from an earlier sync.
             ticket = secrets.token_hex(8)
             await self._write_synced(SyncMarker(ticket))
             if await self._sync():
@@ -110,11 +114,14 @@ class BackupTracker:
             self._is_syncing = False
 
     async def _write_synced(self, marker: SyncMarker) -> None:
-        with suppress(OSError):  # The command then asks at the client port.
+        with suppress(OSError):  # Without the file, the command uses the client port instead.
             await trio.to_thread.run_sync(backup_markers.write_synced, self._data_dir, marker)
 
     async def _sync(self) -> bool:
-        """Sync as for a client, but without a session, which would be a write. Return False if there is no leader."""
+        """Sync with the leader, as a client's `sync` does. Return False if there is no leader.
+
+        No session is used, because creating a session would be a write.
+        """
         replica = self._replica
         role = self._replica.role
         if not role.is_serving or role.is_read_only:

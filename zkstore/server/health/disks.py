@@ -20,7 +20,7 @@ _SETTINGS: Final = {"data": "dataDir", "log": "dataLogDir"}
 
 
 class Disks:
-    """The disk "data", and the disk "log" if the server has a dataLogDir."""
+    """A server's disks, by name: "data" is the disk of dataDir, and "log" that of dataLogDir, if it is set."""
 
     def __init__(self, config: Config) -> None:
         paths = {"data": config.data_dir, "log": config.data_log_dir}

@@ -11,13 +11,16 @@ REPORT: Final = "health"
 """The name under which members ask each other for their facts."""
 
 WORD: Final = "hlth"
-"""The four-letter word that requests all members' reports. The line after it may have `PROBE` and the owner's token."""
+"""The four-letter word that requests all members' reports.
+
+A line of options may follow it: `PROBE`, and a token which proves that the caller owns the server.
+"""
 
 PROBE: Final = "probe"
-"""An option that makes the leader propose an empty txn first. An idle ensemble would not notice a disk that hangs."""
+"""An option of `WORD`: the leader first proposes an empty txn, because a hanging disk shows only during a write."""
 
 OPTIONAL: Final = " optional\n"
-"""A caller sends this after a four-letter word that it can do without, so that the server logs no refusal."""
+"""A caller sends this after a four-letter word whose answer it can do without. The server then logs no refusal."""
 
 PUBLIC: Final = "public"
 """A query parameter that gets the public part of the reports over HTTP, on loopback only.
@@ -26,7 +29,7 @@ It replaces `WORD` where the client port needs a certificate.
 """
 
 LATE_MS: Final = 2_000
-"""A server that keeps a txn waiting for this long is reported as faulty. The ensemble itself waits for syncLimit."""
+"""A server that keeps a txn waiting for this long is reported as faulty, although it is dropped only at syncLimit."""
 
 PROBE_S_MAX: Final = LATE_MS / 1000 + 0.3
 """The longest wait for the txn of a `PROBE`: a little longer than it takes for a server to count as late."""
@@ -76,7 +79,7 @@ class Voting(NamedTuple):
 
 
 class Learner(NamedTuple):
-    """What a leader knows of one learner. `lag_ms` is how long a txn or a heartbeat has waited for it."""
+    """What a leader knows of one follower or observer. `lag_ms` is how long a txn or a heartbeat has waited for it."""
 
     server_id: int
     is_in_step: bool = True
@@ -94,12 +97,12 @@ class Facts(NamedTuple):
         is_old: its release reports no facts, so only `mode` is known.
         has_missed_probe: it was not seen to store the txn of a `PROBE`. The server that gathers the facts sets this.
         access_differences: see `access_rules.differences`. Only the server that gathers the facts has them.
-        member_ids, votings: the members, and the quorum system; during a reconfiguration, the old and the new one. Both
-            are empty unless it is a member of a zkstore ensemble.
+        member_ids, votings: the members, and the quorum system. During a reconfiguration, `votings` has both the old
+            and the new system. The two fields are empty unless it is a member of a zkstore ensemble.
         members_crc: the checksum of the committed members. Releases before 0.9.0 do not state it.
         omitted_ids: the members that an operator has removed from its server.N lines.
-        heard_ids: the voters among `omitted_ids` that still call or answer it, even if they are refused.
-        is_enrolled: it may vote. A server that began without data may not at first; see `consensus.enrolment`.
+        heard_ids: the voters among `omitted_ids` that still connect to it or answer it, even if it refuses them.
+        is_enrolled: it may vote. A server that began without data may have no vote at first; see `consensus.enrolment`.
         waits_to_join: it is empty, and waits for an existing ensemble instead of beginning a new one.
         sync_ms: syncLimit.
         disk_wait_ms: how long its disk has stored nothing.
@@ -120,12 +123,12 @@ class Facts(NamedTuple):
         refused_addresses: the targets of `zkstore refuse`.
         why_no_leader, forks, expired: sentences about its search for a leader, about forks, and about certificates.
         unreachable: the members that it cannot dial, or with which it has no connection, and why.
-        fork_counts: the part of `forks` that says which writes each side holds alone.
+        fork_counts: the part of `forks` that says which writes exist on only one side of a fork.
         forked_ids: the members whose history has forked from its own.
         duplicate_ids: the ids that two servers use.
         elections, election_reason: how often it has lost its role lately, and the last reason.
-        older_ids, closing_ids: the members because of which an election closes all connections. They run a release
-            before 0.6.0, or have zkstore.keepConnections=false.
+        older_ids, closing_ids: members that make an election close all client connections. The former run a release
+            before 0.6.0, and the latter have zkstore.keepConnections=false.
     """
 
     server_id: int
@@ -192,7 +195,7 @@ class Facts(NamedTuple):
     def public(self) -> Facts:
         """Return what anybody may know: nothing that can name a host, a file or a certificate."""
         return self._replace(
-            # Show which servers differ in the most divided rule, but not that rule's name.
+            # Keep only the rule that splits the servers into the most groups, and hide that rule's name.
             access_differences={"": max(self.access_differences.values(), key=len)} if self.access_differences else {},
             disk_error="see its log" if self.disk_error else "",
             # A /0 network means all clients, so it names no host.

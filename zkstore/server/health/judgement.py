@@ -119,7 +119,7 @@ class Health(NamedTuple):
         return False
 
     def _spare(self, ids: Set[int]) -> int:
-        """Return how many of these servers may fail before they are no quorum, or -1 if they are none already."""
+        """Return how many of these servers may fail without losing the quorum, or -1 if they do not form a quorum."""
         return min((voting.failures_tolerated(ids) for voting in self.votings), default=-1)
 
     def _are_linked(self, one: int, other: int) -> bool:
@@ -155,10 +155,10 @@ class Health(NamedTuple):
         return f"{count}: {margin}" + ("; the members are changing" if len(self.votings) > 1 else "")
 
     def _fate_of_writes(self) -> str:
-        """Say what happens to writes while the sound servers are no quorum.
+        """Say what happens to writes while the sound servers do not form a quorum.
 
-        Servers that are only late still commit. The proof is a recent commit, which is missing if the ensemble is idle
-        or its leader runs an older release.
+        Writes still commit if slow servers complete the quorum. Only a recent commit proves that they do. The leader
+        reports no recent commit if the ensemble is idle, or if the leader runs an older release.
         """
         late_kinds = (FaultKind.DISK, FaultKind.LAG)
         late = {each.server_id for each in self.faults if each.kind in late_kinds and each.server_id is not None}
@@ -199,7 +199,7 @@ def judge(stated: Iterable[Facts], silent: Mapping[int, str] | None = None) -> H
 
 
 def judge_reports(reports: Sequence[Mapping[str, Any]]) -> Health:
-    """Judge by the members' reports. Each has `facts`, or else `trouble`."""
+    """Judge by the members' reports. A report has the key `facts`, or else `trouble`, which says why it has none."""
     silent = {each["server_id"]: each["trouble"] for each in reports if "facts" not in each}
     return judge((Facts.decode(each["facts"]) for each in reports if "facts" in each), silent)
 
@@ -215,7 +215,7 @@ class _Judge:
 
     def __init__(self, facts: Mapping[int, Facts], silent: Mapping[int, str]) -> None:
         self._facts = facts
-        # Members do not answer a server outside their ensemble, so their silence is then no fault.
+        # Members do not answer a server outside their ensemble. If only such servers asked, silence is not a fault.
         self._silent = {} if all(each.is_outsider for each in facts.values()) else silent
 
         # Take the leader and the members from the best-informed server.
@@ -245,9 +245,9 @@ class _Judge:
         if facts is not None and facts.has_missed_probe:
             return False
         if self._learners is not None:
-            return True  # Otherwise, the leader's facts would have shown a fault.
+            return True  # The leader reports on each learner, so an unsound server would have a fault.
         if facts is not None and facts.is_old:
-            return server_id == self._leader_id  # It would have given up the leadership if its disk hung.
+            return server_id == self._leader_id  # A leader is sound: it would have stepped down if its disk hung.
         return facts is not None and self._leader_id not in self._silent
 
     def _faults_of(self, server_id: int) -> Iterator[Fault]:
@@ -264,7 +264,7 @@ class _Judge:
             yield Fault(server_id, FaultKind.DUPLICATE_ID, f"two servers have the id {server_id}", _ONE_ID)
 
     def _of_absent(self, server_id: int) -> _Finding | None:
-        """Judge a member by what the others know."""
+        """Judge a member whose own facts are missing, by what the other servers know about it."""
         if witnesses := [each for each in self._facts.values() if server_id in each.forked_ids]:
             return FaultKind.FORK, _fork_cause(max(witnesses, key=lambda each: each.has_leader)), _FORK_CURE
 
@@ -416,7 +416,7 @@ class _Judge:
 
         # If several servers have compared a rule, keep the comparison that covers the most members.
         differences = (each for facts in self._facts.values() for each in facts.access_differences.items())
-        # They are sorted by that count, and `dict` keeps the last one of each rule.
+        # The comparisons are sorted by their number of members, and `dict` keeps the last one for each rule.
         fullest = dict(sorted(differences, key=lambda each: sum(map(len, each[1]))))
         for name, groups in fullest.items():
             what = AccessRule[name].value if name in AccessRule.__members__ else "whom they admit"
@@ -547,7 +547,7 @@ def _because(cause: str, why: str) -> str:
 
 
 def _fork_cause(facts: Facts) -> str:
-    """Describe the forks that a server knows of. From another machine, only their counts are known."""
+    """Describe the forks that a server knows of. A caller on another machine gets only counts, not details."""
     public = [f"the history of this server has forked from that of {servers_text(facts.forked_ids)}"]
     if facts.fork_counts:
         public += [*facts.fork_counts, "On the machine of a server that waits, `zkstore diff DIR HOST:PORT` lists them"]

@@ -79,7 +79,7 @@ class OwnFacts:
             exposes_znodes=self.exposes_znodes,
             watch_refusal=_watch_refusal(replica.memory, replica.now_ms),
             refusal=self.refusal() or "",
-            # A refusal of all clients (a /0 network) goes first, so that it is not cut off.
+            # A refusal of all clients (a /0 network) goes first, so that the shortened list still has it.
             refused_addresses=sorted(refused, key=lambda text: not text.endswith("/0"))[:_REFUSED_MAX],
             expired=self._warnings.expired(),
         )
@@ -115,7 +115,7 @@ class OwnFacts:
         replica = self._member.replica
         expiry = self._warnings.expiries().get("quorum")
         configs = [each for each in (state.config, state.pending_config) if each is not None]
-        if configs[-1].has_same_members(configs[0]):  # Only the ensemble's version may be changing.
+        if configs[-1].has_same_members(configs[0]):  # A pending change may alter only the ensemble's version.
             del configs[1:]
 
         # An ability says which versions and features a server supports, such as keeping clients through an election.

@@ -1,4 +1,7 @@
-"""The status of a server's scrubs, and the damage found in its files. `host.scrubber` keeps both up to date."""
+"""The status of a server's scrubs, and the damage found in its files.
+
+A scrub reads the server's files in the background to find damage. `host.scrubber` runs it, and updates this status.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,10 @@ class ScrubStatus:
         self._seen_ms = 0
 
     def request(self) -> int:
-        """Request a new scrub, and return its number. A running scrub will not do, since it has passed some files."""
+        """Request a new scrub, and return its number.
+
+        A scrub that is already running does not count, because it has checked some files before the request.
+        """
         self.is_requested = True
         return self.begun + 1
 

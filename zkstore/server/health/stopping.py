@@ -1,4 +1,4 @@
-"""Decides whether servers may be stopped: only if the others are known to go on writing. This is pure.
+"""Decides whether servers may be stopped: only if the others would certainly go on writing. It does no I/O.
 
 A member is *sound* if it is known to lead or to follow the leader, and to store txns in time (`judgement.Health`).
 """

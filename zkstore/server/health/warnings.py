@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 NAMED_MAX: Final = 20
-"""How many znodes of each kind, and how many clients, are named. The others are counted."""
+"""How many znodes of each kind, and how many clients, the warnings name. The others are only counted."""
 
 _HOUR_MS: Final = 3_600_000
 _DAY_MS: Final = 24 * _HOUR_MS
@@ -89,7 +89,7 @@ class Warnings:
         """Return the warnings for a caller with these identities. None is a caller that may read no znode.
 
         A znode is named only if the caller may read it and all its ancestors. Other znodes are only counted.
-        Clients are named only to super.
+        Only the super user sees the names of clients.
         """
         tree = self._replica.tree
         disk_age_ms_max = _DISK_INTERVAL_MS if is_for_log else FRESH_MS
@@ -133,7 +133,7 @@ class Warnings:
                 self.log()
 
     def log(self) -> None:
-        """Log each warning once a day. Each kind is also limited per minute, because large znodes may come and go."""
+        """Log each warning once a day. Also limit each kind's lines per minute, since large znodes may come and go."""
         now_ms = self._replica.now_ms
         logged = self._logged_ms = {key: at_ms for key, at_ms in self._logged_ms.items() if now_ms - at_ms < _DAY_MS}
         recent = Counter(kind for (kind, _), at_ms in logged.items() if now_ms - at_ms < _BURST_MS)
@@ -209,7 +209,7 @@ class Warnings:
 
 def _subject(warning: HealthWarning) -> str:
     """Return the part of a warning that stays the same while its figures change, so that it is logged only once."""
-    if warning.kind is WarningKind.FORK:  # The number of writes keeps growing on a side that serves.
+    if warning.kind is WarningKind.FORK:  # If one side of the fork serves clients, its write count keeps growing.
         # Drop counts such as "1,200 writes".
         return re.sub(r"[\d,]+ (write|txn)s?", "", warning.message)
     if warning.kind is WarningKind.DISK:

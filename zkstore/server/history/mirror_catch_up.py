@@ -1,4 +1,4 @@
-"""Reads the changes that mirrors have missed from the log, one piece at a time, in a worker thread.
+"""Reads the log for the changes that mirrors have missed, one piece at a time, in a worker thread.
 
 A *mirror* is a client's live copy of a subtree, and its *feed* is the server's stream of changes to it. A mirror that
 resumes after a lost connection has a *gap*: the range of zxids that it has missed.
@@ -29,9 +29,10 @@ logger = logging.getLogger(__name__)
 _CLOSE_WHEN_IDLE_S: Final = 30.0
 _LOG_INTERVAL_MS: Final = 1000
 _AFTER_REFUSAL_S: Final = 0.01
-"""The pause after a rejected resume. With it, guessing a resume ticket takes over a year on average.
+"""The pause after a mirror's request to resume is rejected.
 
-A client shows that ticket to prove that it had reached the start of the gap; see `protocol.mirror`.
+To resume, a client shows a ticket which proves that it had reached the start of the gap; see `protocol.mirror`. With
+this pause, guessing a ticket takes over a year on average.
 """
 
 

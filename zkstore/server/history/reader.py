@@ -1,8 +1,8 @@
 """Builds the replies to clients' history requests, from a `HistoryStore` and the live tree.
 
 The reader runs in a thread, one request at a time, and consults the live tree while the server keeps changing it. So a
-tightened ACL takes effect from the next row. `history.access` decides who may see what. Nothing after `end_zxid` is
-returned, because a member's log may contain uncommitted txns.
+tightened ACL takes effect even in the middle of a reply. `history.access` decides who may see what. Nothing after the
+query's `end_zxid` is returned, because a member's log may contain uncommitted txns.
 """
 
 from __future__ import annotations
@@ -32,7 +32,10 @@ REPLY_BYTES: Final = 512 << 10
 
 
 class HistoryQuery(NamedTuple):
-    """A history request, its requester's access, and the committed zxid at its start. The size limit is approximate."""
+    """A history request, and what its sender may see.
+
+    `end_zxid` is the last committed zxid when the request began. `reply_bytes` is a rough limit on the reply's size.
+    """
 
     request: HistoryRequest
     access: HistoryAccess
@@ -246,7 +249,7 @@ class HistoryReader:
 def _sessions_for(
     access: HistoryAccess, sessions: Mapping[int, SessionRecord], live_tree: Mapping[int, SessionRecord]
 ) -> dict[int, tuple[int, bytes]]:
-    """Return the sessions of a historical tree. Only super sees passwords, and sessions that have since ended."""
+    """Return the sessions of a historical tree. Only the super user sees passwords, or sessions that have ended."""
     if access.is_super:
         return {number: (each.timeout_ms, each.password) for number, each in sessions.items()}
     return {number: (each.timeout_ms, b"") for number, each in sessions.items() if number in live_tree}

@@ -43,7 +43,8 @@ _CAUSES: Final = {
 class HistoryService:
     """Serves one replica's history requests from its data directory.
 
-    `settle` flushes the replies that are ready. `await_log` waits until the log has reached an applied zxid.
+    `settle` flushes the replies that are ready. `await_log` takes the zxid of an applied txn, and waits until the log
+    on disk has that txn too.
     """
 
     def __init__(
@@ -73,7 +74,7 @@ class HistoryService:
         return HistoryReader(files, lambda: self._replica.tree, partial(write_last_backup, data_dir))
 
     def begin(self, lookup: HistoryRead) -> None:
-        """Queue a request that is ready to run, or reject it. With history off, super can still make a backup."""
+        """Queue a request that is ready to run, or reject it. With history off, the super user can still back up."""
         is_enabled = self._config.history_enabled
         if not is_enabled and not has_super(lookup.identities):
             self._reply(lookup, errors.UnimplementedError.code)
@@ -101,7 +102,7 @@ class HistoryService:
         """Serve requests until cancelled."""
         idle_s = math.inf  # No file is open yet.
         while True:
-            # If this wait times out, there is no request, and the round only closes the idle files.
+            # If this wait times out, there is no request, and this iteration only closes the idle files.
             with trio.move_on_after(idle_s) as waiting:
                 lookup, end_zxid = await self._receiver.receive()
 

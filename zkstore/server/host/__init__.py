@@ -1,7 +1,9 @@
-"""Drives the pure `Member`: executes its effects, and reports the results back to it.
+"""Drives the `Member`, which does no I/O itself: performs the actions (*effects*) it requests, and reports the results.
 
-Read `host` first, because writes are acknowledged there. It passes effects to `disk`, and to `ensemble` or another of
-the `peers` in `server.cluster`. `startup` creates the member, and `checkpoints` saves its tree.
+Read `host` first, because writes are acknowledged there. It passes disk effects to `disk`. It passes effects that
+concern other servers to an implementation of `peers`: `ensemble`, or one in `server.cluster`. `startup` creates the
+member, and `checkpoints` saves its tree.
 
-These modules are pure too, and the simulator runs them. `interfaces` lists what they need, and `machine` provides it.
+These modules do no I/O directly either, so the simulator can run them. `interfaces` lists the I/O that they need, and
+`machine` provides it on a real server.
 """

@@ -87,7 +87,8 @@ def _configured(config: Config, ensemble: EnsembleConfig, store: Store) -> start
             takes_lineages=not ensemble.is_apaches,
             keeps_connections=ensemble.settings.keep_connections and not ensemble.is_apaches,
         ),
-        # Apply committed txns without waiting for a slow disk. Apache's observer has `disk.DeferredSegments` for that.
+        # Apply committed txns without waiting for a slow disk.
+        # A server that observes an Apache ensemble achieves this with `disk.DeferredSegments` instead.
         runs_ahead_of_disk=not ensemble.is_apaches,
     )
     to_skip = partial(restored_epochs.to_skip, store.log)
@@ -152,7 +153,7 @@ def open_store(
 
 
 def _open_twice(config: Config) -> tuple[Store, Recovered]:
-    """Open and recover the store. A read error may be transient, so both attempts must find the damage."""
+    """Open and recover the store. If it seems damaged, try once more, because a read error may be transient."""
     try:
         return _open_and_recover(config)
     except MisplacedError:
@@ -193,7 +194,7 @@ def _history_budget(config: Config) -> int:
 
 def _recover(config: Config, store: Store) -> Recovered:
     def check(recovered: Recovered) -> None:
-        store.tail(recovered)  # A member's uncommitted tail may still be committed, so verify it too.
+        store.tail(recovered)  # Verify the uncommitted txns at the log's end too: a leader may still commit them.
         lone_start.check(config, store.log, recovered.tree)
 
     return store.recover(committed_only=config.ensemble is not None, check=check)
@@ -207,9 +208,9 @@ def last_crc(store: Store, recovered: Recovered) -> int:
 
 
 async def look_up_hosts(config: Config) -> None:
-    """Resolve the host names that opening the ports needs.
+    """Resolve in advance the host names that are needed to open the ports.
 
-    Otherwise a slow name server would block the event loop at that point, and health probes would get no reply.
+    Otherwise a slow name server would block the event loop while the ports open, and health probes would get no reply.
     """
     own = [config.client_host, config.secure_client_host]
     others = []

@@ -2,12 +2,12 @@
 
 A checkpoint captures the changed znodes exactly as of one zxid. The event loop takes them in slices between its other
 work, and a thread writes them. From time to time the checkpoint is copied to a snapshot, and history is purged down to
-its budget. That does not happen after every checkpoint, because under full load they are only seconds apart. The larger
-the tree, the more log lies between two snapshots, so that copies stay a small part of what the disk has to write.
+its budget. That does not happen after every checkpoint, because under full load checkpoints are only seconds apart. The
+larger the tree, the more the log must grow between two snapshots, so that copies stay a small part of the disk's work.
 
 Invariants:
 
-- A checkpoint is never ahead of the log. After a crash, the log would otherwise not continue the checkpoint.
+- A checkpoint is never ahead of the log. Otherwise a crash could leave a log that ends before the checkpoint's zxid.
 - If a checkpoint fails, its znodes are marked as changed again. Otherwise the next checkpoint would lack them.
 - Whatever writes, copies or replaces the checkpoint holds `Checkpoints.lock`, so no copy sees a half-written file.
 
@@ -17,7 +17,8 @@ shows exactly zxid 100. A restart replays txn 101 from the log, and the next che
 
 A checkpoint also repairs the large files that are known to be damaged; see `storage.damage`.
 
-Copies are throttled, unless the event `machine.urgency` is set. At its deadline, `until_s`, the work is abandoned.
+Copies are throttled, unless the event `machine.urgency` is set. That event also has a deadline, `until_s`, at which
+unfinished work is abandoned.
 """
 
 from __future__ import annotations
@@ -45,9 +46,12 @@ from zkstore.storage.tree_image import TreeCounts
 logger = logging.getLogger("zkstore.server.member.checkpoints")  # Users' logging configurations rely on this name.
 
 CHECK_SHARE: Final = 0.02
-"""The share of one core for a scrub, which reads all files to find damage. New snapshots' checks get as much again."""
+"""The share of one core that a scrub may use. A scrub reads all files to find damage.
 
-_CHEAP_CHECK_S: Final = 0.05  # This much CPU time does not put the next snapshot off.
+Checking new snapshots for damage has a separate share of the same size.
+"""
+
+_CHEAP_CHECK_S: Final = 0.05  # A snapshot that uses at most this much CPU time does not delay the next snapshot.
 _ATTEMPTS: Final = 4  # The checkpoint, a snapshot and the log may each turn out to be damaged.
 _SLICE: Final = 250  # Znodes captured per loop iteration. This takes well under a millisecond.
 _SLICE_MAX: Final = 4_000  # The largest slice, which blocks clients for a few milliseconds.
@@ -60,7 +64,8 @@ Under full load one loop iteration handles thousands of txns. A checkpoint that 
 work to the next one, or to recovery.
 """
 _ZNODES_PER_TXN: Final = 2  # A create or a delete changes the znode and its parent.
-# An interval is `snapCount` txns. A start loads this many znodes in about the time that it replays a default interval.
+# An interval is `snapCount` txns. At startup, loading this many znodes takes about as long as replaying one interval,
+# with the default `snapCount`.
 _ZNODES_PER_INTERVAL: Final = 200_000
 _INTERVALS_MAX: Final = 3
 _LOG_GROWTH_BYTES: Final = 8 << 20  # The least log growth that triggers a checkpoint by size alone.
@@ -80,7 +85,7 @@ _LOG_POLL_S: Final = 0.005
 _LOG_TIMEOUT_S: Final = 10.0
 _READER_TIMEOUT_S: Final = 30.0
 _SHUTDOWN_DEADLINE_S: Final = 1.0
-"""The time allowed for the final checkpoint at shutdown. The next start can replay about as much in the same time."""
+"""The time allowed for the final checkpoint at shutdown. Replaying the same changes at startup is about as fast."""
 
 
 class Checkpoints:
@@ -144,20 +149,23 @@ class Checkpoints:
         txns = self._tree.zxid - self._done_zxid
         if max(txns, self._tree.dirty_count // _ZNODES_PER_TXN) >= self._checkpoint_txns * self._intervals():
             return True
-        # Large values need a checkpoint only for the sake of a snapshot, because replaying them is quick.
+        # A few txns with large values are quick to replay. So the log's growth in bytes justifies a checkpoint only if
+        # a snapshot is to be copied from that checkpoint.
         growth_max = self._growth_max() if self._is_snapshot_worthwhile() else math.inf
         batch_bytes_max = self._machine.batch_bytes_max()
-        if batch_bytes_max is not None:  # An early checkpoint fits into one batch, and so needs no copy of the file.
+        if batch_bytes_max is not None:
+            # Under a memory limit, a checkpoint is written in batches, and several batches need a copy of the file.
+            # So write the checkpoint early, while the changes still fit into one batch.
             growth_max = min(growth_max, max(batch_bytes_max // 2, _SLICE_BYTES))
         return txns > 0 and self._log_bytes() - self._log_bytes_at_checkpoint > growth_max
 
     def _intervals(self) -> float:
-        """Return how many times `snapCount` txns the next checkpoint waits for.
+        """Return the number of txns that the next checkpoint waits for, as a multiple of `snapCount`.
 
         Changes that are scattered over a large tree rewrite most of the file, so such checkpoints are made rarer.
         """
         znodes = len(self._tree.records)
-        # Creations and deletions are left out, as far as the tree's size shows them.
+        # Do not count created and deleted znodes. Their number is estimated from the change in the tree's size.
         rewritten_count = self._tree.dirty_count - abs(znodes - self._znodes_at_checkpoint)
         if rewritten_count < _MANY_ZNODES:
             return 1
@@ -174,7 +182,7 @@ class Checkpoints:
     def _can_wait(self, log_bytes_then: int) -> bool:
         """Return whether work may still be postponed for a scrub, or to save the CPU time of a snapshot's checks.
 
-        That ends when the log has grown by half of its budget since it had `log_bytes_then`.
+        Work may wait until the log has grown by half of its budget, counted from the earlier size `log_bytes_then`.
         """
         return self._log_bytes() - log_bytes_then < self._store.history_bytes_max // 2
 
@@ -191,7 +199,7 @@ class Checkpoints:
         return not (self._is_paused or self._is_stopping)
 
     def resume(self, tree: Tree) -> None:
-        """Resume checkpointing, from now on of `tree`."""
+        """Resume checkpointing. `tree` is the tree to save from now on."""
         self._is_paused = False
         self._throttle_copies()
         if tree is not self._tree:
@@ -225,7 +233,10 @@ class Checkpoints:
                 self._throttle_copies()
 
     async def write_for_readers(self) -> None:
-        """Write a checkpoint now if memory is limited. A reader of the files holds all later changes in memory."""
+        """Write a checkpoint now if memory is limited.
+
+        Code that reads the tree from the files has to keep every change since the last checkpoint in memory.
+        """
         if self._machine.batch_bytes_max() is not None and self._tree.zxid > self._done_zxid:
             await self.write()
 
@@ -258,7 +269,7 @@ class Checkpoints:
         self._machine.urgency.set()
 
     async def write_final(self) -> None:
-        """Write a last checkpoint if that is quick, to save the next start the replay."""
+        """Write a last checkpoint if that is quick, so that the next start need not replay the log."""
         self.begin_shutdown()
         # This is the last chance to repair the files from memory.
         if self._store.damage.needs_checkpoint or self._machine.lacks_files():
@@ -345,7 +356,7 @@ class Checkpoints:
     async def _put_slices(self, capture: Capture) -> None:
         """Pass the captured znodes to the store. The slices grow with the rate of writes, so that they keep up."""
         is_limited = self._machine.batch_bytes_max() is not None
-        slice_size = 1 if is_limited else _SLICE  # Under a memory limit, the first znode shows how large they are.
+        slice_size = 1 if is_limited else _SLICE  # Under a memory limit, begin with one znode to learn its size.
         zxid = self._tree.zxid
         dirty_count = self._tree.dirty_count
         while znodes := capture.take(slice_size):
@@ -456,10 +467,11 @@ class Checkpoints:
             case Step.TAKE_SNAPSHOT:
                 failpoints.hit("checkpoints.before_snapshot")
                 began_s = self._machine.loop_time_s()
-                # If the snapshot could not wait for its share of the CPU, only the copy is checked, at half the cost.
+                # Normally both the checkpoint and its copy are checked for damage. If this snapshot comes sooner than
+                # `CHECK_SHARE` allows, only the copy is checked, which halves the cost.
                 checks_source = began_s >= self._rest_until_s
                 used_s = await self._in_thread(self._machine.take_snapshot, checks_source)
-                # Put the next snapshot off until this one's CPU time is only `CHECK_SHARE` of the time since.
+                # Delay the next snapshot until this one's CPU time is only `CHECK_SHARE` of the time since it began.
                 self._rest_until_s = began_s + (used_s - _CHEAP_CHECK_S) / CHECK_SHARE
                 self._log_bytes_at_snapshot = self._log_bytes_at_checkpoint
                 took_ms = (self._machine.loop_time_s() - began_s) * 1000

@@ -3,7 +3,8 @@
 A session with many ephemerals closes in several txns. Meanwhile, an extra entry in the session table, its *tombstone*,
 marks it as closing.
 
-A release before 0.4.0 knows no tombstones. On data with one, it would resume a session that has lost some ephemerals.
+The wait matters for a downgrade, because a release before 0.4.0 does not know tombstones. If its data had a tombstone,
+such a release would let a client resume a session that has already lost some ephemerals.
 """
 
 from __future__ import annotations
@@ -19,7 +20,9 @@ from zkstore.replica.replica import Replica
 logger = logging.getLogger("zkstore.server.member.closing_sessions")  # Users' logging configurations rely on this name.
 
 _POLL_S: Final = 0.02
-_IDLE_POLLS_MAX: Final = 250  # Counting seconds instead would mistake one long step of this server for a standstill.
+# The wait ends after this many polls without progress. A limit in seconds could run out while this server is merely
+# busy with one long step.
+_IDLE_POLLS_MAX: Final = 250
 
 
 async def finish_closing_sessions(

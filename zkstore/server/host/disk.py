@@ -1,17 +1,17 @@
 """A member's log writer. It executes the member's disk tasks in order, and reports them in order.
 
-`submit` sends a task down the first of these paths that applies:
+Most tasks are segments to append. Here, a *commit* is one write to the disk with its sync, and "the thread" is the
+writer's background thread. `submit` handles a task in the first of these ways that applies:
 
-    path       when                                    written by            reported
-    deferred   a quorum has the segments, and the      the thread, batched,  by `submit`, before they are on disk
-               thread has no earlier task to report    a few ms later
-    held back  the same, but there is an earlier task  as above              by `take_reports`, after that task
-    inline     segments, if nothing is in flight, the  the event loop        by `submit`, once they are on disk
-               disk is fast (`SyncLatency`), and the
-               server is standalone
-    awaited    the same in an ensemble, whose other    the thread            the same if that takes only a moment,
-               servers can commit without this disk                          and by `take_reports` otherwise
-    queued     everything else                         the thread            by `take_reports`, once it is on disk
+- *Deferred*: a quorum already has the segments, and the thread has no earlier task to report. `submit` reports the
+  segments before they are on disk. The thread writes them a few ms later, in a batch.
+- *Held back*: a quorum has the segments, but an earlier task is not reported yet. They are written like deferred
+  segments. `take_reports` reports them after that earlier task.
+- *Inline*: the tasks are segments, no other task is in flight, the disk is fast (`SyncLatency`), and the server is
+  standalone. The event loop writes the segments itself, and `submit` reports them once they are on disk.
+- *Awaited*: the conditions are as for inline, but the server is in an ensemble, which can go on without this disk.
+  The thread writes the segments. `submit` reports them if that takes only a moment; otherwise `take_reports` does.
+- *Queued*: any other task. The thread writes it, and `take_reports` reports it once it is on disk.
 
 Segments that queue up share one commit. If deferred or held back segments find the disk full, the thread retries until
 they fit (`DeferredSegments`), and reports only a fatal error.
@@ -56,8 +56,8 @@ _WRITER_FAILED: Final = "the log's writer failed unexpectedly; see the traceback
 
 _FAST_MS: Final = 1.0
 _WEIGHT: Final = 0.1  # The weight of the newest commit in the moving average.
-_SPIKE_MS: Final = 4.0  # The most that one commit counts for. Even a fast disk has occasional spikes.
-_STANDSTILL_MS: Final = 20.0  # After a single commit this slow, the loop stops waiting.
+_SPIKE_MS: Final = 4.0  # A slower commit enters the average with this value, because even a fast disk has spikes.
+_STANDSTILL_MS: Final = 20.0  # After a single commit this slow, the loop no longer waits for commits.
 _ON_TRIAL_MS: Final = 0.8  # The initial average of a trial (see `SyncLatency`). One commit of 3 ms ends the trial.
 _COMMITS_UNTIL_TRIAL: Final = 50
 # While the event loop runs beside the thread, a commit's duration includes waiting for the GIL, which a long request
@@ -96,7 +96,7 @@ class Disk:
         await_ms: how long the loop waits for a fast disk.
         sync_ms: the durations of segment commits.
         deferred: segments that were reported before they are on disk.
-        failure: why and when a task has failed, until a segment is stored again.
+        failure: why and when a task last failed. It is reset to None when a segment is stored again.
     """
 
     __slots__ = (
@@ -176,7 +176,7 @@ class Disk:
 
     @compiled
     def take_reports(self) -> list[TaskReport]:
-        """Return the reports of the tasks that the thread has finished. A failure ends its generation."""
+        """Return the reports of the tasks that the thread has finished. Tasks after a failed one get no report."""
         self._thread.clear_notice()
         return self._take_all()
 
@@ -325,9 +325,9 @@ class Disk:
 class SyncLatency:
     """Tracks recent commit latency, to decide whether the event loop waits for a commit.
 
-    On a fast disk, working beside a commit costs more CPU than waiting for it, because the GIL changes hands at every
-    system call. When the disk starts to stall, the loop stops waiting, so that it can still serve reads and pings.
-    From time to time it tries waiting again, which is called a trial here.
+    On a fast disk, it costs more CPU to keep the loop running during a commit than to wait for the commit, because the
+    GIL changes hands at every system call. When the disk starts to stall, the loop stops waiting, so that it can still
+    serve reads and pings. From time to time the loop tries waiting again, which is called a trial here.
 
     Attributes:
         is_fast: the loop may wait for the next commit.
