@@ -36,7 +36,7 @@ def address_text(request: Request) -> str:
 def _forwarded_for(request: Request) -> str | None:
     """Return the caller's address according to the nearest proxy.
 
-    Anybody can send that header, so the address is only logged beside the socket's address, and never replaces it.
+    Anybody can send X-Forwarded-For, so the address is only logged beside the socket's address, and never replaces it.
     """
     # Each proxy appends an address to the list. An IPv6 zone ("%eth0") may be any text, so it is dropped.
     last = request.headers.get("x-forwarded-for", "").rpartition(",")[2]

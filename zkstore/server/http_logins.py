@@ -1,6 +1,6 @@
 """Reports failed logins at the HTTP port, in the server's log and in the audit log.
 
-The scheme digest accepts any password. Such a login counts as failed if neither superDigest nor any ACL has its hash.
+The `digest` scheme accepts any password. Such a login counts as failed if neither superDigest nor any ACL has its hash.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ def report(view: ServerView, request: Request, failure: LoginFailure) -> None:
 
 
 async def review(view: ServerView, request: Request, status: int) -> None:
-    """Report a failed login if the credential in a request's header or link is wrong. `status` is the response's."""
+    """Report a failed login if the credential in a request's header or link is wrong.
+
+    `status` is the HTTP status of the response to that request.
+    """
     is_denied = status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
     authorization = request.headers.get("authorization")
     if owner_link.is_link_request(request) or (authorization or "").lower().startswith("bearer "):
@@ -64,7 +67,7 @@ async def digest_failure(view: ServerView, identities: Iterable[Identity]) -> Lo
 
 
 def _may_be_mistyped_admin(view: ServerView, identities: Iterable[Identity]) -> bool:
-    """Return whether an identity has the name of super, or of a user in the ACL of `/`, but the wrong password.
+    """Return whether an identity names the super user, or a user in the ACL of `/`, but has the wrong password.
 
     This is cheap enough for every request, unlike `digest_failure`.
     """

@@ -1,15 +1,19 @@
 """Authorisation of HTTP callers, shared by the web UI, the storage API, the admin commands and metrics.
 
+    what                    who has access
     znodes                  their ACLs decide, as on the client port; zkstore.adminZnodesNeedLogin demands a known user
     writes                  anyone may try while `/` is open; otherwise only a local or authenticated caller
     admin commands          a local caller, or one with all permissions on `/` (so anyone while `/` is open)
     sessions and history    a local caller, or a known user
-    paths in `top`          a caller that could read every znode since the server started; /zookeeper has its own check
+    paths in `top`          a caller that may read every znode that has existed since the server started;
+                            /zookeeper is checked separately
     the whole tree          an admin, or a caller with access to every znode
+
+`/` is *open* if its ACL gives everyone all permissions.
 
 Anyone can make up a digest password, so having one only gives access to znodes whose ACLs name it. A known user has a
 certificate, a SASL password, or a digest password that the ACL of `/` names. `net.locality` defines who is local and
-who is the owner. The owner is super.
+who is the server's owner. The owner has the rights of the super user.
 """
 
 from __future__ import annotations
@@ -48,7 +52,7 @@ class HttpRights:
 
     Attributes:
         authenticated: the identities from its login and its certificate, without its IP address.
-        login_failure: why its `Authorization` header or its certificate was rejected, and is ignored.
+        login_failure: why its `Authorization` header or its certificate was rejected. A rejected login is ignored.
         identities: all of the caller's identities, for ACL checks.
     """
 
@@ -124,7 +128,7 @@ class HttpRights:
 
     @property
     def _lacks_certificate(self) -> bool:
-        """Whether clients need a certificate, and the caller has neither one nor a known user's login."""
+        """Whether clients need a certificate, and the caller has neither a certificate nor a known user's login."""
         return clients_need_certificate(self._config) and not self._is_known_by([self._tree.acl(ROOT)])
 
     def _is_known_by(self, some_acls: Iterable[tuple[Acl, ...]]) -> bool:
@@ -187,7 +191,7 @@ class HttpRights:
         return self._may(acls.READ, acl) and (not has_digests or self._may(acls.ADMIN, acl))
 
     def may_replace(self, path: bytes, acl: tuple[Acl, ...]) -> bool:
-        """Return whether the caller may do all that a restore does to a znode. A restore skips system znodes."""
+        """Return whether a restore by this caller may replace the znode. System znodes pass, as restores skip them."""
         is_open = acls.allows_all(acl, acls.ALL, self.identities, self._settings.sasl_any_user)
         return is_open or self._settings.skip_acl or is_reserved(path)
 

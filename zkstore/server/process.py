@@ -67,7 +67,10 @@ async def serve(
     terminals = [stream for stream in range(3) if os.isatty(stream)]  # among stdin, stdout and stderr
 
     def has_terminal() -> bool:
-        """Return whether the terminal is still open. If not, the server would hold its port and data unnoticed."""
+        """Return whether the terminal is still open.
+
+        A server that outlived its terminal would hold its port and its data directory without anybody noticing.
+        """
         return all(map(os.isatty, terminals))
 
     def hang_up(number: int, _: object) -> None:
@@ -88,7 +91,7 @@ async def serve(
                 trio.open_nursery() as nursery,
             ):
                 attach(service)
-                # The receiver restores this handler when it closes, so even an immediate second SIGINT exits.
+                # The signal receiver below restores this handler when it closes, so an immediate second SIGINT exits.
                 signal.signal(signal.SIGINT, pid1.exit_handler())
                 with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as signals:
                     await nursery.start(service.run)

@@ -28,10 +28,10 @@ UNLIMITED_SHARE: Final = 1 << 31
 """The share that ends a rebalancing."""
 
 _SEND_ON_MS: Final = 500
-"""How long one client is sent on. kazoo shuffles its addresses between attempts, and may try a server twice."""
+"""How long one client is sent on. Once is not enough: kazoo shuffles its addresses, and may try a server twice."""
 
 _SEND_ON_NEW_MS: Final = 2_000
-"""How long new sessions from one address are sent on. It may have many clients, which come back at different times."""
+"""How long new sessions from one address are sent on. An address may have many clients, which arrive one by one."""
 
 _TIMEOUT_DIVISOR: Final = 4
 
@@ -70,7 +70,7 @@ class Rebalancing:
         return len(self._returned & self._replica.by_session.keys())
 
     def set_share(self, share: int) -> None:
-        """For `SHARE_MS`, send connecting clients on to another server while this one has `share` of them."""
+        """For `SHARE_MS`, send connecting clients on to another server while this one has `share` clients or more."""
         replica = self._replica
         if replica.now_ms >= self._until_ms:
             self._closed.clear()
@@ -86,8 +86,8 @@ class Rebalancing:
     def close_surplus(self, count_max: int) -> int:
         """Close up to `count_max` connections beyond the share, and return how many.
 
-        Idle clients go first, because an outstanding request would fail. Next, prefer clients without ephemerals,
-        because the holder of a lock cannot be sure of its lock while it is disconnected.
+        Idle clients go first, because a busy client's outstanding request would fail. Next, prefer clients without
+        ephemerals, because the holder of a lock cannot be sure of its lock while it is disconnected.
         """
         replica = self._replica
         ephemerals = self._replica.tree.ephemerals

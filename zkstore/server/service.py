@@ -5,7 +5,7 @@
     stop    stop accepting clients, drain the disk, close connections, checkpoint, record a clean shutdown
 
 This order makes the shutdown graceful. No new requests are read, every proposed write is durable and has its reply, and
-the checkpoint saves the next start the replay.
+the checkpoint means that the next start need not replay the log.
 """
 
 from __future__ import annotations
@@ -261,7 +261,7 @@ class Service:
             self._close()
 
     def start_soon(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Run a task until the shutdown. Nothing starts once the other tasks have ended."""
+        """Run a task until the shutdown. If the server's tasks have already ended, `work` is not started."""
         if self._nursery is not None:
             self._nursery.start_soon(work)
 
@@ -279,7 +279,7 @@ class Service:
         self._read_clocks()
 
     def _dispatch(self, event: Callable[[], None]) -> None:
-        """Run a member event that happened outside the client port's loop."""
+        """Call `event`, which changes the member from outside the client port's loop. Then execute its effects."""
         self._read_clocks()
         event()
         self.port.settle()
@@ -317,7 +317,10 @@ class Service:
         self.port.tick()
 
     def _next_due_ms(self) -> int:
-        """Return when the parts outside the member next need a tick: now if one has work, or else for client limits."""
+        """Return when the parts outside the member next need a tick.
+
+        If any of them has work, that is now. Otherwise it is the next deadline of the limits on clients.
+        """
         has_work = self._stopping.is_set() or self._scrubber.is_wanted or self.view.warnings.backups.is_busy
         return self.replica.now_ms if has_work or not self.port.is_idle else self._limit_worker.enforcer.next_due_ms
 
@@ -367,7 +370,7 @@ def _port_of(address: tuple[str, int] | None) -> int | None:
 def longest_sleep_s(config: Config) -> float:
     """Return the longest interval between two ticks of a server that is not idle.
 
-    It shrinks with the interval of container checks, which tests set to a few milliseconds.
+    It is shorter if container znodes must be checked more often. Tests set that check to every few milliseconds.
     """
     longest_s = min(_TICK_S, max(_TICK_S_MIN, config.container_check_ms / 1000))
     return longest_s if config.ensemble is None else min(longest_s, config.tick_ms / _WAKEUPS_PER_TICK / 1000)

@@ -104,7 +104,7 @@ class EnsembleStats(NamedTuple):
         epoch: the epoch of the current leader, `leader_id`.
         logged_zxid: the last zxid in this server's log on disk.
         pending_syncs: sync requests of this server's clients that are still waiting.
-        proposal_bytes: the (last, min, max) proposal size since it became leader; -1 before the first proposal.
+        proposal_bytes: the (last, min, max) proposal size since startup or `srst`; -1 before the first proposal.
         learners: empty except on the leader.
         members: the configuration in effect.
     """

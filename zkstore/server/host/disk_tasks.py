@@ -196,7 +196,7 @@ class Writer:
             self._pending_version = None
         except StorageError:
             known = self._store.version_state
-            # An overflowed sequence counter is also data that an older release cannot read.
+            # Treat a newly overflowed sequence counter like an upgrade: an older release cannot read it either.
             if wanted.version > known.version or wanted.overflowed_zxid > known.overflowed_zxid:
                 raise
 

@@ -32,12 +32,12 @@ _RESIGN_POLL_S: Final = 0.005
 class EnsembleHost:
     """Implements `HostPeers` for an ensemble's member. Its owner adds the handlers for role changes and log lines.
 
-    `lines` are the configured server lines. `dispatch` runs an event of the member, `record` stores metadata, and
-    `start_soon` starts a background task.
+    `lines` are the configured server lines. `dispatch` calls a function that changes the member, and then executes the
+    member's effects. `record` stores metadata, and `start_soon` starts a background task.
 
     Attributes:
-        backlog_bytes_max: while more than this waits for the disk, the leader's link is not read. A snapshot that
-            arrives faster than the disk writes could otherwise fill the memory.
+        backlog_bytes_max: while more bytes than this wait for the disk, nothing is read from the leader. A snapshot
+            that arrives faster than the disk writes could otherwise fill the memory.
     """
 
     __slots__ = (
@@ -69,7 +69,7 @@ class EnsembleHost:
         self.backlog_bytes_max = 2 * member.peer.state.settings.window_bytes
         self._leader_link = 0
         self._is_paused: bool = False
-        # The checksum of the configured lines, while they still apply. `local_members` becomes None when that ends.
+        # The checksum of the configured server lines, or None once the committed membership has overridden them.
         self._lines_crc = None if member.peer.state.local_members is None else lines.members_crc
         self._stored_starts = machine.store.log.epoch_starts
         member.were_old = machine.store.log.old_servers
@@ -86,13 +86,13 @@ class EnsembleHost:
     def tick(self) -> None:
         """Store what has changed: that the configured server lines no longer apply, and where each epoch starts.
 
-        After a restart, outdated lines would otherwise count as an operator's edit. The epochs' starts (the lineage)
-        reveal a fork, and must be stored before a purge removes them from the log.
+        After a restart, outdated lines would otherwise count as an operator's edit. Servers compare the epochs' starts
+        to detect a fork, so the starts must be stored before a purge removes those txns from the log.
         """
         peer = self._peer
         log = self._machine.store.log
         if peer.state.is_catching_up:
-            self._stored_starts = ()  # A snapshot may be about to erase them.
+            self._stored_starts = ()  # A snapshot may erase the stored starts, so store them again afterwards.
             return
 
         if self._lines_crc is not None and peer.state.local_members is None:

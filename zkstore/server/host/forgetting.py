@@ -80,7 +80,8 @@ class ForgetWorker:
         if not pending:
             return
 
-        # Requests from before the log's start have only unused LMDB pages left to wipe. One pass covers them all.
+        # If a request is older than the log's start, the history that it names is already purged. Only unused LMDB
+        # pages remain to be wiped, so executing the newest such request covers all of them.
         old = [request for request in pending if request.zxid <= self._store.log.start.zxid]
         request = old[-1] if old else pending[0]
         done = await self._execute(request)

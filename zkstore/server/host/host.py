@@ -9,11 +9,11 @@ A standalone server is an ensemble of one: it is the leader, and its own quorum.
 Invariants:
 
 - Disk tasks are executed and reported in the order in which the member has requested them.
-- The member learns of a finished disk task only from the disk's report. It requests an Ack only after that, so every
-  message that it has requested may be sent before the disk writes.
+- The member learns of a finished disk task only from the disk's report. It requests an Ack only after that report.
+  So the host can safely send every requested message at once, without waiting for the disk.
 - When a disk task fails, all later tasks that the member has requested by then are dropped (`_failed`).
 
-For example, a leader of three servers seals a segment. The member requests two Sends and an Append. The host sends
+For example, the leader of three servers has a new segment. It requests two Sends and an Append. The host sends
 first, so that all three disks sync at the same time. It then passes its disk's report to `Member.on_disk_done`. With
 that and one follower's Ack, two of the three servers have the segment, and the member commits it.
 """
@@ -58,8 +58,8 @@ from zkstore.server.runtime import memory
 
 logger = logging.getLogger("zkstore.server.member.host")  # Users' logging configurations rely on this name.
 
-# The memory is checked whenever new txns add up to 1/16 of what is left for the tree. That is soon enough, although a
-# small znode takes ten times the size of its txn.
+# The memory is checked whenever new txns add up to 1/16 of what is left for the tree. That is soon enough even for
+# small znodes, which take ten times as much memory as their txns.
 _HEADROOM_DIVISOR: Final = 16
 _UNCHECKED_BYTES_MIN: Final = 128 << 10
 _TREE_BYTES_MIN: Final = 1 << 20
@@ -116,7 +116,7 @@ class Host:
         disk: the log writer. The server's view reads its stats.
         batching: decides when to propose.
         headroom_bytes: the memory left for the tree, or None without a limit. `check_memory` sets it.
-        is_closing_sessions: whether a stop waits for the sessions that have begun to close.
+        is_closing_sessions: whether the server is stopping, and is waiting for sessions that have begun to close.
     """
 
     __slots__ = (
@@ -171,7 +171,7 @@ class Host:
         self._handlers.update(peers.handlers)
 
     async def resign(self, port: HostPort, dispatch: Callable[[Callable[[], None]], None]) -> None:
-        """Begin a graceful stop, while all else still runs. The owner then ends its tasks, and calls `finish`."""
+        """Begin a graceful stop, while all tasks still run. The caller then cancels its tasks, and calls `finish`."""
         self._checkpoints.begin_shutdown()
         port.stop_accepting()
         self.is_closing_sessions = True
@@ -198,7 +198,7 @@ class Host:
         if self.disk.deferred or self._store.log.end.zxid < self._replica.tree.zxid:
             return False  # The disk is too full for the last segments. The leader resends them after the restart.
         await self._checkpoints.write_final()
-        with suppress(DiskFullError):  # The next start records it.
+        with suppress(DiskFullError):  # The next start records the version.
             startup.record_version(self._store, self._member, is_ending=True)
         return True
 

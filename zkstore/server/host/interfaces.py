@@ -121,7 +121,7 @@ class Lock(Protocol):
 
 
 class Machine(Protocol):
-    """A store, with the clocks, the threads and the work on its files."""
+    """Gives the host its store, clocks and threads, and the operations on the store's files."""
 
     data_dir: Path
     tree_lock: Lock

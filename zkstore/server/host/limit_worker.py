@@ -1,4 +1,4 @@
-"""Runs the `LimitEnforcer`. The server's own tick is too coarse for it: delayed clients would be served in bursts."""
+"""Runs the `LimitEnforcer` on its own timer. With the server's coarse tick, delayed clients would run in bursts."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _SLEEP_MS_MIN: Final = 5  # Waking up costs more than a request does.
 class LimitWorker:
     """Releases the connections that a rate limit has delayed, each when the limit allows its next request.
 
-    `dispatch` runs an event of the replica, and then wakes the client port if the port has work.
+    `dispatch` calls a function that changes the replica, and then wakes the client port if the port has work.
     """
 
     def __init__(self, replica: Replica, dispatch: Callable[[Callable[[], None]], None]) -> None:

@@ -1,12 +1,15 @@
 """Decides what happens when a member's data directory is started without the other members.
 
-    its settings have          the ensemble runs, and this machine is that member     otherwise
-    no server.N line           the start is refused                                   it runs standalone, as a fork
-    its own line               it finds the others, and stays their member            it forces an ensemble of one
-    one line, at a new address the start is refused                                   it forces an ensemble of one
+The outcome depends on the server.N lines in the settings. It also depends on whether the ensemble still runs, with this
+machine as the member that owns the directory (the middle column).
 
-A *fork* is a history that diverges from the ensemble's. Peers refuse it anyway (see `consensus.forks`). The start is
-refused too, because clients that know this machine's address would write to the fork.
+    server.N lines               the ensemble runs, and this is its member   otherwise
+    none                         the start is refused                        the server runs standalone, as a fork
+    only the member's own line   the server finds the others, and rejoins    the server forces an ensemble of one
+    one line, at a new address   the start is refused                        the server forces an ensemble of one
+
+A *fork* is a history that diverges from the ensemble's. The other members would refuse a forked server anyway (see
+`consensus.forks`). That is not enough, because clients that know this machine's address would still write to the fork.
 """
 
 from __future__ import annotations
@@ -38,9 +41,9 @@ _TIMEOUT_S: Final = 1.0
 def is_survivor(data_dir: Path, log_dir: Path | None, line: ServerLine) -> bool:
     """Return whether the only `server.N` line names this machine, and the data is a member's."""
     path = directory.locate(data_dir, log_dir).log
-    with suppress(StorageError, OSError):  # The start reports it.
+    with suppress(StorageError, OSError):  # The error is reported later, when the store is opened.
         if path.exists():
-            from zkstore.offline.inspection.stored_log import StoredLog  # LMDB itself may crash on a damaged file.
+            from zkstore.offline.inspection.stored_log import StoredLog  # It avoids LMDB, which may crash on damage.
 
             hosts_file.load(data_dir)
             with closing(StoredLog(path)) as log:
@@ -70,7 +73,7 @@ def check(config: Config, log: Log, tree: Tree) -> None:
 
 def _refuse_if_running(config: Config, members: Membership, ensemble_id: bytes) -> None:
     candidates = list(members.members)
-    with suppress(ConfigError):  # The id may have been among the settings that are missing now.
+    with suppress(ConfigError):  # Without a `myid` file the id is unknown, so every member stays a candidate.
         server_id = find_server_id(config.data_dir, None, "")
         candidates = [member for member in candidates if member.server_id == server_id]
     # If the member itself runs, then this is a copy of its directory.
@@ -92,7 +95,7 @@ def _is_here(member: ServerLine) -> bool:
 
 
 def _runs(member: ServerLine, ensemble_id: bytes) -> bool:
-    """Return whether this member seems to run. An open port that names no ensemble gets the benefit of the doubt."""
+    """Return whether this member seems to run. It counts as running if its port is open but names no ensemble."""
     return any(_ensemble_at(address) in (ensemble_id, b"") for address in member.addresses)
 
 
@@ -109,7 +112,8 @@ def _ensemble_at(address: PeerAddress) -> bytes | None:
     if connection is None:
         return None
     with connection, suppress(OSError, ProtocolError):
-        # This start has no secret and no certificate. But even the refusal of an empty Hello names the ensemble.
+        # Without its settings, this server has no secret or certificate, so the peer refuses the handshake (Hello).
+        # But even that refusal names the ensemble.
         connection.sendall(b"".join(frames.frames_of(frames.encode_fields({}))))
         size_max = limits.PEER_HANDSHAKE_BYTES_MAX
         for body in frames.FrameReader(size_max).read(connection.recv(size_max)):

@@ -1,4 +1,4 @@
-"""A real server's side of `interfaces`: the clocks, the threads, and the work on the store's files."""
+"""Implements `interfaces` for a real server: the clocks, the threads, and the operations on the store's files."""
 
 from __future__ import annotations
 
@@ -63,8 +63,8 @@ class RealMachine:
         """Keep the file `committed` up to date, so that a member still knows its commit point after a crash.
 
         The log records a commit only in a later segment. That is enough for consensus. But without this file, a
-        majority with a forked history could make this member truncate its last committed txns. While commits follow
-        each other closely, each segment records the earlier ones, so the file may lag.
+        majority with a forked history could make this member truncate its last committed txns. The file may lag while
+        commits follow each other closely, because each new segment then records the earlier commits.
         """
         write = partial(backup_markers.write_committed, self.data_dir)
         return MarkerWriter(self.data_dir / backup_markers.COMMITTED, write, pauses_max=10)
@@ -83,7 +83,7 @@ class RealMachine:
 @compiled
 @final
 class WriterThread:
-    """The thread of one `Disk`. `descriptor` is readable from `notify_loop` to `clear_notice`."""
+    """The thread of one `Disk`. `descriptor` is readable after `notify_loop`, until `clear_notice` is called."""
 
     __slots__ = (
         "_has_reports", "_has_tasks", "_is_closing", "_thread", "clear_notice", "descriptor", "notify_loop", "wake",
@@ -103,11 +103,11 @@ class WriterThread:
 
     @compiled
     def wake_and_wait(self, timeout_ms: int) -> bool:
-        """Wake the thread, and wait for its notice. Return False on a timeout."""
+        """Wake the thread, and wait until it signals that it has reports. Return False on a timeout."""
         return wake_and_wait(self._has_tasks.sink, self.descriptor, timeout_ms)
 
     def pause(self, seconds: float) -> bool:
-        """Let the thread sleep. Return False at once if it is to end."""
+        """Let the thread sleep. Return False as soon as `close` has been called."""
         return not self._is_closing.wait(seconds)
 
     def close(self) -> None:

@@ -14,8 +14,8 @@ class RoleMetrics:
     """Counters since startup or `reset`. Times are from the monotonic clock, in ms.
 
     Attributes:
-        election_ms: from when the server started looking for a leader until it led or followed.
-        joins_ms: the same, separately for elections that made it a follower and an observer.
+        election_ms: how long the server looked for a leader each time, until it led or followed.
+        joins_ms: those durations again, by the role that resulted: "follower" or "observer".
         proposal_bytes: the (last, min, max) size of proposed segments; -1 before the first.
     """
 

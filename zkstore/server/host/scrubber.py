@@ -1,4 +1,4 @@
-"""Schedules scrubs, which read all files back slowly, and has damage repaired while memory still holds the data.
+"""Schedules scrubs, which slowly read all files to find damage. Repairs damage while memory still holds the data.
 
 The slow read takes no lock. It only asks `Checkpoints` to put off its routine work on that file. If the file changes
 anyway, it may look damaged. So a file that fails is read a second time, quickly and under the lock. Only damage that
@@ -40,7 +40,7 @@ _HOUR_MS: Final = 3_600_000
 
 
 class Scrubber:
-    """Scrubs one store every `interval_hours`, or for 0 only on request. `clock_ms` returns the wall-clock time."""
+    """Scrubs one store every `interval_hours`, or only on request if that is 0. `clock_ms` reads the wall clock."""
 
     def __init__(
         self,
@@ -95,7 +95,7 @@ class Scrubber:
 
     async def scrub(self, share: float = CHECK_SHARE) -> bool:
         """Read all files with this share of a core, and repair them. Return False if one could not be checked."""
-        from zkstore.storage import scrub  # The first scrub imports it.
+        from zkstore.storage import scrub  # Imported late, because it is not needed before the first scrub.
 
         status = self._status
         damage = self._store.damage
@@ -146,7 +146,7 @@ class Scrubber:
         finally:
             self._checkpoints.scrubbed = None
         used_s = await trio.to_thread.run_sync(self._check_under_lock, place)
-        # That read ran at full speed. Put the next scrub off until its CPU time is only `share` of the time since.
+        # The second read ran at full speed. Delay the next scrub, so that the average CPU use stays within `share`.
         self._rest_until_s = max(self._rest_until_s, trio.current_time()) + used_s / share
 
     def _check_under_lock(self, place: Place) -> float:

@@ -28,7 +28,7 @@ _POLL_S: Final = 0.005
 
 
 class SnapshotSender:
-    """Sends the newest snapshot to learners that are too far behind, concurrently. It takes a new one if needed."""
+    """Sends the newest snapshot to learners that are too far behind, several at once. It may first take a snapshot."""
 
     def __init__(self, machine: Machine, checkpoints: Checkpoints, links: Links) -> None:
         self.batch_bytes = _BATCH_BYTES
@@ -42,8 +42,8 @@ class SnapshotSender:
     ) -> tuple[int, int] | None:
         """Send a snapshot at the link's pace. Return its zxid and CRC, or None if the link broke.
 
-        The snapshot must not be older than `after_zxid`. It is not older than `recent_zxid` either, if a new one can be
-        made. `with_size` means that the learner understands a size in the header.
+        The snapshot must not be older than `after_zxid`. If it is older than `recent_zxid`, a new one is taken if
+        possible. `with_size` means that the learner understands a size in the header.
 
         Raises StorageError if there is no intact snapshot; the link stays open then.
         """

@@ -1,4 +1,4 @@
-"""Decides what a start does with its directory, and creates a member from what the store holds."""
+"""Decides what a starting server does with its data directory, and creates a member from what the store holds."""
 
 from __future__ import annotations
 
@@ -49,10 +49,10 @@ class Start(Enum):
 
 
 def decide(damage: DamageError | None, server_id: int, lines: Membership, up: Set[int] | None) -> Start:
-    """Decide about a directory in which recovery has found `damage`, or none.
+    """Decide what to do with the data directory. `damage` is what recovery has found there, or None if it is intact.
 
-    `up` has the voters that listen, or is None if the ensemble does not depend on this server. A server listens only
-    after recovery, so these voters have intact data.
+    `up` has the voters whose quorum ports are open, or is None if the ensemble does not depend on this server. A server
+    opens that port only after recovery, so these voters have intact data.
 
     Damaged data is set aside only once those voters form a quorum. If a majority finds damage at the same time, the
     cause is far more often a wrong setting, a broken installation or a shared disk than real data loss. If they all set
@@ -97,7 +97,7 @@ def ensemble_member(
     log = store.log
     epoch = epoch_of(log.end.zxid)
     if log.ensemble_id is None and log.epochs.accepted < epoch:
-        # The data was imported or comes from a standalone server. One server decided all of it, including its epochs.
+        # The data was imported or comes from a standalone server. Its last epoch needs no other server's agreement.
         log.set_epochs(Epochs(epoch, epoch))
     settings, state = peer_state(configured, store, recovered.tree)
     history = store.catch_up_log(lambda: replica.pending)
@@ -139,7 +139,7 @@ def _epoch_starts(store: HostStore) -> lineage.EpochStarts:
 
 
 def record_lineage(store: HostStore) -> None:
-    """Store the lineage of a standalone server's log, which shows a fork if the server meets an ensemble later."""
+    """Store where a standalone server's epochs start. If it later joins an ensemble, these starts reveal any fork."""
     with suppress(StorageError):  # A purge follows, and a full disk must not prevent it.
         store.log.set_epoch_starts(_epoch_starts(store))
 
@@ -147,7 +147,7 @@ def record_lineage(store: HostStore) -> None:
 def record_version(store: HostStore, member: Member, *, is_ending: bool = False) -> None:
     """Record the ensemble's current or pending version in the data directory, where older releases check it.
 
-    If the server `is_ending`, its checkpoint must be fully up to date.
+    `is_ending` means that the server is stopping. Its checkpoint must then be fully up to date.
     """
     pending = member.peer.state.pending_config or member.members
     version = max(pending.ensemble_version, member.members.ensemble_version)
@@ -158,7 +158,7 @@ def _wanted_members(settings: PeerSettings, lines: Membership, tree: Tree, log: 
     """Return the members in the server lines, or None if those lines are outdated. See `consensus.local_config`.
 
     Once the lines match the committed members, the log keeps their checksum as `overridden_members_crc`. From then on,
-    the committed members take precedence over the same lines.
+    the committed members take precedence for as long as the lines stay unchanged.
     """
     configured = lines
     members_crc = lines.members_crc
@@ -168,7 +168,8 @@ def _wanted_members(settings: PeerSettings, lines: Membership, tree: Tree, log: 
         if committed.has_same_members(configured):
             log.set_overridden_members_crc(members_crc)
         elif log.overridden_members_crc != members_crc and not settings.reconfig_enabled:
-            # The lines were edited. If the earlier ones come back, even right after a crash, that is an edit too.
+            # The lines were edited. Forget the old checksum now, so that going back to the old lines also counts as an
+            # edit, even right after a crash.
             with suppress(DiskFullError):
                 log.set_overridden_members_crc(0)
     return None if log.overridden_members_crc == members_crc else configured

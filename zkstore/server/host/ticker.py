@@ -1,7 +1,8 @@
 """Runs a server's ticks at the times of its `TickSchedule`. On an idle server, polling tasks wake only at these ticks.
 
 Work can reach a sleeping server through any task: a client, a peer, an HTTP request or a thread. So the ticker watches
-the event loop itself, as a trio instrument. That is installed only during sleep, and costs a busy server nothing.
+the event loop itself, as a trio instrument. The instrument is installed only while the server sleeps, so it costs a
+busy server nothing.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ class Ticker(trio.abc.Instrument):
         self._read_clocks()
 
     def after_task_step(self, task: trio.lowlevel.Task) -> None:
-        """Bring the next tick forward if the task has brought work."""
+        """Make the next tick come sooner if the task has given the server work."""
         self._schedule.after_event()
         if not self._schedule.is_asleep:
             self._set_watching(False)

@@ -21,7 +21,10 @@ _OF_SERVER: Final = ("server_id", "mode", "duration_ms", "shows_paths", "slow_ms
 
 
 def merged(reports: Mapping[str, Row], minute_ms: int | None) -> Row:
-    """Merge the servers' reports, keyed by their names. `minute_ms` is their minute, or None for the last seconds."""
+    """Merge the servers' reports, keyed by their names.
+
+    `minute_ms` is the minute that the reports cover, or None if they cover the last few seconds.
+    """
     answered = {name: report for name, report in reports.items() if "trouble" not in report}
 
     def rows(field: str) -> list[Row]:
@@ -68,7 +71,7 @@ def grouped(rows: Iterable[Row], key: Callable[[Row], Hashable]) -> list[Row]:
         group = groups.setdefault(key(row), {**row, **dict.fromkeys(USAGE, 0)})
         for name in USAGE:
             group[name] = round(group[name] + row[name], 4)
-        # Show the pattern instead of one znode if a fifth of the work so far falls on another znode.
+        # A group shows its busiest znode. Show the pattern instead if another znode has a fifth of the work so far.
         if "pattern" in row and row["path"] != group["path"] and 5 * row["work_ms"] >= group["work_ms"]:
             group["path"] = row["pattern"]
     return sorted(groups.values(), key=_work, reverse=True)
@@ -89,7 +92,7 @@ def _busiest(of_servers: Sequence[Row]) -> Row | None:
 
 
 def _is_busy(client: Row) -> bool:
-    """Return whether a client is busy in absolute terms. A large share of an idle server is not worth a notice."""
+    """Return whether a client is busy in absolute terms. On an idle server, even a large share means little."""
     return client["kind"] != "others" and (client["requests"] >= _BUSY_REQUESTS or _work(client) >= _BUSY_WORK_MS)
 
 

@@ -31,7 +31,8 @@ Fields = dict[str, Any]
 
 REPORT: Final = "load"
 
-# Two made-up session ids mark rows of sums: of short-lived connections, and of sessions without a row of their own.
+# Two made-up session ids mark the rows that are sums. One sums up short-lived connections, and the other sums up the
+# sessions that have no row of their own.
 _KINDS: Final = {SHORT_SESSIONS: "short", OTHER_SESSIONS: "others"}
 _DOMINANT_SHARE: Final = 0.8  # A znode with this share of its pattern's load is named instead of the pattern.
 _TIME_DIGITS_MAX: Final = 18
@@ -78,7 +79,7 @@ class _Report:
         self._recent = load.recent
         self._minutes = load.minutes
         self._latest_slow = list(load.slow.latest)
-        # This brings an older pattern up to date: siblings that have become too many since are merged into one pattern.
+        # Once a znode has too many children, they share one pattern. `refold` applies this to older patterns too.
         self._refold = load.patterns.refold
         self._shows_paths = rights.could_read_every_znode
         self._shows_reserved = rights.could_read_reserved_znodes

@@ -102,8 +102,8 @@ class Metric(NamedTuple):
         meaning: the help text in `/metrics` and in the manual. If the value is always 0, it says why.
         divisor: converts the source's unit to the unit in the name.
         fallback: gives the value if `source` returns None, for dashboards that expect the series from every server.
-        place: the position in mntr, which starts with the rows that have a place and a value from `source`. The other
-            rows follow in the table's order.
+        place: the row's position in the output of mntr. Rows come first if they have a place and `source` returns a
+            value. The other rows follow in the table's order.
         percentiles: mntr shows percentiles of this summary, as ZooKeeper does.
         aliases: additional names in `/metrics`, which JMX exporters derive from ZooKeeper's MBeans. Those with `cp_`
             come from Confluent's Helm chart.

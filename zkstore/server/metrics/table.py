@@ -178,7 +178,10 @@ def _connections_used(server: Scrape) -> Value:
 
 
 def _can_go_back(server: Scrape) -> Value:
-    """Return 1 if release 0.1.0 could read the data: it knows the version, and no sequence counter has overflowed."""
+    """Return 1 if release 0.1.0 could read the data.
+
+    That release must support the ensemble's version, and no sequence counter may have overflowed.
+    """
     return int(server.member.members.ensemble_version <= SUPPORTED_BY_0_1.most and not server.tree.overflowed)
 
 
@@ -589,7 +592,7 @@ MNTR_LINES: Final = (
     _line(41, "digests_compared", lambda server: server.requests.digests_compared if server.observes_apache else None),
     _line(42, "digests_differing",
           lambda server: server.requests.digests_differing if server.observes_apache else None),
-    # These four are exact. The summary records only the average of each batch of writes.
+    # These four lines are exact, whereas the summary `updatelatency` records only the average of each write batch.
     _line(44, "cnt_updatelatency", lambda server: server.requests.update_count),
     _line(45, "sum_updatelatency", lambda server: server.requests.update_total_ms),
     _line(46, "avg_updatelatency",
@@ -609,7 +612,7 @@ MNTR_LINES: Final = (
 # fmt: on
 
 FIRST_PLACE_IN_WEB_UI: Final = 18
-"""The web UI gets the rows from this place on. It receives the overview and the ensemble in separate fields."""
+"""The web UI gets the rows from this `place` on. It gets the figures of the earlier rows in separate fields."""
 
 SECTIONS: Final[Mapping[str, tuple[Metric, ...]]] = {
     "zkstore's own": _OWN,

@@ -53,9 +53,9 @@ async def listed(view: ServerView, name: str, rights: HttpRights, parameters: Ma
 
 
 def about(view: ServerView, server_id: int, client_port: int | None) -> Fields:
-    """Return `server_id`, and for a member `host`, `name` and `is_voter`.
+    """Return the fields that identify a server: `server_id`, and for a member also `host`, `name` and `is_voter`.
 
-    The name is the client address, if the port is given, or the member's line has it.
+    `name` is the server's client address, if its port is known from `client_port` or from its server.N line.
     """
     member = None if view.queries is None else view.member.members.by_id.get(server_id)
     if member is None:
@@ -79,7 +79,8 @@ async def ask(view: ServerView, server_id: int, name: str, rights: HttpRights, p
         return {"trouble": "is no member"}
     from zkstore.net.peers.queries import QueryError  # A standalone server never loads the peer port.
 
-    # If the identities do not fit into a query, send only the address and super. The caller then merely sees less.
+    # If the identities do not fit into a query, send only the caller's address, and SUPER if the caller has it.
+    # The caller then merely sees less.
     address = rights.identities[0]
     fewer_identities = (address, SUPER) if rights.is_super else (address,)
     bodies = (json.dumps([name, parameters, some]).encode() for some in (rights.identities, fewer_identities))
@@ -107,7 +108,7 @@ async def answer(view: ServerView, body: bytes) -> bytes:
 
 
 def rights_of(view: ServerView, address: str, logged_in: Sequence[Identity]) -> HttpRights:
-    """Return the rights of a caller that has not come by this server's HTTP port."""
+    """Return the rights of a caller that has not connected to this server's HTTP port."""
     return HttpRights(view, Request("GET", "/", {}, {}, _no_body(), address), logged_in)
 
 

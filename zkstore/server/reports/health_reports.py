@@ -133,7 +133,10 @@ async def _probe(view: ServerView, rights: HttpRights, leader_id: int) -> set[in
 
 
 async def _ask_old_server(view: ServerView, rights: HttpRights, entry: Fields) -> None:
-    """Fill in the entry of a member whose release has no health report. From 0.4.0 on, its load report has its mode."""
+    """Fill in the entry of a member whose release has no health report.
+
+    The member's mode is taken from its load report, which has the mode from release 0.4.0 on.
+    """
     server_id = entry["server_id"]
     # Ask for a minute in 1970, which has no clients and paths to list.
     load = await ensemble_reports.ask(view, server_id, load_report.REPORT, rights, {"minute": "0"})

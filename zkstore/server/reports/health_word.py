@@ -1,7 +1,8 @@
-"""Answers the four-letter word `hlth` at the client port, for `zkstore status` where it has no HTTP port to ask.
+"""Answers the four-letter word `hlth` at the client port, for `zkstore status` when that cannot use an HTTP port.
 
-Like `srvr`, it needs no entry in the whitelist, and tells anybody the servers' states. Hosts, files and figures are
-only for the owner, who sends the token from the data directory, or for everybody if the whitelist has all words.
+Like `srvr`, the word needs no entry in the whitelist, and tells anybody the servers' states. Only the server's owner,
+who sends the token from the data directory, also sees hosts, files and figures. If the whitelist is `*`, everybody
+sees those too.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ class HealthWord:
 
             try:
                 reply = await self._reply(question)
-            except Exception:  # No report may stop the server.
+            except Exception:  # A failure in a report must not stop the server.
                 logger.exception("the four-letter word %s failed", WORD)
                 reply = b"\n"
 

@@ -1,7 +1,7 @@
 """The server's interface to the machine that it runs on. This package imports nothing else from `server`.
 
 memory, descriptors   the limits on memory and on open files, and how the server divides them
-start_memory          the warning that a start does not fit the memory limit
+start_memory          the warning that a starting server may exceed its memory limit
 network_interfaces    which local interfaces a host name stands for
 hosts_file            the last good addresses of host names, for a start without name servers
 logs                  log output, as text or JSON

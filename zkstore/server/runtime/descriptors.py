@@ -41,7 +41,7 @@ class HttpBounds(NamedTuple):
 
 
 def http_bounds() -> HttpBounds:
-    """Return HTTP's share. Clients cannot use it, so health probes still work when clients hit their limit."""
+    """Return HTTP's share of the descriptors. Clients cannot use it, so they cannot lock out health probes."""
     raise_limit()  # The HTTP ports open before the server raises the limit.
     return _http_bounds(_limit())
 

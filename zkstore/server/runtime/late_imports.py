@@ -1,8 +1,9 @@
 """Lets a server import the rest of its own release later, even if an upgrade has replaced the files by then.
 
 At its start, a server reads the files that it may still need into memory, which takes far less time and memory than
-importing them. A late import of zkstore then opens no file. Libraries still come from the disk, with the descriptors
-that `descriptors` reserves. zkstore itself does too, if it is installed as a zip file or without its sources.
+importing them. A late import of zkstore then opens no file. Libraries are still imported from the disk, using the file
+descriptors that `descriptors` reserves. zkstore itself is also imported from the disk if it is installed as a zip file,
+or without its sources.
 """
 
 from __future__ import annotations
@@ -76,7 +77,8 @@ class _PinnedLoader(SourceFileLoader):
         with suppress(OSError):
             self._files[cache] = _read(cache)
 
-        # The source is needed only if the bytecode is missing or stale. Its header has the low 32 bits of the time.
+        # The source is needed only if the bytecode is missing or stale.
+        # The bytecode's header has the low 32 bits of the source's modification time.
         current = _PYC_HEADER.pack(MAGIC_NUMBER, int(self._stats["mtime"]) & 0xFFFFFFFF, self._stats["size"])
         if not self._files.get(cache, b"").startswith(current):
             self._files[path] = _read(path)
@@ -95,7 +97,7 @@ class _PinnedLoader(SourceFileLoader):
         return self._files[path]
 
     def set_data(self, path: str, data: Any, **options: Any) -> None:
-        """Cache the bytecode, unless another release has taken the source's place."""
+        """Cache the bytecode, unless an upgrade has replaced the source file."""
         with suppress(OSError):
             if super().path_stats(self.path) == self._stats:
                 super().set_data(path, data, **options)

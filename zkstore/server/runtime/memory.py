@@ -54,7 +54,7 @@ _COPIES: Final = 6
 """A write in flight has this many copies in memory: request, txn, segment, log rows, log pages and record."""
 _WORK_BYTES: Final = 24 << 20
 """Reserved for a checkpoint's smallest batch, its lists of changed paths, and a snapshot's buffers."""
-# A part is 1/`_IN_FLIGHT_DIVISOR` of the limit.
+# The next two values are counted in parts. One part is 1/`_IN_FLIGHT_DIVISOR` of the limit.
 _WORK_PARTS_MAX: Final = 8
 _SLACK_PARTS: Final = 2
 _GUARD_DIVISOR: Final = 11  # Work that can be aborted leaves 1/11 of the limit to work that cannot.
@@ -71,7 +71,8 @@ _EAGER_MALLOC_OPTIONS: Final = (
     (-4, 30_000),  # M_MMAP_MAX: the most such mappings; Linux allows a process 65,530 in total
 )
 _CHILD_BYTES_MIN: Final = 16 << 20
-# The child's program: it offers itself to the OOM killer, takes its memory limit from its first argument, and runs.
+# The program for `child_command`. It makes itself the OOM killer's first choice, takes its memory limit from its first
+# argument, and then runs zkstore.
 _CHILD: Final = f"""
 import contextlib, resource, runpy, sys
 with contextlib.suppress(OSError), open("{OWN_PROCESS}/oom_score_adj", "w") as file:
@@ -98,7 +99,7 @@ class MemoryLimit(NamedTuple):
 
     Attributes:
         total_bytes: the lowest of the setting, the cgroup limits and the machine's memory.
-        own_bytes: the part of it that others in the same cgroups leave to this process.
+        own_bytes: the part of `total_bytes` that other users of the same cgroups leave to this process.
         growth_bytes: the tree never grows beyond this: the setting, or nine tenths of what the system allows.
         is_unset: no limit is configured, so the machine's memory is the limit.
     """
@@ -114,7 +115,7 @@ class Allowance(NamedTuple):
 
     Attributes:
         is_tight: writes that grow the tree must be rejected.
-        headroom_bytes: how much more the server may use before that; negative if it already uses more.
+        headroom_bytes: how much more the server may use until `is_tight`; negative if it already uses more.
         reserved_bytes: the part of the limit that the tree may not use.
         outstanding_bytes_max: how many bytes of requests clients may have in flight.
         batch_bytes_max: how much memory one checkpoint batch may use.
@@ -150,9 +151,9 @@ class MemoryBudget:
         reserve = _COPIES * outstanding_max + work + slack + connections + max(growth_bytes(tree), closing)
         threshold = max(0, min(limit_bytes, system_bytes - reserve))
 
-        credit_max = slack + work // 2  # A checkpoint's lists use that memory, too.
+        credit_max = slack + work // 2  # A checkpoint's lists can reuse the memory of deleted znodes, too.
         # Python keeps the memory of small deleted znodes for reuse, so the kernel still counts it as used. New znodes
-        # of another size cannot reuse it, so only a little is credited.
+        # of another size cannot reuse that memory, so at most `credit_max` of it is added to the headroom.
         tree_bytes = estimate_bytes(tree.data_bytes, len(tree.records))
         self._tree_bytes_max = max(self._tree_bytes_max, tree_bytes)
         headroom = threshold - used_bytes + min(self._tree_bytes_max - tree_bytes, credit_max)
@@ -299,12 +300,12 @@ def left_by_others_bytes(process: Path = _PROCESS) -> Iterator[int]:
 
 
 def reserve_bytes(used_bytes: int, limit_bytes: int) -> int:
-    """Return what small writes may use while the tree is full: nothing once the process is over its limit."""
+    """Return the memory that small writes may use while the tree is full. It is 0 once the process is at its limit."""
     return min(limit_bytes // limits.RESERVE_PARTS, limits.RESERVE_BYTES_MAX) if used_bytes < limit_bytes else 0
 
 
 def replica_limits(limit: MemoryLimit, allowance: Allowance, used_bytes: int) -> MemoryLimits:
-    """Return the replica's part of the outcome of a memory check."""
+    """Return the limits that the replica gets after a memory check."""
     return MemoryLimits(
         server_bytes=limit.total_bytes,
         headroom_bytes=allowance.headroom_bytes,

@@ -52,8 +52,8 @@ def bind_addresses(places: Iterable[tuple[str, int]], others: Collection[str]) -
 def for_clients(host: str, own: Collection[str], others: Collection[str]) -> str:
     """Return the address on which to listen for clients at `host`.
 
-    If the other servers know this server by that name (`own`), remote clients use it too, and it is resolved as for the
-    peer port. Any other host is an interface that the operator chose, and is used as is.
+    `own` has the names by which the other servers know this server. If `host` is one of them, remote clients use it
+    too, so it is resolved as for the peer port. Any other host is an interface that the operator chose, and is kept.
     """
     if host not in own or not is_routable(host):
         return host
@@ -81,7 +81,7 @@ def interfaces_for(host: str, others: Iterable[str]) -> Interfaces:
 
 
 def are_looked_up(own: Collection[str], others: Collection[str]) -> bool:
-    """Return whether all names are resolved that listening on the `own` hosts needs. If not, start the look-ups."""
+    """Return whether the names needed to listen on the `own` hosts are all resolved. If not, start the look-ups."""
     is_local = any(not is_routable(ip) and ip not in WILDCARDS for host in own for ip in RESOLVER.hosts[host].ips)
     needed = [*own, *others] if is_local else own  # `interfaces_for` resolves the others only for a loopback address.
     missing = [host for host in needed if not RESOLVER.has_result(host)]

@@ -1,7 +1,8 @@
 """Keeps stdout and stderr from blocking the server, as an unread pipe, a stopped terminal or a hanging disk would.
 
-Both streams are replaced, because not only the log writes to them. Python does too, for tracebacks and warnings, and
-flushes them at exit. O_NONBLOCK would not do: files ignore it, and other processes share it.
+The streams themselves are replaced, because the log is not their only user: Python writes tracebacks and warnings to
+them, and flushes them at exit. Setting O_NONBLOCK would not work: regular files ignore that flag, and it would also
+affect the other processes that share the stream.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from queue import SimpleQueue
 from typing import Final, TextIO
 
 _WRITE_WAIT_S: Final = 0.1
-_WAITING_SHARE: Final = 0.05  # After a first second, callers wait for the output for at most this share of the time.
+_WAITING_SHARE: Final = 0.05  # Once callers have waited for 1 s in all, they wait at most this share of the time.
 _EXIT_WAIT_S: Final = 2.0
 _QUEUED_BYTES_MAX: Final = 8 << 20
 _ENTRY_BYTES: Final = 128  # the memory overhead of a queued text
@@ -103,7 +104,10 @@ class BackgroundStream(io.TextIOBase):
                 self._progress.notify_all()
 
     def _write_out(self, text: str) -> None:
-        """Write straight to the descriptor. The stream's buffer has a lock, which the interpreter needs at exit."""
+        """Write straight to the descriptor.
+
+        A blocked write through the stream would hold the lock of its buffer, which the interpreter needs at exit.
+        """
         errors = self._stream.errors if self._stream.errors != "strict" else None
         data = memoryview(text.encode(self._stream.encoding, errors or "backslashreplace"))
         while data:

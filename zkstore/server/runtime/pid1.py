@@ -2,7 +2,7 @@
 
 The kernel does not apply default signal actions to PID 1 of a namespace, even for signals that it sends itself. Without
 a handler, `docker stop` would time out and then kill the server. PID 1 also inherits all orphans. `docker exec` leaves
-some behind, and each holds a process id until it is reaped.
+some orphans behind, and each holds a process id until it is reaped.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Runs the computations of reports beside the event loop, one at a time.
 
-Threads share the GIL, so several are no faster than one. But after each system call, the loop may have to wait for
-every one of them, and all clients wait with it.
+Threads share the GIL, so several threads would be no faster than one. They would also delay all clients: after each
+system call, the event loop may have to wait for every one of those threads before it gets the GIL back.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Warns before a starting server exceeds its memory limit, because the OOM killer leaves nothing in the server's log.
 
-The start continues anyway, since the need is only an estimate, and only a running server can delete znodes.
+The start continues anyway, since the memory needed is only estimated, and only a running server can delete znodes.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _CONSEQUENCE: Final = (
 
 @contextmanager
 def watched(checkpoint: Path, bytes_max: int | None) -> Iterator[None]:
-    """Log an error if the checkpoint will not fit. Otherwise, warn if memory nears the limit within the context.
+    """Log an error if the checkpoint will not fit. Otherwise, warn if memory nears the limit in the `with` block.
 
     The second check is needed because the memory for the txns after the checkpoint is unknown until they are replayed.
     """

@@ -37,10 +37,10 @@ _CLOSE_TIMEOUT_S: Final = 1.0
 class ServiceManager:
     """A client of the service manager that started this server.
 
-    A separate thread sends the messages. It can block if the manager is slow to read, and it keeps running during
-    recovery and shutdown, when the event loop does not. During those phases it extends the unit's timeouts
-    (TimeoutStartSec=, TimeoutStopSec=) as long as the process makes progress, because a server that is killed during a
-    long recovery has to start over.
+    A separate thread sends the messages, for two reasons. Sending can block if the manager is slow to read. And a
+    thread keeps running during recovery and shutdown, when the event loop does not. During those phases the thread
+    extends the unit's timeouts (TimeoutStartSec=, TimeoutStopSec=) as long as the process makes progress, because a
+    server that is killed during a long recovery has to start over.
     """
 
     def __init__(self, environ: Mapping[str, str]) -> None:
@@ -85,7 +85,8 @@ class ServiceManager:
     def _send_loop(self, address: str) -> None:
         """Send queued messages. Errors are only logged: the server keeps serving if its manager does not listen."""
         work = _work_done()
-        # True during startup and shutdown. It changes as messages are sent, so that no extension overtakes STOPPING=1.
+        # True during startup and shutdown. It changes when a message is sent, not when it is queued, so that no
+        # extension of the stop timeout is sent before STOPPING=1.
         is_busy = True
         while True:
             try:

@@ -29,7 +29,7 @@ _STATES: Final = range(4)  # LOOKING, FOLLOWING, LEADING and OBSERVING
 _VOTE_VERSIONS: Final = (1, 2)
 _PACKET_START: Final = Struct(">iq")  # a quorum packet's type and zxid
 _FIRST_GUEST_ID: Final = 1 << 62
-"""No voter has such an id. So Apache counts no vote of this server's, and replies with its own."""
+"""No voter has such a high id. So an Apache server ignores this server's vote, but replies with its own vote."""
 
 _NONCE_BYTES: Final = 16
 _DIAL_TIMEOUT_S: Final = 1.0
@@ -45,7 +45,10 @@ class Answer(NamedTuple):
 
 
 class EpochReader:
-    """Uses the certificate and the login with which this server follows, or has followed, Apache's leader."""
+    """Asks Apache's servers for their epochs.
+
+    It uses the certificate and the login with which this server follows, or has followed, Apache's leader.
+    """
 
     def __init__(self, ensemble: EnsembleConfig, certificates: Certificates | None) -> None:
         self._guest_id = _FIRST_GUEST_ID + ensemble.server_id  # Apache keeps one connection for each id.

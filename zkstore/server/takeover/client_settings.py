@@ -13,7 +13,7 @@ from zkstore.server.config.config import Config
 from zkstore.server.config.settings import BY_NAME
 
 Values: TypeAlias = dict[str, Any]
-"""Values that JSON can hold, by the keys of `AGREES`."""
+"""One server's settings, in a form that JSON can hold. The keys are those of `AGREES`."""
 
 USERS: Final = "java.security.auth.login.config"
 SUPER_DIGEST: Final = "DigestAuthenticationProvider.superDigest"
@@ -22,7 +22,7 @@ _FINGERPRINT_DIGITS: Final = 8
 
 
 def _is_no_lower(old: int, new: int) -> bool:
-    """Compare two limits, where 0 means none."""
+    """Compare two limits, where 0 means no limit."""
     return new == 0 or 0 < old <= new
 
 
@@ -89,7 +89,7 @@ def of_server(config: Config, auth: Authentication) -> Values:
 def of_config(config: Config) -> Values:
     """Return the values, without the users of the JAAS file. Secrets are replaced by fingerprints."""
     values: Values = {key: _plain(getattr(config, BY_NAME[key].field)) for key in AGREES}
-    for key in ("clientPort", "secureClientPort"):  # The numbers may differ.
+    for key in ("clientPort", "secureClientPort"):  # Only whether a port is open matters, not its number.
         values[key] = None if values[key] is None else "open"
     for key in (SUPER_DIGEST, SUPER_PASSWORD):
         values[key] = values[key] and _fingerprint(values[key])
