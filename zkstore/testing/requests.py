@@ -1,7 +1,8 @@
 """What the proxy knows of a request, and the names by which a test or a sweep chooses one.
 
-A pattern is a request's kind and path, such as `create /jobs/job-*`. A point adds which request with that pattern it
-is: `create /jobs/job-* #2`. A sweep runs a test once for each case, which is a list of faults, each at a point.
+A pattern is a request's kind and path, such as `create /jobs/job-*`. A point is a pattern and a number:
+`create /jobs/job-* #2` is the second request with that pattern. A case is a list of faults, each at a point. A sweep
+runs a test once for each case.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ _SPELLINGS: Final = {
 }
 _WITHOUT_PATH: Final = WITHOUT_PATH | {MIRROR, HISTORY}
 _GENERATED: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8,}|[0-9]{4,}|;", re.IGNORECASE)
-"""The parts of a path that a point has `*` for: a GUID, 8 or more hex digits, 4 or more digits, or a semicolon.
+"""The parts of a path that become `*` in a point: a GUID, 8 or more hex digits, 4 or more digits, or a semicolon.
 
 GUIDs, sequence numbers, pids and ports differ between runs. A semicolon would be mistaken for the separator between the
 faults of a case.
@@ -212,7 +213,7 @@ def _kind_in_multi(op: Op) -> str:
 
 
 def path_text(path: bytes | None, chroot: str = "") -> str:
-    """Return a path as the client below `chroot` knows it."""
+    """Decode a path, and make it relative to `chroot` if it is inside `chroot`."""
     text = (path or b"").decode("utf-8", "replace")
     if not f"{text}/".startswith(f"{chroot}/"):
         return text
@@ -228,7 +229,7 @@ def pattern_of(kind: str, paths: tuple[str, ...]) -> str:
 
 
 def split_point(point: str) -> tuple[str, int]:
-    """Return a point's pattern, and which request with that pattern it is."""
+    """Return a point's pattern and its number."""
     pattern, _, number = point.rpartition(" #")
     return pattern, int(number)
 

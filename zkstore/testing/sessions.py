@@ -1,4 +1,4 @@
-"""The sessions that have used a proxy: which client has each, and whether it is lost."""
+"""The sessions that have used a proxy: which client owns each session, and whether the session is lost."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ class Session:
 
     Attributes:
         relay: its latest connection.
-        timeout_s: the timeout that its client was told. If the server has granted more, the proxy enforces this one.
+        timeout_s: the timeout that its client was told. The proxy enforces it if the server has granted a longer one.
         is_cut_off: whether it has expired, or its client may have given it up.
-        is_given_up: whether its client has shown that it knows of the loss, and so will come with a new session.
+        is_given_up: whether its client has shown that it knows the session is lost, and so will open a new one.
         is_barred: whether the proxy keeps it from reconnecting, because the server has refused to close it.
     """
 
@@ -56,7 +56,7 @@ class Session:
 
     @property
     def is_rushed(self) -> bool:
-        """Whether it has a shortened timeout, and its client or server was too slow for that."""
+        """Whether the proxy has shortened the session's timeout, and the client or server was too slow to meet it."""
         is_short = self.timeout_s < self.granted.timeout_ms / 1000
         was_dropped = bool(self.relay.asked.session_id)  # Only a reconnect has a session id in its handshake.
         return is_short and (was_dropped or self.relay.longest_silence_s > self.timeout_s / 2)
@@ -74,7 +74,7 @@ class Session:
 
 
 class Sessions:
-    """All sessions of a proxy. `note` gets what happens to them."""
+    """All sessions of a proxy. `note` is called for each event, such as a reconnect or an expiry."""
 
     def __init__(self, note: Callable[[Note], None]) -> None:
         self.note = note
@@ -126,8 +126,8 @@ class Sessions:
     def _client_without_session(self) -> str:
         """Return the name of the client that has opened a new session: A to Z, then A1 to Z1, and so on.
 
-        A handshake does not identify its client. If exactly one client has given up its session, this assumes that it
-        has come back. Otherwise the session gets a new name.
+        A handshake does not identify its client. If exactly one client has given up its session, the new session is
+        assumed to belong to that client. Otherwise it is assumed to belong to a new client.
         """
         lost = [each.client for each in self._by_client.values() if each.is_given_up]
         if len(lost) == 1:
@@ -140,7 +140,8 @@ class Sessions:
         self.has_expired = session.is_cut_off = True
         if not session.has_ended:
             self.note(Note(session.client, "its session expires"))
-        # Try the session's own connection, and then a new one, which fails if the server demands a login.
+        # Try to close the session over its own connection, and then over a new connection. The second attempt fails
+        # if the server demands a login.
         if not session.relay.close_session() and not end_session(session.upstream.address, session.granted):
             if session.upstream.expire is None:
                 session.is_barred = True

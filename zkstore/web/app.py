@@ -106,7 +106,8 @@ class LiveServer(NamedTuple):
 
     Attributes:
         replica: provides the watches.
-        history_enabled: clients may read the history of the znodes that they can read, so untrusted users may too.
+        history_enabled: whether clients may read the history of the znodes that they can read. If so, untrusted web
+            users may read it too.
     """
 
     view: ServerView
@@ -142,7 +143,7 @@ class WebApp:
 
     @property
     def inherits_acl(self) -> bool:
-        """Whether a znode that is created with the open ACL gets its parent's instead."""
+        """Whether a znode that is created with the open ACL gets its parent's ACL instead."""
         return self.live is not None and self.live.view.config().inherit_acl
 
     # --- authorisation ----------------------------------------------------------------------------
@@ -160,8 +161,9 @@ class WebApp:
         return self.status_reader(request)
 
     def status_reader(self, request: Request) -> UserView:
-        """Like `reader`, for the server's state, which matters most while it does not serve. Raises NoAuthError.
+        """Like `reader`, but also works while the server serves no clients. Raises NoAuthError.
 
+        Use it to show the server's status, which matters most at such times.
         Offline files are visible only to the owner.
         """
         if self.live is None:
@@ -197,8 +199,8 @@ class WebApp:
     async def client(self, request: Request, *, sets_cookie: bool = True) -> tuple[Client, WebUser | None]:
         """Return the caller's client, and its `WebUser` if the cookie must be set. Raises NoAuthError or HttpError.
 
-        Callers without a cookie share a session per address and identities, so that a script does not open one for each
-        write.
+        Callers without a cookie share a session if they have the same address and identities. This keeps a script from
+        opening a session for each write.
         """
         sessions = await self._sessions_for(request)
         rights = self.rights(request)
@@ -289,7 +291,7 @@ class WebApp:
         return await self.read(lambda: plan(moment), is_past=True)
 
     async def iterate_in_thread(self, made: Iterator[T], *, is_past: bool) -> AsyncIterator[T]:
-        """Yield an iterator's items, computing each in a thread and then pausing equally long (up to 50 ms)."""
+        """Compute each item in a thread and yield it. Then pause for as long as that item took, up to 50 ms."""
         end = object()
         self._scans += 1  # The history's files must stay open, however slowly the caller takes the items.
         try:

@@ -37,7 +37,7 @@ _JSDOC: Final = re.compile(r"^ */\*\*(?:[^*]|\*(?!/))*\*/\n|/\*\*.*?\*/ ?", re.D
 """Matches JSDoc comments, which are a sizeable part of the script and of no use to a browser."""
 
 _IDLE_TEXT: Final = re.compile(r"^ *(?://.*|/\*.*\*/)?\n|^ +", re.MULTILINE)
-"""Matches indentation, empty lines and lines of comment. No string in the modules spans lines."""
+"""Matches indentation, empty lines and lines of comment. They can be dropped: no string in a module spans lines."""
 
 _SCRIPT_PADDING: Final = re.compile(r"""("(?:[^"\\\n]|\\.)*"|['`/].*)| (?=[=?:&|{}(])|(?<=[=?:&|{},;]) """)
 """Matches a space beside punctuation, which can be dropped.
@@ -47,7 +47,7 @@ expression.
 """
 
 _CSS_PADDING: Final = re.compile(r"\s?([{};])\s")
-"""Matches braces and semicolons with their spaces. No string in the style sheets has either."""
+"""Matches braces and semicolons with the spaces around them. No CSS string contains a brace or a semicolon."""
 
 _GZIP: Final = 31
 """zlib's `wbits` for gzip with the largest window."""
@@ -85,6 +85,7 @@ def routes(preloaded_responses: PreloadedResponses | None = None) -> list[Route]
         )
 
     # Browsers send Origin when they fetch a module, and it differs from Host behind a proxy that rewrites Host.
+    # So the script's route accepts any origin.
     script = Route("GET", "/web/page.js", code, takes_any_origin=True)
     return [Route("GET", "/", page), script, Route("GET", "/web/icon.svg", icon)]
 

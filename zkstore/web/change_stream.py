@@ -1,9 +1,9 @@
 """Live updates: each browser tab registers the znodes that it shows, and is notified when one changes.
 
 A tab sends the Stat fields that it last read, and any difference is reported immediately. So no change is missed before
-the first event, or during a disconnection. After that, the records are polled several times a second. A poll is one
-identity comparison per znode, however many writes occurred. All tabs poll at the same instant, so many tabs interrupt
-the server no more often than one.
+the first event, or during a disconnection. After that, the records are polled several times a second. A poll costs one
+`is` comparison per znode, however many writes occurred. The polls for all tabs happen at the same instant, so opening
+more tabs does not interrupt the server more often.
 """
 
 from __future__ import annotations
@@ -63,7 +63,8 @@ class ChangeStream:
         if turn < self._turn:
             return
         self._turn = turn
-        # One component of the tab may have read a change since the last poll. The others must still be notified.
+        # `shown` may already reflect a change since the last poll, because one component of the page has read the znode
+        # again. Queue such changes now, so that the page's other components are still notified.
         self._pending = dict(self._changes())
 
         tree = self._reader.trees.current()
@@ -113,7 +114,7 @@ class ChangeStream:
             if record is not known:
                 if known is not None and self._may_read(known) and not self._may_read(record):
                     found[path] = _CLOSED
-                elif record is not None or self._may_read(known):  # a deletion needs READ, too
+                elif record is not None or self._may_read(known):  # Seeing a deletion needs READ permission too.
                     found[path] = _difference(values.mark(known), values.mark(record))
                 self._records[path] = record
         return [

@@ -1,4 +1,4 @@
-"""Lists deletions, newest first. Only super may see them."""
+"""Lists deletions, newest first. Only the super user may see them."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ _TOPS_MAX: Final = 3  # how many roots of deleted subtrees a row names
 
 
 def gone(reader: UserView, below: bytes, before: str) -> dict[str, Any]:
-    """Return a batch of the deletions at or below a path that ended before the zxid `before`.
+    """Return a batch of the deletions at or below a path. All of them ended before the zxid `before`.
 
-    Routine deletions (see `history.deletes`) get a separate list, which has only the newest of them. Raises
-    NoAuthError unless the reader is super.
+    Routine deletions, such as those of finished jobs (see `history.deletes`), get a separate list, which has only the
+    newest of them. Raises NoAuthError unless the reader is super.
     """
     if not reader.access.is_super:
         raise NoAuthError(below)

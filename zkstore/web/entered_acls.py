@@ -21,8 +21,8 @@ from zkstore.web import parameters
 def parse(given: Mapping[str, Any], path: str, shown: tuple[Acl, ...], algorithm: str) -> tuple[Acl, ...]:
     """Return the field `acl`, with hashes in place of passwords. Raises ValueError or StorageError.
 
-    A digest entry has its password in `password`, or in its `id` after the colon. An id from the stored ACL `shown` was
-    not edited, so it is never taken for a password.
+    A digest entry has its password in `password`, or in its `id` after the colon. `shown` is the stored ACL that the
+    form displayed. An id that occurs in `shown` was not edited, so it is never treated as containing a password.
     """
     unedited = {entry.id for entry in shown if entry.scheme == "digest"}
     stored_ids = {shown_id("digest", each): each for each in unedited}
@@ -36,9 +36,9 @@ def parse(given: Mapping[str, Any], path: str, shown: tuple[Acl, ...], algorithm
 
 
 def _as_stored(entry: Acl, password: str, stored_ids: Mapping[str, str]) -> Acl:
-    """Return the entry with its stored id, if the page was shown a stand-in for it. Raises ValueError.
+    """Return the entry with its stored id, if the browser was sent a placeholder for that id. Raises ValueError.
 
-    A digest id may have a password in place of the user's name, so the page gets `NO_USER` for such a name.
+    A digest id may have a password in place of the user's name, so the browser gets `NO_USER` instead of such a name.
     `stored_ids` maps each id as it was shown to the stored one.
     """
     if entry.scheme != "digest" or not entry.id.startswith(NO_USER):

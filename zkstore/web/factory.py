@@ -51,9 +51,10 @@ def for_server(server: Service) -> WebUi:
     replica = server.replica
     config = server.view.config()
     settings = replica.settings
-    # A failed read of the history makes the server check its files. After `forget`, cached values must be dropped.
+    # A failed read of the history makes the server check its files.
     on_damage = server.view.warnings.scrubs.damage.suspect
     trees = TreeHistory(config.data_dir, config.data_log_dir, lambda: replica.tree, memory.guard, on_damage)
+    # `zkstore forget` erases old values from the history, so their cached copies must be dropped too.
     server.forget_worker.readers.append(trees.invalidate)
 
     sessions = UserSessions(server.port.adopt, descriptors.http_bounds().sessions)
@@ -83,10 +84,10 @@ def for_files(place: Path, log_directory: Path | None, reopen: Callable[[], Sour
 
 
 def _held_during_election(route: Route, view: ServerView) -> Route:
-    """Let requests wait for a new leader, as the client port does. Otherwise each rolling restart would fail some."""
+    """Make requests wait for a new leader, as the client port does, so that they do not fail in a rolling restart."""
 
     async def handle(request: Request) -> Response:
-        while view.expects_leader():  # The replica is pure, so it has no event to wait for.
+        while view.expects_leader():  # Poll, because the replica does not use trio and so has no event to await.
             await trio.sleep(_LEADER_POLL_S)
         return await route.handler(request)
 

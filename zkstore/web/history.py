@@ -31,13 +31,16 @@ _PATHS_PER_TXN_MAX: Final = 20
 
 
 def reach(reader: UserView) -> dict[str, Any]:
-    """Return the retained range of history, with ticks spread evenly over its txns. Dense ticks show a busy period."""
+    """Return the retained range of history, and the ticks (marks) of the time slider.
+
+    The ticks are spread evenly over the txns, so ticks that are close in time show a busy period.
+    """
     trees = reader.trees
     source = trees.source()
     end = trees.end_zxid
     facts = source.info
     ticks = []
-    if facts.has_segments or facts.first_time_ms is not None:  # a backup's log has only a first time
+    if facts.has_segments or facts.first_time_ms is not None:
         # Keep only the cached times of the ticks that are still in use.
         known, trees.times_ms = trees.times_ms, {}
         spread = _spread(source, trees.first_zxid, end)
@@ -61,7 +64,7 @@ def reach(reader: UserView) -> dict[str, Any]:
 
 
 def moment(reader: UserView, at: str) -> dict[str, Any]:
-    """Return the last zxid at or before a point in time, and when it was proposed (null if the log lacks it)."""
+    """Return the last zxid at or before `at`, and when its txn was proposed (null if the txn is not in the log)."""
     zxid = reader.trees.resolve(at)
     return {"zxid": zxids.text(zxid), "time_ms": _time_ms(reader.trees.source(), zxid)}
 
@@ -98,7 +101,7 @@ def _time_ms(source: Source, zxid: int) -> int | None:
 
 
 def _tick_ms(source: Source, zxid: int) -> int:
-    """Return when a txn was proposed, or 0 if it gets no tick: it is not in the log, or is an empty multi.
+    """Return when a txn was proposed, or 0 for no tick if the txn is not in the log or is an empty multi.
 
     Lock holders keep sending empty multis, which would make an idle period look busy.
     """
@@ -108,7 +111,10 @@ def _tick_ms(source: Source, zxid: int) -> int:
 
 
 def versions(reader: UserView, path: bytes) -> dict[str, Any]:
-    """Return a znode's versions, newest first. Raises NoAuthError, or NoNodeError if it has none and does not exist."""
+    """Return a znode's versions, newest first. Raises NoAuthError.
+
+    Raises NoNodeError if the znode does not exist now, and has no earlier version that the reader may see.
+    """
     trees = reader.trees
     access = reader.access
     current = trees.current_record(path)

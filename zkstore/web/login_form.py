@@ -20,8 +20,9 @@ from zkstore.web.users import LogIn
 async def verify(app: WebApp, request: Request, log_in: LogIn) -> Sequence[Identity]:
     """Return the identities of a login. Raises AuthFailedError.
 
-    A digest login that no ACL names is reported, but accepted unless it claims to be super. It may be a new user, or a
-    known user with a wrong password. Refusing only the latter would reveal which users exist.
+    If a digest login matches no ACL, it is reported as a failure. It is still accepted, unless it has the super user's
+    name. Such a login may come from a new user, or from a known user with a wrong password. Refusing only wrong
+    passwords would reveal which users exist.
     """
     assert app.live is not None, "files have no login"
     view = app.live.view

@@ -149,7 +149,8 @@ class ReadApi:
         if not wanted:
             raise ValueError("the text to search for is missing; add text=...")
         found = reading.search(reader, wanted, path, at, in_values=in_values)
-        # Compute the first item now, to report an invalid request. Once streaming has begun, an error can only abort.
+        # Compute the first item now, so that an invalid request gets an error response. Once streaming has begun, an
+        # error can only abort the stream.
         first = await self._app.read_slice(lambda: list(islice(found, 1)), is_past=bool(at))
 
         async def send_all(send: Send) -> None:
@@ -158,7 +159,8 @@ class ReadApi:
                 looked_at = piece["looked_at"]
                 await send(json.dumps(piece).encode() + b"\n")
             async for piece in self._app.iterate_in_thread(found, is_past=bool(at)):
-                # Skip a slice without visible znodes, or the number of lines would reveal how many are hidden.
+                # Send no line for a step of the search that saw only hidden znodes. Otherwise, the number of lines
+                # would reveal how many znodes are hidden.
                 if piece["looked_at"] > looked_at:
                     looked_at = piece["looked_at"]
                     await send(json.dumps(piece).encode() + b"\n")

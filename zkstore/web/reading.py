@@ -20,7 +20,7 @@ from zkstore.web import values
 
 ROWS_MAX: Final = 1000
 FOUND_MAX: Final = 500
-_LONG_BYTES: Final = 16 << 10  # An export checks the memory before each record that is longer.
+_LONG_BYTES: Final = 16 << 10  # An export checks that there is enough memory before each record longer than this.
 _MEMORY_CHECK_INTERVAL: Final = 256
 _EXCERPT_CONTEXT: Final = 60
 
@@ -143,7 +143,8 @@ def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtr
     found: list[tuple[bytes, bytes]] = []
     is_whole = True
     parents: dict[bytes, bool] = {}
-    check_memory = memory.guard("this subtree", "Export smaller ones")  # Past and redacted records are copies.
+    # Past records and redacted records are not shared with the live tree, so they need extra memory.
+    check_memory = memory.guard("this subtree", "Export smaller ones")
     for rows in tree.slices(path):
         for each, stored in rows:
             if len(stored) > _LONG_BYTES or not len(found) % _MEMORY_CHECK_INTERVAL:

@@ -32,7 +32,7 @@ class _ReaderView:
     """Implements `shapes.VisibleZnodes` for one reader and one tree.
 
     Attributes:
-        has_gaps: some children are hidden from the reader, because they have been deleted since.
+        has_gaps: whether some children in a past tree are hidden from the reader, because they were deleted later.
     """
 
     def __init__(self, reader: UserView, tree: TreeAt) -> None:
@@ -92,7 +92,7 @@ def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str
     open_parents: dict[bytes, bool] = {}
 
     def search(rows: Iterable[tuple[bytes, bytes]]) -> bool:
-        """Add the recipes that these znodes take part in to `uses`. Return whether there are too many."""
+        """Find the recipes that use these znodes, and add them to `uses`. Return whether there are too many recipes."""
         for path, record in rows:
             parent = parent_of(path) if path != ROOT else ROOT
             if path == top or parent in tried or not detection.may_be_participant(values.text(path), record):
@@ -144,7 +144,7 @@ def _recipe_at(
 def _past_addresses(reader: UserView, shown: Sequence[Participant]) -> dict[int, str]:
     """Return the address that each participant's session had when it joined.
 
-    Only the log shortly before the first join and before the last join is searched, so some may be missing.
+    Only the log shortly before the first join and before the last join is searched, so addresses may be missing.
     """
     joined = {each.stat.ephemeral_owner: each.stat.czxid for each in shown if each.stat and each.stat.ephemeral_owner}
     if not joined:

@@ -72,7 +72,7 @@ def _members(ensemble: EnsembleStats, *, is_apaches: bool = False) -> list[dict[
         is_this = number == ensemble.server_id
         peer_address = "" if is_apaches and is_this else _quorum_addresses(member)
 
-        is_in_step: bool | None = None  # Only the leader knows whether the other learners are in step.
+        is_in_step: bool | None = None  # Only the leader knows whether the other members are up to date.
         if is_leader or is_this:
             is_in_step = True
         elif leads:
@@ -105,7 +105,7 @@ def _quorum_addresses(member: ServerLine) -> str:
 
 
 def _client_addresses(member: ServerLine) -> str:
-    """Return where clients reach a member. If it listens on all interfaces, that is at the host that its peers dial."""
+    """Return a member's client addresses. A wildcard host is replaced with the host of the member's quorum address."""
     shown = []
     for address, note in ((member.client, ""), (member.secure_client, " (TLS)")):
         if address is not None:
@@ -128,8 +128,9 @@ def addresses(replica: Replica) -> dict[int, str]:
 async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
     """Return the data of the overview page.
 
-    If `minute` has a time in ms, the load is that of the minute around it, and otherwise that of the last seconds. The
-    load is included only if the caller may see sessions, or could get it from the admin command `top` anyway.
+    If `minute` has a time in ms, the load figures cover the minute around that time. Otherwise, they cover the last
+    seconds. They are included only if the caller may see sessions, or could get the figures from the admin command
+    `top` anyway.
     """
     replica = view.member.replica
     found = heartbeat(view, replica)
@@ -143,7 +144,7 @@ async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
         reports.extend(await health_reports.gather(view, rights))
 
     load_report.check_minute(minute or None)  # Check it here, because a nursery would raise an exception group.
-    async with trio.open_nursery() as nursery:  # A silent server then delays the page only once.
+    async with trio.open_nursery() as nursery:  # Ask in parallel, so that a silent server delays the page only once.
         nursery.start_soon(ask_health)
         by_server = await ensemble_reports.gather(
             view, load_report.REPORT, rights, {"minute": minute} if minute else {"events": ""}
@@ -179,7 +180,7 @@ def _states(reports: list[Fields]) -> Fields:
 
 
 def _for_page(health: Health) -> Fields:
-    """Return the judgement with server ids as text, because JavaScript's numbers cannot represent every id."""
+    """Return the health report with server ids as text, because JavaScript's numbers cannot represent every id."""
     fields = health.fields()
     for fault in fields["faults"]:
         fault["server_id"] = None if fault["server_id"] is None else str(fault["server_id"])

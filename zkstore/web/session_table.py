@@ -181,7 +181,8 @@ async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str])
                 stats.session_id,
                 details.host,
                 details.port,
-                names=tuple(identity_text(each) for each in connection.identities[1:]),  # The first is its address.
+                # Skip the first identity, which is the client's address.
+                names=tuple(identity_text(each) for each in connection.identities[1:]),
                 since_ms=stats.established_ms,
                 latency_ms=stats.latency_avg_ms,
                 is_delayed=replica.limiter.is_delaying(connection, replica.now_ms),

@@ -139,7 +139,7 @@ class _Call:
         return path
 
     async def _seen_znode(self, writer: Writer) -> tuple[str, int]:
-        """Return the path and the expected version. With a preview, its mark can stand in for the version."""
+        """Return the path and the expected version. The version is optional for a preview, or if `mark` is given."""
         path = self._path()
         version = parameters.version_of(self._given, ANY_VERSION if self._is_preview or self._mark else None)
         await single.require_same_znode(writer.client, path, parameters.czxid_of(self._given))
@@ -157,10 +157,11 @@ class _Call:
     ) -> Response:
         """Reply with the preview, or with the outcome and `fields`.
 
-        The reply is an error of this `kind` and `status` if the action leaves out more than the user was shown.
+        The reply is an error of this `kind` and `status` if the action skips a znode, unless the user has seen a
+        preview that listed that znode as skipped.
         """
         if self._is_preview:
-            if not writer.access.is_super:  # No rate applies to super at the HTTP port.
+            if not writer.access.is_super:  # No rate limit applies to the super user over HTTP.
                 action = action._replace(plan=await rate_limits.with_cautions(writer.client, action.plan))
             shown = await report_thread.run(previews.value, action, writer.bytes_max)
             return await report_thread.run(self._reply, shown)

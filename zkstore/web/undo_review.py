@@ -41,6 +41,7 @@ def _writes_of(plan: Plan) -> Iterator[object]:
     """
     steps = [step for step in plan.steps if step.verb is not StepVerb.ADVANCE]
     yield from steps
+    # `now` is the znode's current record, or None if the znode does not exist.
     for _, now, _ in plan._replace(steps=steps).written:
         if now is not None:
             stat = stat_of(now)
@@ -50,7 +51,8 @@ def _writes_of(plan: Plan) -> Iterator[object]:
 async def carry_out(client: Client, undo: Undo, bytes_max: int = limits.FRAME_BYTES_MAX) -> executor.Outcome:
     """Apply the undo's plan.
 
-    Raises ChangedSinceError, before any write, if a znode in the preview has changed and the undo does not merge.
+    Raises ChangedSinceError, before any write, if a znode in the preview has changed. If `undo.merges` is set, such a
+    znode is skipped instead.
     """
     plan = undo.plan
     await report_thread.run(executor.check_request_sizes, plan, bytes_max)

@@ -1,7 +1,8 @@
 """The web UI's users, whose ZooKeeper identities are tracked with a cookie.
 
 Until a user logs in, its only identity is its address. User names and passwords are the same as on the client port. The
-server's owner (`net.locality`) can read the data files anyway, and so is super unless logged in as another user.
+server's owner (`net.locality`) can read the data files anyway, and so acts as the super user unless logged in as
+another user.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class LogIn(NamedTuple):
     password: str = ""
 
     def unpacked(self) -> LogIn:
-        """Return the login in the password, if the user has pasted a line such as `digest:super:secret` there."""
+        """Parse the password field if a whole login, such as `digest:super:secret`, was pasted into it."""
         scheme, _, credential = self.password.strip().partition(":")
         user, _, password = credential.partition(":")
         if self.scheme == "owner" or scheme not in ("digest", "sasl") or not (user and password):
@@ -64,7 +65,11 @@ class LogIn(NamedTuple):
 
 
 class WebUsers:
-    """One server's users. `cookie` is unique to the server, as browsers send a host's cookies to all its ports."""
+    """One server's users.
+
+    `cookie` is the name of the cookie. Each server needs its own name, because browsers send a host's cookies to all
+    ports of that host.
+    """
 
     def __init__(self, cookie: str, settings: ReplicaSettings | None) -> None:
         self.cookie = cookie
@@ -106,7 +111,7 @@ class WebUsers:
     def shared(self, request: Request, identities: tuple[Identity, ...]) -> WebUser:
         """Return the user shared by all callers with this request's address and these identities.
 
-        It lives as long as its session.
+        The `WebUser` is kept only as long as it has a ZooKeeper session.
         """
         user = self._shared.setdefault((request.address, request.acl_address, identities), WebUser("", identities))
         user.seen_s = trio.current_time()

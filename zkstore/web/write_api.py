@@ -78,7 +78,7 @@ class WriteApi:
         return Response(content=b"{}", content_type=json_text.JSON, headers=headers)
 
     async def _show(self, request: Request) -> Any:
-        """Register the znodes that a tab shows with its `ChangeStream`. `turn` is the request's sequence number."""
+        """Tell a tab's `ChangeStream` which znodes the tab shows. `turn` is the request's sequence number."""
         given = await parameters.body(request)
         stream = self._app.streams.get(parameters.text(given, "id"))
         if stream is None:

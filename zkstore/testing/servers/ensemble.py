@@ -118,7 +118,7 @@ class Ensemble:
         def offer(service: Service) -> None:
             if service.peers.mode == "leader" and not service.member.peer.state.is_handing_over:
                 service.member.offer_leadership(wanted.server_id)
-                service.view.port.settle()  # This runs outside the server's own tasks, so flush what it has caused.
+                service.view.port.settle()  # This runs outside the server's own tasks, so flush the pending output.
 
         def leads() -> bool:
             leader = self._leader()

@@ -250,8 +250,8 @@ class Server:
         `@2` means the second time that the server reaches the failpoint after this call, even across restarts. The
         action `crash` ends this server, and not your process.
         """
-        # Do this before arming. It also waits for the end of a commit whose reply the caller already has, and the
-        # failpoints that this commit reaches must not count.
+        # The server may still be finishing a commit whose reply the caller already has. That commit must not trigger
+        # the new failpoints. This call waits for the commit to end, so it has to come before they are armed.
         self._holds(_reply_after_commit)
         return self._failpoints.arm(text)
 
@@ -288,7 +288,7 @@ class Server:
         return self._running().run(question)
 
     def _holds(self, condition: Callable[[Service], bool | None]) -> bool:
-        """Like `run`, but False for a server that is down. A failpoint may end it at any moment."""
+        """Like `run`, but return False if the server is down. A failpoint may crash the server at any moment."""
         with suppress(ServerFailedError):
             return self.is_running and bool(self.run(condition))
         return False
@@ -337,11 +337,12 @@ class Server:
                 path.write_text("\n".join(self._lines) + "\n", encoding="utf-8")
                 values["my_id"] = str(self.server_id)
                 if not any(line.startswith("zkstore.keepConnections") for line in self._lines):
-                    values.setdefault("keep_connections", "false")  # A program has to survive ZooKeeper's elections.
+                    # An election in ZooKeeper closes all connections, and the program under test has to survive that.
+                    values.setdefault("keep_connections", "false")
             config, _ = loading.load(path, values, environment.inherited())
         except (ConfigError, OSError) as error:
             raise ServerFailedError(f"server {self.server_id}: {error}") from error
-        # The setting asks for the C extension while it is switched off, or the reverse.
+        # Warn if the setting asks for the C extension while it is switched off, or the reverse.
         if "compiled" in values and config.compiled == native.is_switched_off():
             logger.warning(
                 "compiled=%s has no effect on a server inside this process; set %s before Python starts",
@@ -506,13 +507,13 @@ def _expire(service: Service, session_id: int) -> None:
         role.sessions.closer.close(session_id)
     else:
         raise KeyError(f"no session {hex_text(session_id)} here that this server could end")
-    # This runs outside the server's own tasks, so propose the txn now, and flush what it has caused.
+    # This runs outside the server's own tasks, so propose the txn now, and flush the pending output.
     service.host.batching.seal()
     service.port.settle()
 
 
 def _reply_after_commit(service: Service) -> None:
-    """Make the server send replies only after a whole commit, as one that was started with failpoints does.
+    """Make the server send replies only after a whole commit, like a server that was started with failpoints.
 
     Otherwise a reply could leave before a failpoint that is meant to come first.
     """

@@ -37,10 +37,10 @@ DEFAULT_FAULTS: Final = tuple(fault for fault in Fault if fault not in (Fault.SE
 
 
 class Run(NamedTuple):
-    """The result of a case. `failure` is one line, or "" if it has passed; `details` has its traceback and output.
+    """The result of a case. `failure` is one line, or "" if the run passed; `details` has the traceback and output.
 
     Attributes:
-        cut_off: the ids of the sessions that it has lost.
+        cut_off: the ids of the sessions that were lost during the run.
         was_rushed: whether a client could not keep up with its shortened session timeout.
     """
 
@@ -83,7 +83,8 @@ class RandomNames:
     def points_of(self, requests: Sequence[Request]) -> list[str]:
         """Return the point by which another run finds each of these requests."""
         points = []
-        counted: dict[str, tuple[int, int]] = {}  # by pattern, how many requests were looked at, and how many have it
+        # For each pattern: how many requests have been examined so far, and how many of them match the pattern.
+        counted: dict[str, tuple[int, int]] = {}
         for at, request in enumerate(requests):
             kind, *path = _kind_and_path(request)
             masked = self._masked(path)
@@ -172,7 +173,8 @@ def _applies(fault: Fault, request: Request, *, is_repeat: bool) -> bool:
     if fault in IDLE_FAULTS:
         return request.relies_on_session
     if fault in LASTING_FAULTS and fault is not Fault.CLIENT_KILLED:
-        return not is_repeat  # These faults take seconds, and each iteration of a loop runs the same code.
+        # These faults take seconds, so skip repeats. A request that is repeated in a loop would test the same code.
+        return not is_repeat
     return request.opcode in WRITES or fault not in _ONLY_FOR_WRITES
 
 
@@ -199,7 +201,7 @@ def parse_case(text: str) -> Case:
 def parse_faults(names: str | Iterable[str]) -> tuple[Fault, ...]:
     """Parse a list of names, or names with commas between them. Raises ConfigError."""
     listed = names.replace(",", " ").split() if isinstance(names, str) else list(names)
-    return tuple(dict.fromkeys(map(_fault_named, listed or [""])))  # No names is an error, like an unknown name.
+    return tuple(dict.fromkeys(map(_fault_named, listed or [""])))  # An empty list fails like an unknown name.
 
 
 def _fault_named(name: str) -> Fault:

@@ -27,7 +27,7 @@ Servers = Callable[[Path], AbstractContextManager[Server | Ensemble | Chroot]]
 """Makes the servers of a run, with their data in a folder."""
 
 _USUAL_SERVERS: Final = ("ZKSTORE_PROFILE", "ZKSTORE_CA", "ZKSTORE_CERT", "ZKSTORE_KEY")
-"""These variables belong to the user's usual servers. The proxy speaks no TLS."""
+"""The variables that the program does not inherit: they are for the user's usual servers, and the proxy has no TLS."""
 
 _POLL_S: Final = 0.01
 _QUIET_S: Final = 0.5
@@ -57,7 +57,7 @@ class _Program:
         with self._lock:
             if self._process is not None:
                 self._processes().kill()
-                self._process.kill()  # for a system that lists no processes
+                self._process.kill()  # in case processes cannot be listed on this system
                 self._process.wait()
                 self._process = subprocess.Popen(self._command, env=self._environ)
 
@@ -83,7 +83,10 @@ class _Program:
         return check.wait()
 
     def stop(self) -> None:
-        """Give a service a moment to save its coverage and to clean up. The run's end kills what is left."""
+        """Send SIGTERM, and give the service a moment to save its coverage data and to clean up.
+
+        Any remaining processes are killed when the run ends.
+        """
         with self._lock:
             self._process = None
         processes = Descendants()
@@ -98,7 +101,7 @@ class _Program:
 
 def run(command: Sequence[str], check: str | None, servers: Servers, trial: Trial) -> None:
     """Run the command until it exits. With a `check`, run it until that shell command succeeds after the faults."""
-    logging.disable()  # The output is the program's alone.
+    logging.disable()  # Keep the servers' logs out of the program's output.
     trial.shows_stack = False
     program = _Program(command)
     with servers(trial.folder / "data") as target, Proxy(target, program=program) as proxy:
@@ -117,15 +120,16 @@ def run(command: Sequence[str], check: str | None, servers: Servers, trial: Tria
 
 
 def _check_service(program: _Program, check: str, proxy: Proxy, trial: Trial) -> None:
-    """Repeat the check until it succeeds while the faults are over and the service is idle, or the service fails.
+    """Repeat the check until the run passes or the service fails.
 
-    The check also runs before a fault, because it may be what makes the service send its requests.
+    The run passes when the check succeeds after the faults have ended and the service has become idle. The check also
+    runs before a fault, because the service may send its requests only in response to the check.
     """
     output = trial.folder / "check"
     pause_s = 10 * _POLL_S
     held_s = None  # when the check first succeeded
     while not program.exit_code:
-        # A fault's request may never come, so stop expecting it some time after the check has first succeeded.
+        # The request that triggers a fault may never come. Once the check has succeeded, wait only a limited time.
         is_fault_due = held_s is None or time.monotonic() - held_s < _FAULT_WAIT_S + trial.usual_s
         is_done = proxy.has_fired if trial.has_faults else held_s is not None
         # The last check is the one that decides: if it succeeds and no fault fires meanwhile, the run has passed.
@@ -135,7 +139,7 @@ def _check_service(program: _Program, check: str, proxy: Proxy, trial: Trial) ->
             _wait_for_quiet(proxy)
 
         has_fired = proxy.has_fired
-        if trial.overdue is None:  # `overdue` is the failure to report if the run's time ends now.
+        if trial.overdue is None:  # `overdue` is the failure to report if the run times out now.
             trial.overdue = "the check has not ended", ""
         if code := program.check(check, _environ(proxy.direct, proxy.direct), output):
             said = end_of(output)
@@ -154,7 +158,7 @@ def _check_service(program: _Program, check: str, proxy: Proxy, trial: Trial) ->
 
 
 def _wait_for_quiet(proxy: Proxy) -> None:
-    """Let the service finish what it is doing. It may still be about to undo what the check would find."""
+    """Let the service finish its work, so that the check does not see a state that the service is about to change."""
     began_s = changed_s = time.monotonic()
     count = len(proxy.timeline)
     while (now_s := time.monotonic()) < min(changed_s + _QUIET_S, began_s + _QUIET_WAIT_S_MAX):

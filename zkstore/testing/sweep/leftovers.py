@@ -1,6 +1,6 @@
 """Finds znodes that a run has created twice, and locks that it has left behind.
 
-These are the two commonest results of a lost reply. A sweep warns of them, so that a test needs no assertion.
+These are the two commonest results of a lost reply. A sweep warns of them, so a test need not check for them.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _Remaining = list[tuple[Request, Created]]
 
 
 def warnings_of(requests: Sequence[Request], cut_off: Collection[int], clean: Sequence[Request] | None) -> list[str]:
-    """Return the warnings for a run with faults. The sessions in `cut_off` are lost, and their ephemerals with them.
+    """Return the warnings for a run with faults. `cut_off` has the lost sessions, whose ephemerals do not count.
 
     `clean` has the requests of a run without a fault. Whatever that run also leaves behind counts as intended. If
     there is no such run, a lock counts as left behind only if it was created twice, or a client has tried to delete it.
@@ -77,7 +77,10 @@ def _locks(znodes: _Remaining) -> _Remaining:
 
 
 def _doubled(requests: Sequence[Request], remaining: _Remaining) -> Iterator[tuple[Request, str, str]]:
-    """Yield each request with a fault whose sequential znode was created again later, and the paths of both znodes."""
+    """Find the sequential znodes that were created twice.
+
+    Yield the request that got a fault, the path that it created, and the path of the later duplicate.
+    """
     for request, first in remaining:
         if request.fault and first.is_sequential:
             index = next(at for at, each in enumerate(requests) if each is request)

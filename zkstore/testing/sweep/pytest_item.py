@@ -43,13 +43,13 @@ from zkstore.testing.sweep.runner import Results, Trial, sweep
 _ARGUMENTS: Final = (
     "faults", "depth", "window", "jobs", "timeout_s", "duration_s", "session_timeout_s", "allow_unreached"
 )  # fmt: skip
-_JOBS: Final = 6  # A run mostly waits for its client to reconnect.
+_JOBS: Final = 6  # Several runs can overlap, because a run mostly waits for its client to reconnect.
 _ATTACH: Final = pytest.StashKey[Callable[[Proxy], None]]()
 _PLAN: Final = pytest.StashKey[Plan]()
 _PORTS: Final = pytest.StashKey[list[int]]()
 _HAS_SHARED_FIXTURES: Final = pytest.StashKey[bool]()
 _RUNNERS: Final = ("_pytest.tmpdir", "_pytest.cacheprovider", "_pytest.fixtures", "anyio", "pytest_asyncio", "xdist")
-"""The shared fixtures of these modules check nothing, so they need no run in this process."""
+"""The shared fixtures of these modules check nothing, so the test need not run again in this process for them."""
 _ENDING_S: Final = 1.0
 _DEPTH_MAX: Final = 8
 _WORDING: Final = report.Wording(
@@ -103,7 +103,10 @@ def sweep_before_call(item: pytest.Function) -> None:
 
 
 def _forget_modules(item: pytest.Function, before: set[str]) -> None:
-    """Make later tests import the user's new modules again, if one of them has kept an address of this run."""
+    """Unload the user's modules that this run has imported, if any of them refers to one of the run's ports.
+
+    Later tests then import the modules again, and so do not use a stale address.
+    """
     new = {
         name: vars(module)
         for name, module in sys.modules.copy().items()
@@ -137,7 +140,11 @@ def _refers_to_port(values: list[object], ports: list[int]) -> bool:
 
 
 class _Forgotten(Loader):
-    """An import hook that brings a forgotten module back if it cannot run twice, like one that registers metrics."""
+    """An import hook for the modules that `_forget_modules` has unloaded.
+
+    Some modules cannot be imported twice, for example because they register metrics. If the second import fails, the
+    hook restores the original module.
+    """
 
     def __init__(self, modules: dict[str, ModuleType]) -> None:
         self._modules = modules
@@ -145,7 +152,7 @@ class _Forgotten(Loader):
     def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
         spec = copy(getattr(self._modules.get(name), "__spec__", None))
         if spec is not None:
-            spec.loader = copy(spec.loader)  # runpy and pkgutil need its other methods.
+            spec.loader = copy(spec.loader)  # runpy and pkgutil need the original loader's other methods.
             vars(spec.loader).update(create_module=self.create_module, exec_module=self.exec_module)
         return spec
 
@@ -203,7 +210,7 @@ def _set_up_shared(item: pytest.Function) -> None:
     # In pytest 8.0, `getfixturedefs` takes a node's id. Later it takes the node.
     node: Any = item if pytest.version_tuple[:2] != (8, 0) else item.nodeid
     for name in names:
-        known = item._fixtureinfo.name2fixturedefs.get(name)  # This has the parameters, too.
+        known = item._fixtureinfo.name2fixturedefs.get(name)  # This also covers parametrized arguments.
         definitions = known or item.session._fixturemanager.getfixturedefs(name, node)
         if not definitions:
             continue
@@ -230,7 +237,7 @@ def _verdict(item: pytest.Function, plan: Plan, results: Results, remark: str) -
 
 
 def _run(item: pytest.Function, coverage: _Coverage, leftover: Path, trial: Trial) -> None:
-    """Run the item afresh. All that this changes in pytest stays in the forked process."""
+    """Run the item afresh. Its changes to pytest's state affect only the forked process."""
     config = item.config
     coverage.divert(trial)
     item.stash[_ATTACH] = trial.attach
@@ -247,7 +254,8 @@ def _run(item: pytest.Function, coverage: _Coverage, leftover: Path, trial: Tria
     config.option.tbstyle = "short"
     config.option.runxfail = True  # An xfail mark is about the whole sweep.
     if (capture := config.pluginmanager.getplugin("capturemanager")) is not None:
-        # All runs would share pytest's capture files. Each run has its own output file, which is readable after a hang.
+        # Turn off pytest's capturing, because all runs would share its files. Each run has its own output file
+        # instead, which can be read even after a hang.
         _kept_open = capture._global_capturing  # The reference keeps those files from being closed.
         capture._global_capturing = None
         capture._method = "no"
@@ -263,7 +271,10 @@ def _run(item: pytest.Function, coverage: _Coverage, leftover: Path, trial: Tria
 
 
 def _left_running() -> str:
-    """Name a thread or process for which Python would wait at its exit. An idle thread of a pool ends by itself."""
+    """Return the name of a thread or process that would keep Python from exiting, or "" if there is none.
+
+    An idle thread of a pool does not count, because it ends by itself.
+    """
     workers: list[threading.Thread | BaseProcess] = [*threading.enumerate(), *multiprocessing.active_children()]
     for each in workers:
         if not each.daemon and each not in (threading.main_thread(), threading.current_thread()):
@@ -299,7 +310,7 @@ class _Reports:
 
 
 class _Coverage:
-    """Brings the lines that the runs have covered back to this process, if coverage.py measures it."""
+    """Merges the coverage data of the forked runs into this process's data, if coverage.py is active."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder

@@ -25,7 +25,8 @@ class Wording(NamedTuple):
     Attributes:
         only: the option that runs a single case.
         address: where the program finds the proxy's address.
-        allow_unreached: the option that accepts cases that were "not reached": the request for their fault never came.
+        allow_unreached: the option that accepts cases that were "not reached". In such a case, the program never sent
+            the request that triggers the fault.
         wait: how to give the program time to recover, or "" for no such advice.
     """
 
@@ -93,7 +94,7 @@ def failures(results: Results, wording: Wording) -> str:
 
 
 def junit_xml(results: Results, name: str, wording: Wording, error: str) -> bytes:
-    """Return a test suite with a test case for each case, and one for `error` if there is one."""
+    """Return JUnit XML with a `testcase` for each case of the sweep, and another for `error` unless it is empty."""
     root = ElementTree.Element("testsuites")
     suite = ElementTree.SubElement(root, "testsuite", name=name, time=f"{results.took_s:.3f}")
     for run in [*results.runs, *(Run(case, skip_reason="not run") for case in results.left)]:

@@ -1,4 +1,4 @@
-"""Runs each case in a forked process, so that no hang, thread or process of one run reaches into the next.
+"""Runs each case in a forked process, so that no hang, thread or process of one run affects the next.
 
 A case is the list of faults for one run, each at a certain request; see `cases`. The empty case has no fault. A lasting
 fault, such as an outage, takes at least a session timeout.
@@ -45,7 +45,7 @@ _BEFORE_FAULT: Final = 5
 _AFTER_FAULT: Final = 15
 _HEALING_S_MAX: Final = 120.0
 _PATIENT_SESSION_S: Final = 8.0
-_OVERLAP_MAX: Final = 3  # times `jobs`
+_OVERLAP_MAX: Final = 3  # At most `jobs` times this number of runs are active at once.
 
 
 class Results(NamedTuple):
@@ -66,7 +66,7 @@ class Results(NamedTuple):
 
     @property
     def missed_writes(self) -> list[str]:
-        """The patterns of the writes that no fault has hit, because they did not come again."""
+        """The patterns of the writes that no fault has hit, because the later runs did not send those writes."""
         hit = {_first_pattern(run.case) for run in self.runs if run.case and run.is_reached}
         missed = [_first_pattern(run.case) for run in self.not_reached if not run.skip_reason]
         return [each for each in dict.fromkeys(missed) if each not in hit and each.split()[0] in WRITE_KINDS]
@@ -140,7 +140,7 @@ class Trial:
         try:
             os.setsid()
             system.adopt_orphans()
-            gc.freeze()  # A collection would copy all pages of the parent.
+            gc.freeze()  # Garbage collection would copy all memory pages that are shared with the parent.
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
             sys.stdout = sys.stderr = self.output.open("a", buffering=1, errors="replace")
             for descriptor in (1, 2):
@@ -165,7 +165,7 @@ class Trial:
         if self.overdue:
             self.fail(*self.overdue)
         stack = traceback.extract_stack(sys._current_frames().get(thread))
-        # The frames up to pytest's last one are the same in every run.
+        # Leave out the frames up to the last one in pytest, because they are the same in every run.
         first = max((at + 1 for at, frame in enumerate(stack) if "/_pytest/" in frame.filename), default=0)
         self.fail(_hang(timeout_s), "".join(traceback.format_list(stack[first:])) if self.shows_stack else "")
         self._report_and_exit()
@@ -177,9 +177,9 @@ class Trial:
             self.at_exit()
             (self.folder / "run").write_bytes(pickle.dumps(self._run))
             with suppress(ChildProcessError):
-                os.waitpid(-1, os.WNOHANG)  # Without a child, there is no need to list all processes.
+                os.waitpid(-1, os.WNOHANG)  # This raises if there is no child, which saves listing all processes.
                 Descendants().kill()
-            os.killpg(os.getpid(), signal.SIGKILL)  # The parent may be gone.
+            os.killpg(os.getpid(), signal.SIGKILL)  # Do not leave this to the parent, which may be gone.
         finally:
             os._exit(1)
 
@@ -201,18 +201,22 @@ class _Child:
             Trial(case, self._folder, limits)._main(body, parent)
 
     def start(self) -> None:
-        """Let the run begin. It waits for this, or a Ctrl-C just after the fork could leave an untracked run behind."""
+        """Let the run begin.
+
+        The forked process waits for this call. Otherwise, a Ctrl-C just after the fork could leave behind a run that
+        the sweep does not track.
+        """
         (self._folder / _STARTED).touch()
 
     @property
     def waits(self) -> bool:
-        """Whether it has had the time to reach a lasting fault, and so is probably idle until that ends."""
+        """Whether the run has had time to reach a lasting fault, and so is probably idle until the fault ends."""
         return lasts(self.case) and clock_s() - self._began_s > 1 + self.limits.usual_s
 
     def poll(self) -> Run | None:
         took_s = clock_s() - self._began_s
         has_ended, status = os.waitpid(self._pid, os.WNOHANG)
-        # The run reports its own timeout, but stops its clock during faults. So allow generously for each of them.
+        # The run reports its own timeout, but stops its clock during faults. So allow ample time for each fault.
         healing_s = len(self.case) * (_HEALING_S_MAX + 3 * (self.limits.session_timeout_s or 0))
         if not has_ended and took_s < self.limits.timeout_s + healing_s + _REPORT_S_MAX:
             return None
@@ -231,9 +235,10 @@ class _Child:
         with suppress(ChildProcessError):
             has_ended, _ = os.waitpid(self._pid, os.WNOHANG)
             if not has_ended:
-                os.kill(self._pid, signal.SIGSTOP)  # While it lives, it adopts the orphans below it.
+                # Only pause the run at first. While it is alive, it adopts orphaned descendants, so they can be found.
+                os.kill(self._pid, signal.SIGSTOP)
                 Descendants(self._pid).kill()
-                os.kill(self._pid, signal.SIGKILL)  # It may not have its group yet.
+                os.kill(self._pid, signal.SIGKILL)  # The run may not have its own process group yet.
                 os.waitpid(self._pid, 0)
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(self._pid, signal.SIGKILL)
@@ -281,7 +286,7 @@ class _Sweep:
                 self._follow(self._clean)
         elif self._plan.cases_after(run):
             self._clean = run
-            self.waiting.append(((), limits))  # once more, to see which names are random
+            self.waiting.append(((), limits))  # Repeat the run, to see which znode names are random.
 
     def _follow(self, run: Run) -> None:
         cases = self._plan.cases_after(run, self._names)
@@ -334,7 +339,10 @@ def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], N
 
 
 def _collect_interrupts(handlers: ExitStack) -> list[int]:
-    """Record signals instead of raising KeyboardInterrupt, which a fork's hooks swallow and which aborts a clean-up."""
+    """Record signals in the returned list, instead of raising KeyboardInterrupt.
+
+    That exception could be swallowed by the hooks that run during a fork, or could abort a clean-up.
+    """
     interrupts: list[int] = []
     for number in (signal.SIGINT, signal.SIGTERM):
         if signal.getsignal(number) is signal.default_int_handler:
@@ -353,7 +361,10 @@ def _asks_for_root(request: Request) -> bool:
 
 
 def _shortened(run: Run) -> Run:
-    """Keep only the requests that a report shows, or memory would grow with the square of their number."""
+    """Keep only the requests that a report shows.
+
+    Each request leads to further runs, so keeping all requests of all runs would take quadratic memory.
+    """
     if not run.case:
         return run
     timeline = run.timeline if run.failure or run.warnings else ()

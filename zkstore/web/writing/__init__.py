@@ -6,8 +6,8 @@ author. `client.restoring` plans and executes all writes of many znodes.
     sessions         the users' client sessions
     single           writes of one znode
     actions          what all writes of many znodes have in common
-    previews         what the user sees before such an action, and its fingerprint
-    whole_subtrees   Delete, and one ACL for a subtree
-    copying          Copy and Move
-    importing        Import; `imported_acls` chooses its ACLs
+    previews         what the user sees before such an action, and a fingerprint of what was shown
+    whole_subtrees   deletes a subtree, or sets one ACL on all its znodes
+    copying          copies or moves a subtree
+    importing        imports a file; `imported_acls` chooses the ACLs of the imported znodes
 """

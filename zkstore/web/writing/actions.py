@@ -21,14 +21,14 @@ from zkstore.web.writing.single import missing_parent_error
 PLANNED_ZNODE_BYTES: Final = 1_500
 """The memory for a znode's record and its step in a plan, without its path, value and ACL."""
 COPIES: Final = 4
-"""How many copies of a value are in memory at once: as read, as wanted, in the plan and in the request."""
+"""How many copies of a value are in memory at once: in the source and target records, the plan and the request."""
 
 
 class Writer(NamedTuple):
     """A user who writes, and the server's rules.
 
     Attributes:
-        tree: the server's own tree. It checks no ACL, so ask `may` before you show anything of it.
+        tree: the server's own tree. Reading it bypasses ACLs, so check with `may` before you show its contents.
         bytes_max: the size limit for one request.
     """
 
@@ -68,8 +68,8 @@ class Action(NamedTuple):
         terms: returns what the user agrees to by confirming the preview. Each term is a series of values, such as the
             paths to delete. `previews.mark` hashes them, so that an action that has changed since its preview is
             refused. The terms must hold nothing that the user may not read.
-        cautions: what the user should know, besides the sentences of `preview.of`.
-        may_be_atomic: False if it takes several transactions, even if its steps would fit into one.
+        cautions: warnings for the user, in addition to those that `preview.of` derives from the plan.
+        may_be_atomic: False if the action takes several transactions, even if its steps would fit into one.
     """
 
     plan: Plan
@@ -97,7 +97,10 @@ def public_below_closed(plan: Plan, tree: TreeAt) -> list[str]:
 
 
 def with_live_ephemerals(plan: Plan, tree: TreeAt, access: HistoryAccess) -> Plan:
-    """Add the ephemerals whose parents get another ACL. A plan from a file or from history does not know them."""
+    """Add to `plan.live_ephemerals` the ephemeral children of the znodes whose ACLs the plan changes.
+
+    A plan that was made from a file or from history does not know which ephemerals exist now.
+    """
 
     def readable(path: bytes) -> bytes | None:
         record = tree.get(path)

@@ -1,7 +1,7 @@
 """Plans Copy and Move. Neither changes a value at the target, or deletes anything there.
 
-A small subtree moves in one transaction. Any other is copied first, and then each source znode is deleted only if it
-is still as it was copied. Running either again finishes an interrupted run.
+A small subtree moves in one transaction. Any other subtree is copied first, and then each source znode is deleted only
+if it has not changed since it was copied. If a copy or a move is interrupted, running it again finishes it.
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ _NEEDED_ON_PARENTS: Final = acls.READ | acls.CREATE | acls.DELETE
 async def plan(writer: Writer, top: str, target: str, *, moves: bool) -> Action:
     """Plan to copy or move a subtree, with its ACLs. Ephemerals belong to their sessions, so they are not copied.
 
-    The user agrees to the ACLs that occur in the subtree. Its znodes and values may change after the preview.
+    By confirming the preview, the user agrees to the ACLs that occur in the subtree. The preview stays valid if only
+    the subtree's znodes and values change.
     """
     if is_at_or_below(target.encode(), top.encode()):
         raise ConflictError(f"{target} is {top} itself, or is below it")
@@ -106,7 +107,7 @@ class _Copy:
         return planner.plan(RecordChange(path, existing.get(path), wanted[path]) for path in sorted_in_steps(wanted))
 
     def _is_one_transaction(self, whole: Plan) -> bool:
-        """Return whether nothing is left to do after the first transaction, not even for an ACL or a counter."""
+        """Return whether one transaction does all the work, with no ACL or sequence counter left to set afterwards."""
         parents = (then for _, _, then in whole.changes if then is not None and children_ever(then))
         return (
             executor.fits(whole, self.writer.bytes_max)
@@ -128,14 +129,15 @@ class _Copy:
         return [caution] if guarded else []
 
     def _check_resumable(self, deletes: Plan) -> list[str]:
-        """Raise NodeExistsError unless an interrupted run can have left the target. Return cautions."""
+        """Raise NodeExistsError unless the target could be the result of an interrupted run. Return cautions."""
         error = errors.NodeExistsError(self.target)
         top = self.target.encode()
         is_older = czxid_of(self.existing[top]) <= czxid_of(self.wanted[top])  # A copy is newer than its source.
         if is_older:
             raise error
-        # A copy in one transaction cannot be left half done. The first run has copied the source as it was then, and
-        # either the source or the target may still have those values, so both versions are tried.
+        # If the earlier run fitted into one transaction, it cannot have been left half done. Whether it fitted depends
+        # on the values that the source had then. Either the source or the target may still have those values, so test
+        # with both.
         sources = (self.existing | self.wanted, self.wanted | self.existing)
         if all(self._is_one_transaction(_joined(self._plan_creates(each, {}), deletes)) for each in sources):
             raise error
@@ -158,7 +160,8 @@ class _Copy:
     def _differences(self, surplus: list[bytes]) -> list[bytes]:
         """Return the target's znodes that cannot be copies of the source's znodes.
 
-        Such a znode has another value or ACL, or has more `surplus` children than were ever deleted from its original.
+        `surplus` lists the znodes that exist only at the target. A znode cannot be a copy if its value or ACL differs
+        from the original's, or if it has more surplus children than were ever deleted from the original.
         """
         surplus_children = Counter(map(parent_of, surplus))
         differing = []
@@ -218,7 +221,7 @@ class _Copy:
             deleted = await self._execute(client, await report_thread.run(planner.plan, current), merges=True)
         except (errors.RequestError, errors.ClientError) as error:
             error.__notes__ = [
-                # The executor's last note is its own advice, which this one replaces.
+                # The executor's last note is its own advice. Replace it with advice about the move.
                 *getattr(error, "__notes__", [])[:-1],
                 f"the copy is made, but some of {self.top} may be left. Run it again, unless {self.top} is gone",
             ]
@@ -246,7 +249,7 @@ class _Copy:
     def _report(self, outcome: Outcome, already_gone: Iterable[str]) -> Outcome:
         """Count the moved znodes, and say what the user has yet to do."""
         warnings = list(outcome.warnings)
-        # A parent may be a container, which the server deletes after its last child.
+        # Warn only about leaves. A parent may be a container, which the server deletes after its last child.
         taken = [path for path in map(str.encode, already_gone) if not stat_of(self.source[path]).num_children]
         if taken:
             warnings.append(
@@ -284,9 +287,9 @@ async def _read(client: Client, tree: TreeAt, top: str) -> dict[bytes, bytes]:
 
 
 async def _walk(client: Client, tree: TreeAt, top: str) -> AsyncGenerator[tuple[str, bytes], None]:
-    """Yield a subtree as the user may read it, within the server's memory limit. Raises HttpError beyond it.
+    """Yield a subtree's znodes, read with the user's rights. Raises HttpError if the server's memory limit is reached.
 
-    Many reads are in flight at once, so memory is reserved before each znode is requested, by its size in `tree`.
+    Many reads are in flight at once, so memory is reserved before each znode is requested, based on its size in `tree`.
     """
     reserved_bytes: dict[str, int] = {}
 
@@ -297,5 +300,5 @@ async def _walk(client: Client, tree: TreeAt, top: str) -> AsyncGenerator[tuple[
     reserve(top)
     async with aclosing(subtrees.read(client, top, on_found=reserve)) as znodes:
         async for path, record in znodes:
-            memory.borrow(COPIES * max(0, len(record) - reserved_bytes.pop(path)))  # It may have grown since.
+            memory.borrow(COPIES * max(0, len(record) - reserved_bytes.pop(path)))  # The znode may have grown since.
             yield path, record

@@ -1,8 +1,8 @@
 """Chooses the ACLs of imported znodes.
 
 An existing znode keeps its ACL. A new znode gets the ACL in the file. If the file gives it none, it gets the same ACL
-as in a plain create. But a new znode that is merely as open in the file as its parent gets the ACL of its new parent:
-settings from an open /staging must not be public below a protected /prod.
+as in a plain create. However, if both a new znode and its parent have the open ACL in the file, the
+znode gets the ACL of its new parent. Otherwise, settings from an open /staging would be public below a protected /prod.
 
 If the user asks for the file's ACLs, they apply exactly, to existing znodes too.
 """
@@ -40,14 +40,14 @@ class ImportedFile(NamedTuple):
 
 
 class AclChoice:
-    """The ACLs of one import. `existing` has the znodes of the file that exist, as the user has read them."""
+    """The ACLs of one import. `existing` has the target znodes that already exist, read with the user's rights."""
 
     def __init__(self, writer: Writer, file: ImportedFile, existing: Mapping[bytes, bytes], *, file_acls: bool) -> None:
         self._writer = writer
         self._file = file
         self._existing = existing
         self._takes_file_acls = file_acls
-        self._passed_down = cache(self._acl_below)  # All children share one object.
+        self._passed_down = cache(self._acl_below)  # The cache lets all children of a parent share one ACL object.
         self._hidden: set[bytes] = set()  # the new znodes that inherit digests which the user may not see
         self.by_path: dict[bytes, tuple[Acl, ...]] = {}
         for path, record in file.records.items():
@@ -87,7 +87,7 @@ class AclChoice:
         if path in self._file.without_acl:
             return self._writer.inherits_acl
         parent = parent_of(path)
-        # The ACL of the root names the administrators, and says nothing about the programs below it.
+        # The ACL of the root names the administrators, not the programs that use the tree, so it is not passed down.
         if self._takes_file_acls or in_file != OPEN_ACL or parent == ROOT:
             return False
         parent_in_file = self._file.records.get(parent)
@@ -106,10 +106,11 @@ class AclChoice:
         return acls.inherited(acl, self._writer.access.identities, self._writer.access.any_sasl_user)
 
     def check_digests_stay_hidden(self, plan: Plan) -> None:
-        """Raise NoAuthError if a temporary entry of the executor could let the user read a parent's digests.
+        """Raise NoAuthError if a temporary ACL entry could let the user read the digests in a parent's ACL.
 
-        The executor may add an ACL entry for the user while it writes: where the user lacks a permission, and on a new
-        parent of sequential znodes. That entry could also reveal the digests that the znode has inherited.
+        While `client.restoring.executor` writes, it may add an ACL entry for the user. It does so on a znode where the
+        user lacks a permission, and on a new parent of sequential znodes. That entry could also reveal the digests that
+        the znode has inherited.
         """
         goals = counters.goals_of(plan) if self._hidden else {}
         for path in self._hidden:

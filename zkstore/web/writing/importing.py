@@ -1,4 +1,4 @@
-"""Plans Import: the file's znodes are created or get its values, and nothing is deleted."""
+"""Plans an import. Missing znodes are created, existing znodes get the file's values, and nothing is deleted."""
 
 from __future__ import annotations
 
@@ -30,9 +30,10 @@ IMPORTED_BYTES_MAX: Final = 32 << 20
 async def plan(writer: Writer, content: bytes, target: str, *, file_acls: bool) -> Action:
     """Plan to import a file with its top znode at `target`.
 
-    The user agrees to what is written to which znode. The values that it replaces may change after the preview.
+    By confirming the preview, the user agrees to what is written to each znode. The preview stays valid if only the
+    values that will be overwritten change.
     """
-    # Reserve memory for the plan before parsing, at one znode per line.
+    # Reserve memory for the plan before parsing, assuming one znode per line.
     memory.borrow((PLANNED_ZNODE_BYTES + 2 * len(target)) * content.count(b"\n"))
     file = await trio.to_thread.run_sync(_parse, content, target.encode())
     await logins.resume_login(writer.client, file.records.values())
@@ -80,8 +81,8 @@ def _action(writer: Writer, file: ImportedFile, existing: dict[bytes, bytes], ch
     changes = []
     exposed = []  # the znodes whose new values are protected in the file, but public here
     for path, in_file in file.records.items():
-        now = existing.get(path)
-        then = in_file
+        now = existing.get(path)  # the znode's current record
+        then = in_file  # its record after the import
         acl = choice.by_path[path]
         if acl != own_acl(in_file):
             then = planner.with_content(in_file, data_of(in_file), acl)

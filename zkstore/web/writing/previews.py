@@ -19,8 +19,8 @@ from zkstore.web import values
 from zkstore.web.writing.actions import Action
 
 STEPS_SHOWN_MAX: Final = 200
-_PATH_AND_ACL_BYTES_MAX: Final = 256 << 10  # of all shown steps together
-_SENTENCES_MAX: Final = 100  # of each kind
+_PATH_AND_ACL_BYTES_MAX: Final = 256 << 10  # the limit for all shown steps together
+_SENTENCES_MAX: Final = 100  # the limit for each list of messages, such as the cautions
 _SENTENCE_CHARACTERS_MAX: Final = 1_000
 _PREVIEW_BYTES: Final = 2000
 _LEAD_BYTES: Final = 200  # the most unchanged context to show before a change
@@ -35,12 +35,12 @@ def mark(action: Action, effects: preview.Preview) -> str:
     """Return a fingerprint, which has one hash for each of the action's terms and each effect on ephemerals.
 
     A term is one thing that the user agrees to, such as the set of znodes to delete; see `Action.terms`.
-    The ephemerals' names do not count, because a lock gets a new one with every holder.
+    The ephemerals' names do not count, because each holder of a lock creates an ephemeral with a new name.
     """
     hashes = sorted({_hash(term) for term in action.terms()})
     if len(hashes) > _TERMS_MAX:
         hashes = [_hash(hashes)]
-    # Each sentence describes an effect, and lists the names after a colon.
+    # Each sentence describes an effect, and lists the names after a colon. Hash only the part before the colon.
     hashes += (_hash([sentence.partition(":")[0]]) for sentence in effects.ephemerals)
     return "-".join(hashes)
 
@@ -95,7 +95,7 @@ def _first_steps(plan: Plan) -> Iterator[dict[str, Any]]:
     for step in steps:
         shown = _step_value(step)
         size += len(step.path) + acls.expanded_bytes(step.acl)
-        if step.verb is StepVerb.CREATE:  # It may inherit digests that the user may not see.
+        if step.verb is StepVerb.CREATE:  # The new znode may inherit digests that the user may not see.
             shown["acl"] = values.acl_value(acls.redact(step.acl))
         elif step.verb is StepVerb.SET_ACL:
             old_acl = acls.redact(own_acl(old_records[step.path]))

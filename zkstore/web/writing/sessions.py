@@ -76,7 +76,7 @@ class UserSessions:
             self._close_events[client].set()
 
     async def _make_room(self) -> None:
-        """Wait until there is room for a session, counting those that are opening or closing. Evict one if needed."""
+        """Wait for room for a new session, evicting another if needed. Sessions that are opening or closing count."""
         while self._count >= self._count_max:
             if len(self._clients) >= self._count_max:
                 self.close(min(self._clients, key=self._eviction_key))

@@ -36,7 +36,7 @@ def check_path_size(path: str, bytes_max: int) -> None:
 
 
 def check_acl_size(path: str, acl: tuple[Acl, ...], bytes_max: int) -> None:
-    """Raise RequestTooLargeError if no request can set this ACL."""
+    """Raise RequestTooLargeError if the request to set this ACL would be too large."""
     _check_size(path, SetAclRequest(path.encode(), acl, ANY_VERSION).encode(), bytes_max)
 
 

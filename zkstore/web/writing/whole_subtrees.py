@@ -59,7 +59,7 @@ async def _walk(writer: Writer, top: str) -> dict[bytes, bytes]:
 
 
 def _unreadable_leaves(writer: Writer, top: str, found: dict[bytes, bytes]) -> list[bytes]:
-    """Return the znodes that the user knows only by name. Raises NoAuthError if a part of the subtree is unknown."""
+    """Return the znodes that the user may not read. Raises NoAuthError if one of them is `top` or has children."""
     unreadable = [path for path, record in found.items() if not writer.may(acls.READ, acl_of(record))]
     for path in unreadable:
         if path == top.encode() or stat_of(found[path]).num_children:
@@ -75,14 +75,17 @@ async def count(writer: Writer, top: str) -> int:
 
 
 async def plan_delete(writer: Writer, top: str, version: int) -> Action:
-    """Plan to delete a subtree, if `top` has this version. The user agrees to exactly the znodes that exist now."""
+    """Plan to delete a subtree, if `top` has this version.
+
+    By confirming the preview, the user agrees to delete exactly the znodes that exist now.
+    """
     recursive.check_deletable(writer.client, top)
     return await report_thread.run(_deletion, writer, top, version, await _walk(writer, top))
 
 
 def _deletion(writer: Writer, top: str, version: int, found: dict[bytes, bytes]) -> Action:
     unreadable = _unreadable_leaves(writer, top, found)
-    # A parent's ACL decides about all of its children, so one child of each parent is checked.
+    # The permission to delete a znode comes from its parent's ACL, so checking one child of each parent is enough.
     for child in {parent_of(path): path for path in found}.values():
         parent = writer.tree.get(parent_of(child))
         if parent is not None and not writer.may(acls.DELETE, acl_of(parent)):
@@ -94,7 +97,7 @@ def _deletion(writer: Writer, top: str, version: int, found: dict[bytes, bytes])
 
     records = found | dict.fromkeys(unreadable, _UNKNOWN_RECORD)
     plan = recursive.plan_delete(recursive.Outline(records, []), checks_versions=False)
-    plan.steps[-1] = plan.steps[-1]._replace(version=version)  # The top goes last.
+    plan.steps[-1] = plan.steps[-1]._replace(version=version)  # The last step deletes `top`.
     caution = f"you may not read these znodes, so they could be live ephemerals: {preview.listed(unreadable)}"
     return Action(
         plan,
@@ -107,7 +110,8 @@ def _deletion(writer: Writer, top: str, version: int, found: dict[bytes, bytes])
 async def plan_set_acl(writer: Writer, top: str, acl: tuple[Acl, ...], version: int) -> Action:
     """Plan to give `acl` to a subtree, if the ACL of `top` has this version.
 
-    The user agrees to replace the ACLs that occur there now, on whichever znodes have them by then.
+    By confirming the preview, the user agrees to replace the ACLs that occur in the subtree now. It does not matter
+    which znodes have those ACLs when the action runs.
     """
     found = await _walk(writer, top)
     single.check_acl_size(max(found, key=len).decode(), acl, writer.bytes_max)
