@@ -182,7 +182,8 @@ class Program:
     def logged(self, record: logging.LogRecord) -> None:
         """Trace a log record of this program's client, and fail on errors."""
         text = f"{self.name} logs: {logging.Formatter().format(record)}"
-        self.context.trace_line(text)
+        # A traceback has paths and line numbers, which would make a seed's digest depend on the checkout.
+        self.context.trace_line(f"{self.name} logs: {record.getMessage()}")
         self._stall_warnings += "stood still" in text
         is_own = isinstance(record.exc_info[1], ProgramError) if record.exc_info else False
         self.context.check("no crash", record.levelno < logging.ERROR or is_own, text)
