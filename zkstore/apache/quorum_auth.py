@@ -35,7 +35,7 @@ class QuorumAuth:
         self.rest = b""
         self._credentials = user, password
         self._nonce = nonce
-        self._expected = b""  # the token by which the leader proves that it knows the password too
+        self._expected: bytes | None = None  # the token by which the leader proves that it knows the password too
         self._data = b""
 
     def feed(self, data: bytes) -> None:
