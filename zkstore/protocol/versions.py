@@ -68,7 +68,10 @@ It also added `messages.OVERTAKEN`, and changes nothing on disk.
 """
 
 RELEASE_0_8: Final = 9
-"""The version from which a Touched says which members its sender knows, and an UpToDate has `patient_ms`."""
+"""The version from which two messages have another field.
+
+`Touched` says which members its sender knows. `UpToDate` says for how long to take a silent leader for slow, not dead.
+"""
 
 ENSEMBLE_VERSION_MAX: Final = OVERFLOWING
 """The last version that changed what is stored. Switching to a later one would only lock older releases out."""

@@ -220,6 +220,7 @@ class Committer:
 
             if self._events_ns and writer is not None:
                 # Flow control expects this client's next writes to cause about as many events as this one.
+                # Add this txn's work per change to the moving average. `clients.replies` subtracts the old share.
                 writer.flow.events_ns += self._events_ns // (len(proposal.operations) or 1) // AVERAGED_WRITES
             self._events_ns = 0
             zxid += 1
@@ -414,7 +415,8 @@ class Committer:
         """Send an event to the watchers that may read its znode."""
         watchers: list[ClientConnection] = event.watchers
         if self._watches.listeners:
-            # A read in slices may still set a watch that this event would have fired (`clients.frozen_reads`).
+            # A listener is a long read that began before this txn, and is still being served (`clients.frozen_reads`).
+            # It may yet set a watch that this event would have fired, so it has to know of the event.
             for connection, listener in list(self._watches.listeners.items()):
                 self._fan_out.catch_up(connection)
                 listener(event, acl, zxid)
@@ -509,7 +511,7 @@ class Committer:
         if attached is not None and attached.resumed_zxid < zxid:
             self._end(attached, "its session has moved to another connection")
         elif attached is not None and attached.resumed_zxid == zxid:
-            attached.resumed_zxid = 0
+            attached.resumed_zxid = 0  # The session has moved to this very connection, and no move is pending now.
         self._replica.client_log.departed.pop(session_id, None)
 
     @compiled

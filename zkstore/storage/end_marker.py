@@ -112,7 +112,7 @@ def check(marked: LogEnd | None, log: MarkedLog, crc_at: Callable[[int], int | N
 class EndMarker:
     """Writes the marker in `root` for the log in `log_path`, once it is opened by `reopen`.
 
-    Only `clear` raises, because a marker that lags does no harm.
+    Once it is open, only `clear` raises, because a marker that lags does no harm.
     """
 
     __slots__ = ("_content", "_descriptor", "_lock", "_path", "_store_id", "_writer")

@@ -1,6 +1,7 @@
 """Plans the writes that bring znodes into a desired state. This module does no I/O; `executor` executes a plan.
 
-`plan` replaces what is there, and `merge` only adds to it. Neither touches an ephemeral or stores a forgotten value.
+`plan` replaces what is there, and `merge` only adds to it. Neither stores a forgotten value, and by default neither
+touches an ephemeral.
 A forgotten value is an old value that a user has had erased from the history. The history has a placeholder for it.
 A record is a znode's data, Stat and ACL as bytes; see `model.record`.
 """
@@ -175,7 +176,11 @@ def _without_ephemerals(changes: Iterable[RecordChange]) -> Plan:
 
 
 def _without_forgotten_values(draft: Plan) -> Plan:
-    """Keep the plan from storing the placeholders that history has in place of forgotten values."""
+    """Keep the plan from storing the placeholders that history has in place of forgotten values.
+
+    A placeholder is as long as the value that it replaces, so one of a single byte could also be a real value. Such
+    bytes are stored only if all of them go into new znodes, and the plan has no placeholder of several bytes.
+    """
     suspects = list(filter(_would_store_placeholder, draft.changes))
     if all(map(_may_be_real_and_replaces_nothing, suspects)):
         return draft  # The preview warns of these values.

@@ -1,9 +1,10 @@
 """The control script that suspends, resumes and kills ZooKeeper on an old machine.
 
-The script reads one command per line from standard input, and replies with one word:
+The script first says `here`, or `absent` if it finds no server. It then reads one command per line from standard input,
+and replies with one word:
 
     check        test that this user may signal and fence the server; change nothing       able, or the reason
-    fence        keep the service manager from starting the server again                   fenced
+    fence        keep the service manager from starting the server again                   fenced, or unfenced
     look PORT    test that the server follows the leader with this quorum port (hex)       follows, or astray
     leads PORT   test that the server listens at this quorum port, as only a leader does   listens, or deaf
     show NAME    send its options, config, myid or jaas (see `old_settings.OldFiles`)      the text in hex
@@ -19,12 +20,12 @@ leader, because that server may be in an election. If it were elected but missed
 the others waiting for initLimit.
 
 The takeover command may die. At the end of the input, a suspended server resumes when the hold time is over and no
-sooner, because the new servers rely on that. If the shell itself dies, a child process resumes the server instead. That
-child exits when the suspension ends, so that it cannot disturb a later takeover. On exit the script removes the fence,
-unless it has killed the server.
+sooner, because the new servers rely on that. So if `stop` cannot read the next command, it sleeps for the rest of that
+time. If the shell itself dies, a child process resumes the server instead. That child exits when the suspension ends,
+so that it cannot disturb a later takeover. On exit the script removes the fence, unless it has killed the server.
 
 A server that dies while fenced is not restarted automatically, although the others may need it. Without it, Apache's
-next leader may have only one follower. If that leader misses the follower's acknowledgement, it waits for initLimit.
+next leader may have only one follower. If that follower then fails to join, the leader waits for initLimit.
 `revive` therefore has the dead server started again. It is sent only when no new server can take over any more.
 
 The script needs only POSIX sh, as in Debian, Alpine and busybox, plus `timeout`, `awk`, `od` and /proc.

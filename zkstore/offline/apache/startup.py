@@ -182,7 +182,7 @@ class _Loader:
         self._snapshot_zxid = 0
         self._last_zxid = 0  # the zxid that was replayed last, which need not be the highest
         self._is_continuous = True  # False after a problem, so that the gap it causes is not reported too
-        self._disorder = ""
+        self._disorder = ""  # What Apache logs at the first txn that is out of order.
         self._is_suspect = False
         self._blocks: list[Block] = []  # the blocks that Apache reads
         self._large: list[tuple[int, int]] = []  # for each txn above the limit: its problem's index, and its size
@@ -267,6 +267,7 @@ class _Loader:
                 f"it applies the txns up to {self._last_zxid:#x} again after {self.zxid:#x}, which may undo later ones"
             )
             self._add(self._logs[-1].path, self._disorder, cause, _REPAIR, Kind.DAMAGED)
+        # Apache has reached the end of the files if the next txn after them would follow without a gap.
         if not follows(self.zxid, end_zxid + 1):
             cause = f"it starts at {self.zxid:#x}, although the files go up to {end_zxid:#x}"
             self._add(self._homes.logs, "", cause, _REPAIR, Kind.MISSING)

@@ -27,7 +27,9 @@ from zkstore.replica.flow.turns import SLICE_NS, Turns
 from zkstore.replica.flow.window import WriteWindow
 
 _SHORT_WAIT_S: Final = 0.001  # The resolution of epoll's timeout.
-_LONG_WAIT_S: Final = 0.004  # Other trio tasks are delayed this long, but no longer than they are under load.
+# The wait while writes are in flight, because their commit is likely to come soon. No other trio task runs during a
+# wait, so this is no longer than such tasks have to wait on a busy server anyway.
+_LONG_WAIT_S: Final = 0.004
 # Clients that got their replies together send again in a burst. After a gap longer than this, no more writes of the
 # burst are expected.
 _LINGER_NS: Final[i64] = 50_000
@@ -93,6 +95,7 @@ class Batching:
         if self._replica.role.unsealed_count < open_count:
             self._sealed_ns = self._clock()
         self._run_effects()
+        # For a sync, the leader checks with a Ping that it still leads. If that Ping is not sent yet, come back soon.
         self.is_waiting = self._member.peer.has_unsent_check
 
     @compiled
