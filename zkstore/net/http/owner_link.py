@@ -1,6 +1,6 @@
 """Carries the owner's token over HTTP: in a link and then a cookie, or in the `Authorization` header.
 
-The owner is any user that can read the server's data directory, and can therefore read the token in it (`net.locality`).
+The owner is any user that can read the server's data directory, and therefore the token in it (`net.locality`).
 """
 
 from __future__ import annotations
