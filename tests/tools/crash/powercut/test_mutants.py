@@ -94,7 +94,8 @@ def _rename_before_sync(patch: Patch) -> None:
 
 
 def _snapshot_not_synced(patch: Patch) -> None:
-    patch.setattr(paced_io, "system", SimpleNamespace(write_back=system.write_back, sync_data=nothing))
+    without_sync = SimpleNamespace(clock_s=system.clock_s, write_back=system.write_back, sync_data=nothing)
+    patch.setattr(paced_io, "system", without_sync)
 
 
 def _checkpoint_without_undo_record(patch: Patch) -> None:

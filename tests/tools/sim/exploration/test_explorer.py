@@ -23,10 +23,16 @@ def test_a_server_that_needs_a_snapshot_is_explored_to_the_end() -> None:
     assert report.violation is None, [str(action) for action in report.trace]
     assert report.is_complete
     assert report.states > 10_000
-    # Every kind of check was exercised.
-    assert {"acknowledged", "adoption_acknowledged", "applied", "followed", "led", "proposed", "wrote"} <= set(
-        report.checks
-    )
+    # The leader was elected by the scenario's script, whose checks do not count.
+    assert "led" not in report.checks
+    assert {"acknowledged", "adoption_acknowledged", "applied", "followed", "proposed", "wrote"} <= set(report.checks)
+
+
+def test_the_search_checks_a_leader_that_is_elected_during_it() -> None:
+    exploration, start = SCENARIOS["new leader"].begin()
+    report = exploration.explore(start, states_max=50_000)
+    assert report.is_complete, report.violation
+    assert "led" in report.checks
 
 
 def test_the_search_reaches_servers_that_apply_and_join_ahead_of_their_disks() -> None:
