@@ -7,7 +7,6 @@ import itertools
 import logging
 import socket
 import struct
-import time
 import tracemalloc
 from types import SimpleNamespace
 from typing import Any
@@ -19,6 +18,7 @@ from tests.waiting import DEADLINE_S, wait_until
 from tools.harness.raw_client import connect_request, create, get_data, request, set_data
 from tools.harness.turns import has_outstanding
 from zkstore import limits
+from zkstore.common import system
 from zkstore.model import record
 from zkstore.net import tcp_state
 from zkstore.protocol.multi import MultiRequest, Op
@@ -50,7 +50,7 @@ def test_the_port_polls_less_and_less_for_a_slow_client(world: World, monkeypatc
     caller, epoll, awake_in = world.join(), world.port._epoll, set()
     with monkeypatch.context() as patch:
         patch.setattr(world.port, "_epoll", SimpleNamespace(poll=poll))
-        patch.setattr(time, "perf_counter", itertools.count(step=0.00002).__next__)
+        patch.setattr(system, "clock_s", itertools.count(step=0.00002).__next__)
         for turn in range(100):
             assert world.port.turn(may_wait=True), turn
     assert sorted(awake_in) == [1, 3, 7, 15, 31, 63]
