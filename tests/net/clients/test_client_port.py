@@ -50,7 +50,7 @@ def test_the_port_polls_less_and_less_for_a_slow_client(world: World, monkeypatc
     caller, epoll, awake_in = world.join(), world.port._epoll, set()
     with monkeypatch.context() as patch:
         patch.setattr(world.port, "_epoll", SimpleNamespace(poll=poll))
-        patch.setattr(system, "clock_s", itertools.count(step=0.00002).__next__)
+        patch.setattr(system, "quick_clock_ns", itertools.count(step=20_000).__next__)
         for turn in range(100):
             assert world.port.turn(may_wait=True), turn
     assert sorted(awake_in) == [1, 3, 7, 15, 31, 63]

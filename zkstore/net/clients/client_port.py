@@ -23,7 +23,6 @@ import logging
 import os
 import socket
 import struct
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, final
@@ -202,10 +201,10 @@ class ClientPort:
     @compiled
     def take_turns(self) -> bool:
         """Take turns until the other trio tasks are due. Return False earlier if nothing more happens."""
-        back_to_trio_s = system.quick_clock_ns() / 1e9 + _TURN_BEFORE_TRIO_S
+        back_to_trio_s = _now_s() + _TURN_BEFORE_TRIO_S
         self._is_sampling = self._is_sampling or self.traffic.is_sample_due(back_to_trio_s)
         while self.turn(may_wait=True):
-            if system.quick_clock_ns() / 1e9 >= back_to_trio_s:
+            if _now_s() >= back_to_trio_s:
                 return True
         return False
 
@@ -273,7 +272,7 @@ class ClientPort:
         began_ns: i64 = self._turns.clock() if len(events) >= EVENTS_MIN else 0
         is_sampling = self._is_sampling and not self.clients.keys().isdisjoint(dict(events))
         if is_sampling:
-            self.traffic.begin_turn(time.perf_counter())
+            self.traffic.begin_turn(_now_s())
 
         while count < len(events):
             batch = events[count : count + self._batch_size()] if len(events) > _BATCH_MIN else events
@@ -296,7 +295,7 @@ class ClientPort:
             fitting = count * limits.TURN_NS // max(1, self._turns.clock() - began_ns)
             self._events_max = max(EVENTS_MIN, min(EVENTS_MAX, fitting))
         if is_sampling:
-            self._is_sampling = not self.traffic.end_turn(time.perf_counter())
+            self._is_sampling = not self.traffic.end_turn(_now_s())
 
     @compiled
     def _batch_size(self) -> int:
@@ -317,8 +316,8 @@ class ClientPort:
         if self._sleeps_left:
             self._sleeps_left -= 1
         else:
-            until_s = system.clock_s() + _BUSY_POLL_S  # Inside a test's process, `perf_counter` may be frozen.
-            while system.clock_s() < until_s:
+            until_s = _now_s() + _BUSY_POLL_S
+            while _now_s() < until_s:
                 if events := self._epoll.poll(0, self._events_max):
                     self._sleeps = 0
                     return events
@@ -703,6 +702,11 @@ class ClientPort:
             self._is_asleep = False
             self._wakeup.close()
         self._epoll.close()
+
+
+@compiled
+def _now_s() -> float:
+    return system.quick_clock_ns() / 1e9
 
 
 @compiled
