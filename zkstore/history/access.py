@@ -189,6 +189,7 @@ class HistoryAccess(NamedTuple):
         if not has_existed_since(zxid, current):
             return False
         while current is not None and self.has_permission(acls.READ, acl_of(current)):
+            # An aversion of 0 means that the znode has always had its current ACL.
             past = past_acl(path) if stat_of(current).aversion else None
             if past is not None and not self.has_permission(acls.READ, past):
                 return False

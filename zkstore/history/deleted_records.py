@@ -1,4 +1,8 @@
-"""Finds the record that each znode of a deletion had just before its own delete."""
+"""Finds the record that each znode of a deletion had just before its own delete.
+
+A *deletion* is a group of deletes by one session (see `deletions`), and a `Selection` names those deletes. `info.reach`
+lists the ranges of zxids in which the history has no gap, oldest first.
+"""
 
 from __future__ import annotations
 
@@ -125,6 +129,7 @@ class _Replay:
         self._ephemerals = 0
 
     def apply(self, zxid: int, txn: Txn, *, is_selected: bool) -> None:
+        """Follow one txn. `is_selected` says whether its deletes at or below `top` belong to the deletion."""
         records = self._records
         for part in parts_of(txn):
             if isinstance(part, CreateTxn):
@@ -213,7 +218,7 @@ def _changed(record: bytes, txn: SetDataTxn | SetAclTxn) -> bytes:
 
 
 def _with_counter(record: bytes, counter: int) -> bytes:
-    """Return the record as if `counter` children had been created and deleted, each of which adds 2 to cversion."""
+    """Return the record as if `counter` children had been created and deleted. Each child adds 2 to cversion."""
     stat = records_.stat_of(record)._replace(cversion=wrap32(2 * counter), num_children=0)
     extras = _extras_of(record)._replace(has_overflowed=counter > COUNTER_MAX)
     return records_.with_extras(records_.with_stat(record, stat), extras)

@@ -113,6 +113,7 @@ def _without_older_ephemerals(history: History, deletes: list[Delete]) -> list[D
         if each.czxid or each.path not in ephemerals:
             kept.append(each)
             last_by_session[each.session_id] = each
+        # The ephemeral's delete is dropped, so the session's previous delete takes over its NotEmpty.
         elif each.precedes_not_empty and (last := last_by_session.get(each.session_id)):
             last.precedes_not_empty |= each.time_ms - last.time_ms <= PAUSE_MS
     return kept
@@ -147,6 +148,7 @@ def _kind_of(path: bytes) -> bytes:
 
 def mark_routine(deletes: Sequence[Delete], recurring: set[bytes]) -> None:
     """Set `is_routine` for the deletes that one session made without a pause."""
+    # The loop runs backwards in time. `later` has the deletes that it has passed, by path.
     later: dict[bytes, Delete] = {}
     newest_czxids: dict[bytes, int] = {}  # for each parent, the highest czxid of the children that were deleted later
     has_failed = False  # whether the session got NotEmpty after this delete

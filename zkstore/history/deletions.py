@@ -3,6 +3,9 @@
 A deletion is what one session deleted in one top-level subtree, until it paused for a minute or wrote one of those
 znodes anew. Routine deletes (see `deletes`) form deletions of their own. To put a deletion back, each znode is taken
 from just before its own delete (see `deleted_records`), and merged into the live tree.
+
+`info.reach` lists the ranges of zxids in which the history has no gap, oldest first. Here, a `ZxidRange` stands for the
+txns after its first zxid, up to its last.
 """
 
 from __future__ import annotations
@@ -159,7 +162,7 @@ def warnings_of(missing: Sequence[Deletion], zxid: int, advice: Callable[[Deleti
 def _before(current: list[Deletion], earlier: list[Deletion]) -> list[Deletion]:
     """Return the `earlier` deletions in the subtree of the `current` ones.
 
-    If the deleting session had itself recreated that subtree, the deletions from before it did so are left out.
+    If the deleting session had itself recreated that subtree, the deletions from before that creation are left out.
     """
     top = common_ancestor(each.path for each in current)
 

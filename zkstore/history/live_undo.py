@@ -1,4 +1,8 @@
-"""Plans the web UI's undos. They follow `history.undo`, but use the server's own tree and the caller's rights."""
+"""Plans the web UI's undos. They follow `history.undo`, but use the server's own tree and the caller's rights.
+
+In a `RecordChange`, `now` is the record that a znode has, and `then` is the record that the undo brings back. `when` is
+a point in time, as `TreeHistory.resolve` accepts it. "Changes" and "Deleted" in the messages are parts of the web UI.
+"""
 
 from __future__ import annotations
 
@@ -83,6 +87,7 @@ class LiveUndo(NamedTuple):
         return self._checked(plan, past.zxid)._replace(merges=True)
 
     def _selection(self, history: CachedHistory, zxid: int, until: str) -> Selection | None:
+        """Return the deletion of `top` that begins right after `zxid`, or None if the log has no such deletion."""
         if until:
             return Selection(self.top, zxid + 1, self.trees.resolve(until))
         found = deletions.between(history, self.top, zxid, zxid + 1, history.end_zxid)

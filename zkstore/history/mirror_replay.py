@@ -78,6 +78,7 @@ def next_piece(
     acl_before = partial(past_acls.acl_before, gap, current_of, may_read)
     builder = EntryBuilder(gap.top, acl_before, may_read, parent=cache(parent_of))
     entries = builder.entries(steps)
+    # These znodes have become readable. The client needs their whole content, and a piece holds only changes.
     if builder.opened:
         raise StorageError("a new ACL has opened znodes to the client")
     _check_entries(entries, gap, access, current_of)
@@ -88,6 +89,7 @@ def _check_entries(entries: Sequence[Entry], gap: Gap, access: HistoryAccess, cu
     """Raise StorageError if a value has been forgotten, or if the client may not receive all entries."""
     values = [entry for entry in entries if entry[_ENTRY_KIND] in (mirror.CREATED, mirror.SET)]
     all_data = (entry[_ENTRY_DATA] for entry in values)
+    # `zkstore forget` replaces each erased value by a placeholder of the same length.
     if any(data and data == placeholder(data) for data in all_data):
         raise StorageError("values were forgotten")
     # Only a trusted ticket proves that the client was connected, and so lets it see deleted znodes (`history.access`).
@@ -106,6 +108,7 @@ def _znode_still_exists(entry: Entry, current_of: RecordOf) -> bool:
 
 
 def _check_ticket(gap: Gap, first: Segment) -> None:
+    """Raise StorageError unless the ticket fits the mirror, and the position in the log right before `first`."""
     right = mirror_entries.ticket(mirror_entries.viewpoint(gap.top, gap.identities), first.prev_zxid, first.prev_crc)
     # If the log starts without a CRC, anybody could compute the ticket.
     if not first.prev_crc or first.prev_zxid != gap.after_zxid or not compare_digest(gap.ticket, right):
@@ -185,6 +188,7 @@ class AclHistory:
                 raise StorageError("too many ACLs were set since the last snapshot")
 
     def _affects_acls(self, create: CreateTxn) -> bool:
+        """Return whether a create must be recorded: its ACL is not the open one (None), or replaces a recorded one."""
         return create.acl is not None or create.path in self._recorded
 
     def _record(self, zxid: int, part: Sequence[Any]) -> None:

@@ -8,6 +8,10 @@
 2. `ZnodeTracer` reads the txns since the last checkpoint or snapshot once, for many points in time, and records the
    changes of each wanted znode in an `Incarnation`.
 3. The whole tree at that zxid is rebuilt.
+
+A znode is *opened* if the names of its children are wanted too. `info.reach` lists the ranges of zxids in which the
+history has no gap, oldest first. `with_children` takes a record, the offset at which its Stat ends (`image_end`), the
+increases of cversion and of numChildren, and the new pzxid.
 """
 
 from __future__ import annotations
@@ -352,6 +356,7 @@ class ZnodeTracer:
     def _record_child_change(
         self, zxid: int, path: bytes, difference: int, made: tuple[Any, ...] | None = None
     ) -> None:
+        """Record that `path` was created (`difference` 1) by the txn `made`, or was deleted (-1)."""
         parent = self._current.get(path[: path.rfind(b"/")])
         if parent is not None:
             parent.add_child_change(zxid, path, difference)

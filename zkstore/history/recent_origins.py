@@ -29,7 +29,7 @@ class RecentOrigins:
     def clear(self) -> None:
         """Drop all notes."""
         self._notes = OriginNotes()
-        self._zxids = range(0)  # For these txns, a new search would find nothing that the notes lack.
+        self._zxids = range(0)  # the txns for which `_notes` has every note that a search would find
 
     def find(self, source: Source, segments: Sequence[Segment], session_ids: Collection[int]) -> OriginNotes:
         """Return where these sessions wrote from in `segments`, which must be consecutive and ordered newest first."""
@@ -62,6 +62,7 @@ class RecentOrigins:
                 return older, True
             older.append(segment)
             size += len(segment.data)
+            # A session's origin is logged again after this many bytes, so the search need not go further back.
             if size > ORIGINS_REPEAT_BYTES:
                 break
         return older, False

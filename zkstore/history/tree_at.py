@@ -53,6 +53,7 @@ def zxid_of(when: str, end_zxid: int, source: Callable[[], Source]) -> int:
     if zxid and time_parsing.is_decimal(when) and not epoch_start_zxid <= zxid <= end_zxid:
         # The user may have meant a time, or hex without 0x. This call raises unless the history has that zxid.
         source().zxid_of(when)
+    # `zxid` is None if `when` is a time.
     return min(source().resolve(when), end_zxid) if zxid is None else check_in_history(zxid, end_zxid)
 
 

@@ -271,11 +271,11 @@ class TreeHistory:
     @property
     def first_zxid(self) -> int:
         """The oldest zxid for which its own tree and all later trees are available."""
-        reach = self.source().info.reach
+        reach = self.source().info.reach  # the ranges of the history that have no gap, oldest first
         return reach[-1].first_zxid if reach else self.end_zxid
 
     def invalidate(self) -> None:
-        """Make the next `refresh` drop all cached data, because `forget` has erased values."""
+        """Make the next `refresh` drop all cached data, because `zkstore forget` has erased values."""
         self._is_stale = True
 
     def refresh(self) -> None:

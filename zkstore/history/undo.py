@@ -2,6 +2,9 @@
 
 This module finds the znodes that differ, and `client.restoring` turns them into writes. It knows only history, so the
 caller compares the plan with the live tree.
+
+In a `RecordChange`, `now` is the record that a znode has, and `then` is the record that the undo brings back. None
+means that the znode does not exist. A *deletion* is a group of deletes by one session; see `deletions`.
 """
 
 from __future__ import annotations
@@ -44,7 +47,7 @@ class Undo(NamedTuple):
 
     @property
     def quota_warnings(self) -> list[str]:
-        """A sentence for each quota that changes. Among many other writes, it would be easy to overlook."""
+        """A sentence for each quota that changes. Such a change is easy to overlook among many other writes."""
         verbs = {StepVerb.CREATE: "brings back", StepVerb.SET: "changes", StepVerb.DELETE: "removes"}
         warnings = []
         for step in self.plan.steps:
@@ -148,6 +151,7 @@ def paths_of_txn(source: History, zxid: int) -> list[bytes]:
         raise StorageError(
             f"{zxids.text(zxid)} is a txn of kind {txn_listing.TXN_TYPE_NAMES[txn.kind]}; it changed no znode"
         )
+    # With `is_there_still=False`, all of a quota's znodes count as undoable, even the one that holds its usage.
     if all(quota_paths.is_exempt_from_undo(path, is_there_still=False) for path in paths):
         raise StorageError(
             f"{zxids.text(zxid)} changed only the servers' own znodes below /zookeeper, which undo leaves alone",

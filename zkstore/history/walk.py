@@ -127,6 +127,7 @@ def events(
         scanned += len(segment.data)
         # A segment that lacks the bytes of `top` is not decoded, but it still counts as scanned. Otherwise the point at
         # which a response ends would reveal whether hidden znodes contain those bytes.
+        # A reconfig txn changes /zookeeper/config without naming it, so for that znode all segments are decoded.
         may_concern = top in segment.data or is_at_or_below(CONFIG, top)
         decoded = segments_.txns(segment) if may_concern else ()
         for zxid, txn in enumerate(decoded, segment.first_zxid):
@@ -149,7 +150,7 @@ def events(
 
 
 class BackwardScan:
-    """Iterates over at most `txns_max` txns before the zxid `before`, newest first.
+    """Iterates over at most `txns_max` txns before the zxid `before`, newest first. "" stands for the log's end.
 
     Attributes:
         last: the zxid of the txn that was yielded last.

@@ -118,6 +118,7 @@ def _opener(
             return lambda: source
         _reject_unusable_files(path, found, unpacker)
     except StorageError as error:
+        # If this is a data directory of Apache's whose files can all be opened, add why Apache would not start on it.
         if found.homes and not found.unopened:
             for problem in startup.predict(found.homes, {}).problems:
                 needs_repair = "--repair-to" in problem.cure  # A repair cannot open these files either.

@@ -54,6 +54,7 @@ def _describe(place: directory.DataDirectory, kept: Path) -> list[str]:
         lines.append(f"its log stays on its volume, in {home}")
     # Warn unless each volume has twice the space for a new journal and, in the dataDir, a new tree.
     tree_bytes_by_volume = {place.log_root: 0}
+    # If the log is in the dataDir, this replaces the entry above.
     tree_bytes_by_volume[place.root] = disk_usage_bytes(kept / "tree")
     for volume, tree_bytes in tree_bytes_by_volume.items():
         if (free_bytes := shutil.disk_usage(volume).free) < 2 * (tree_bytes + JOURNAL_BYTES):

@@ -103,7 +103,7 @@ class CatchUpLog:
         return end
 
     def _from_memory(self, after_zxid: int) -> list[Segment]:
-        """Return the log's next segment after `after_zxid`, if it is uncommitted."""
+        """Return a list with the log's next segment after `after_zxid` if that is uncommitted, or else []."""
         if not self.start.zxid <= after_zxid < self.end.zxid:
             return []
         return [segment for segment, _ in self._uncommitted() if segment.prev_zxid <= after_zxid < segment.last_zxid]

@@ -372,6 +372,7 @@ class Checkpoint:
         failpoints.hit("checkpoint.finish.after_commit")
 
     def _apply_undo(self) -> None:
+        """Write the old meta page back, if the undo record still applies. That hides the newest batch."""
         with PageFile(self._file) as pages:
             undo, page_bytes = pages.active_undo, pages.page_bytes
         if undo is not None:

@@ -170,7 +170,7 @@ def prepare(directory: DataDirectory) -> None:
             advice=f"Move {directory.root / 'log'} there while no server runs, or drop the setting"
             + (f". Before you move it, rename the other log, {directory.log}" if directory.log.exists() else ""),
         )
-    store_id(directory)
+    store_id(directory)  # This raises if the format file is damaged or too new.
 
 
 def store_id(directory: DataDirectory) -> bytes | None:

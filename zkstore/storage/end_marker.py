@@ -98,8 +98,9 @@ def check(marked: LogEnd | None, log: MarkedLog, crc_at: Callable[[int], int | N
         problem = f"ends at {log.end.zxid:#x}, but had reached {marked.zxid:#x}, so acknowledged writes are missing"
     elif log.epochs.accepted < marked.accepted_epoch or log.epochs.current < marked.current_epoch:
         problem = f"has forgotten this member's part in the election of epoch {marked.accepted_epoch:#x}"
-    # CRCs are compared only on a standalone server, and outside a rewritten range. An older release does not update the
-    # marker when it truncates a member's log or rewrites segments.
+    # An older release does not update the marker when it truncates a member's log, or when `zkstore forget` rewrites
+    # segments. The marker's CRC is then outdated, although the log is sound. So CRCs are compared only on a standalone
+    # server, outside a rewritten range, and if the marked segment has not been purged.
     elif log.ensemble_id is None and marked.zxid > log.start.zxid and not is_rewritten:
         with suppress(DamageError):  # A replay finds the damage that matters.
             if crc_at(marked.zxid) != marked.crc:

@@ -101,6 +101,7 @@ def forget(
         as_of_zxid=versions.as_of_zxid,
         versions=versions.count or _erased_earlier(log, request),
         was_there=versions.ever_existed,
+        # The CRCs reveal nothing if random data was erased too (see `_write_request`), or if nothing was erased.
         is_hidden=versions.scratches > 0 or not versions.count,
         still_there=[path.decode("utf-8", "replace") for path in versions.still_there],
         copies=damaged + [str(path) for path in _copies(directory, request.wanted.path)],
@@ -236,7 +237,7 @@ def _rewrite_log(
             after, before = change.rewritten
             if log.rewritten is not None:
                 after, before = min(after, log.rewritten.after_zxid), max(before, log.rewritten.before_zxid)
-            found[b"renewed"] = RewrittenRange(after, before)
+            found[b"renewed"] = RewrittenRange(after, before)  # the stored name of `Log.rewritten`
         if versions.count:
             path = request.wanted.path.decode("utf-8", "replace")
             erasure = ErasureRecord(
@@ -272,7 +273,7 @@ def _rewrite_snapshots(store: Store, versions: SupersededVersions, check_cancell
 def _copies(directory: DataDirectory, path: bytes) -> Iterator[Path]:
     """Yield the directories beside the data, such as quarantined ones, whose files contain the path."""
     own = {directory.log, directory.tree, directory.snapshots}
-    for root in (*directory.roots, directory.log):  # See `history_archive.log_home`.
+    for root in (*directory.roots, directory.log):  # If log/ is a volume of its own, it holds the archived logs.
         for entry in sorted(root.iterdir()):
             if entry.is_dir() and entry not in own and any(_mentions(file, path) for file in entry.rglob("*")):
                 yield entry

@@ -100,6 +100,7 @@ def decode(files: JournalFiles, table_end: SegmentEnd) -> JournalContent:
     loss = None
     if doubt:
         zxid = (segments[-1].last_zxid if segments else table_end.zxid) + 1
+        # DamageError completes this sentence with the zxid.
         text = f"{doubt}, so acknowledged writes may be missing, beginning"
         loss = DamageError(text, zxid=zxid, where=files.path / "journal", advice=ADVICE)
     if newest is not None and not damage:

@@ -134,7 +134,7 @@ class Log(MetadataTable):
             check_metadata(self._metadata, self.path)
         self._table = SegmentTable(self._env, self.path)
         self.start = self.stored_start()
-        renewed = self._get(b"renewed")
+        renewed = self._get(b"renewed")  # the stored name of `rewritten`
         self.rewritten = None if renewed is None else RewrittenRange(*renewed)
         found = journal_reader.decode(journal_reader.read(self.path), self._table.end)
         if found.loss is not None:
@@ -164,6 +164,7 @@ class Log(MetadataTable):
             with suppress(DiskFullError), storage_errors(self._file):
                 system.sync_data(self._env.descriptor)
         if not self._metadata:
+            # The enrolment says whether this server's vote counts. It is FRESH in a new log, and ENROLLED for a voter.
             new = {b"epochs": Epochs(0, 0), b"start": SegmentEnd(0, 0), b"enrolment": FRESH}
             self._put({b"format_version": FORMAT_VERSION, **new})
         with suppress(DiskFullError):  # The next append retries it.
@@ -241,7 +242,7 @@ class Log(MetadataTable):
             else:
                 self._flush(segments)
                 syncs = 2
-            self.end = tuple.__new__(SegmentEnd, (end_zxid, end_crc))  # Its constructor is slow.
+            self.end = tuple.__new__(SegmentEnd, (end_zxid, end_crc))  # faster than SegmentEnd's constructor
             if self._end_marker is not None:
                 # This must follow the sync. A marker that is ahead of the log would look like lost writes.
                 self._end_marker.write(self._marked_epochs, self.end)

@@ -86,7 +86,7 @@ class MetadataTable(ABC):
 
     @property
     def enrolment(self) -> int:
-        """Whether this server's vote counts: FRESH, LOST or ENROLLED of `protocol.messages`."""
+        """Whether this server's vote counts: FRESH (no data), LEARNING, LOST (data lost) or ENROLLED (a voter)."""
         value: int = self._get(b"enrolment")
         return value
 

@@ -63,7 +63,7 @@ def restore(store: Store) -> None:
             if LOG in missing and not table.is_cut and shutil.disk_usage(store.log.path).free > 2 * table.size_bytes:
                 table.restore_file()
                 store.report_repair(LOG, "it was copied from the open file, with all its history")
-                store.damage.suspect()  # The old file may have been damaged too.
+                store.damage.suspect()  # Ask for a check of all files, because the old file may have been damaged too.
 
 
 def _missing(store: Store) -> list[Place]:

@@ -73,7 +73,8 @@ def finish(quarantined: QuarantinePaths, log: Log) -> None:
     with suppress(StorageError):
         lmdb_probe.check_in_subprocess(quarantined.log / "log")
         metadata = read_log_metadata(quarantined.log / "log")
-        if isinstance(metadata.epochs.accepted, int) and metadata.epochs.accepted > 0:  # The damage may be here.
+        # The metadata itself may be the damaged part, so only plausible values are carried over.
+        if isinstance(metadata.epochs.accepted, int) and metadata.epochs.accepted > 0:
             accepted = metadata.epochs.accepted
         if isinstance(metadata.ensemble_id, bytes) and len(metadata.ensemble_id) == 16:
             ensemble_id = metadata.ensemble_id

@@ -105,7 +105,9 @@ def recover(
     """
 
     def load_checkpoint() -> Loaded | None:
-        if is_suspect and undo_record.read(checkpoint.path) is None:  # LMDB would read the batch that is to be undone.
+        # A corrupt page may have crashed the previous start, so let LMDB read the file in a child process first. Skip
+        # that if there is an undo record: LMDB would read the last update, which may be incomplete and is rolled back.
+        if is_suspect and undo_record.read(checkpoint.path) is None:
             lmdb_probe.check_in_subprocess(checkpoint.path)
         return loaded or checkpoint.load()
 

@@ -31,12 +31,12 @@ PURGE_DIVISOR: Final = 8
 PURGE_SEGMENTS: Final = 256
 """How many segments a quiet server purges in one batch. That takes about a millisecond, plus the batch's two syncs."""
 
-_LOG_PER_SNAPSHOT: Final = 4
+_LOG_PER_SNAPSHOT: Final = 4  # A snapshot is worth writing once the log has grown by this many times the tree's size.
 _SMALL_TREE_BYTES: Final = 4 << 20  # A snapshot of a tree this small is so cheap that it is never postponed.
 _BATCH_BYTES_MIN: Final = 4 << 20
 _BATCH_BYTES_MAX: Final = 32 << 20
-_PURGED_PER_APPENDED: Final = 8
-_SMALL_SEGMENT_BYTES: Final = 256
+_PURGED_PER_APPENDED: Final = 8  # A batch may purge this many bytes for each byte that was appended.
+_SMALL_SEGMENT_BYTES: Final = 256  # the size that is assumed to estimate the number of appended segments
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,7 +122,8 @@ def next_drop(
     oldest_snapshot_zxid, _ = snapshots[0]
     _, newest_snapshot_bytes = snapshots[-1]
     oldest_zxid = min(oldest_snapshot_zxid, history.checkpoint_zxid)
-    # The next checkpoint and its snapshot need room too.
+    # The excess over the budget must stay below the space that is still free, so it takes at most half of what was
+    # free. The next checkpoint and its snapshot need room too, each about as much as the newest snapshot.
     has_room = used_bytes - history_bytes_max + 2 * newest_snapshot_bytes < free_bytes
     if needed_zxid is not None and needed_zxid < oldest_zxid and has_room:
         return DropLog(needed_zxid) if history.log_start_zxid < needed_zxid else None

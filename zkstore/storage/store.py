@@ -8,6 +8,9 @@
 
 One thread at a time may append and write the log's metadata. One thread at a time may write checkpoints, take snapshots
 and purge. These two threads, and any number of readers of `log`, may run concurrently.
+
+The *mark* of a checkpoint or snapshot holds its zxid, its tree's digest, and the log's CRC there. A *scrub* reads all
+files back to find damage, and `damage.suspect()` asks for one.
 """
 
 from __future__ import annotations
@@ -239,7 +242,7 @@ class Store:
         recovery.install_checkpoint(recovered.report, self.checkpoint, self.directory)
         self.log.begin_writing()
         self.log.mark_end_in(self.directory.root)
-        with suppress(DiskFullError):  # Only tools that inspect the directory need it.
+        with suppress(DiskFullError):  # Only tools that inspect the directory need the stored budget.
             self.log.set_budget(self.history_bytes_max)
         warnings += [
             f"{error}. The file was repaired, and no write is lost. Check the disk" for error in self.log.mended
@@ -433,6 +436,7 @@ class Store:
         """
         mark = self.snapshots.check_content(snapshot, pause)
         log = self.log
+        # The log's CRC proves nothing if the log is damaged, or if its segments have been rewritten at that zxid.
         if LOG in self.damage or (log.rewritten and log.rewritten.contains(mark.zxid)):
             return
         try:
@@ -448,9 +452,11 @@ class Store:
             snapshots.check(snapshot)
             self.check_snapshot_content(snapshot, pause)
         except DamageError as error:
+            # Two failures are no damage: a read error that loses no data, such as a lack of descriptors, and a snapshot
+            # that has just been purged. `unreadable` returns its second argument only if the data is lost.
             cause = error.__cause__
             is_lost = not isinstance(cause, OSError) or durable_files.unreadable(cause, error) is error
-            if is_lost and snapshot.path.exists():  # It may have been purged, or the server may lack descriptors.
+            if is_lost and snapshot.path.exists():
                 self.report_damage(error, Place(Part.SNAPSHOT, snapshot.zxid))
             raise
 

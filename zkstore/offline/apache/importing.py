@@ -4,6 +4,10 @@ An import reads the newest intact snapshot and the logs after it. It fails on an
 or unverified data), because the files are never read again. With `up_to_zxid`, it accepts the findings that cannot
 affect the tree at that zxid. The last txns in a member's log may never have been committed. They are applied anyway, as
 in Apache.
+
+Each finding has a `Kind`. `Kind.MISSING` means that writes may be lost, and `Kind.REDUNDANT` marks damage to a part
+that is not needed to prove the tree. `files.unread` has a message for each unusable file, and `files.unopened` lists
+the files that could not even be opened.
 """
 
 from __future__ import annotations
@@ -89,6 +93,7 @@ def import_snapshot(
     tree, digest = snapshot_reader.read(file, progress)
     past = PastTree(file.name, tree, 0, digest)
     report = Report(file)
+    # Without a log, the tree's zxid is that of the newest txn that has left a trace in the snapshot.
     past.zxid = past.held_zxid
     if past.fails_digest:
         report.add(Kind.UNVERIFIED, "somebody wrote while this snapshot was taken, so it fails its digest", file)
@@ -168,6 +173,7 @@ def _report_skipped_snapshots(
     for zxid, damage in skipped.items():
         file = snapshots[zxid]
         part = report if snapshot_reader.is_sealed(file) else unfinished
+        # The damage costs no data if the replay has reached the zxid of this snapshot.
         if follows(end_zxid, zxid + 1):
             part.add(Kind.REDUNDANT, damage, file)
         else:

@@ -7,6 +7,8 @@
 A log ends at the zeros, or at an incomplete entry, which was never acknowledged. A complete entry with a wrong checksum
 is corruption. So is an apparent end with more data after it, because a restarted server always begins a new file.
 Logs may overlap: a follower that loses its connection while it catches up logs the same txns again.
+
+In the report, `Kind.MISSING` means that txns may be lost, and `Kind.REDUNDANT` marks damage that costs no txn.
 """
 
 from __future__ import annotations
@@ -299,7 +301,8 @@ class LogIndex:
     def _skip(self, file: Path, content: BinaryIO, at: int, zxid: int) -> int | None:
         """Note why there is no entry at `at`, after the txn `zxid`, and return where the next one is."""
         head, trailer = Stop.read(content, at)
-        # Only the newest log needs this check. After any other log, the next log shows whether a txn is missing.
+        # Data after this entry shows that the log went on. Only the newest log needs that check, because after any
+        # other log, the next log shows whether a txn is missing.
         has_more = (zxid_in_name(file) or 0) == max(self._file_name_zxids) and _has_more(content)
         following = _next_entry(content, at)
         if _has_entry_at(content, at):  # A running server has appended to the log meanwhile.

@@ -125,6 +125,7 @@ class PastTree:
 
         blocks = [index.blocks[number] for number in index.between(self.zxid, up_to_zxid)]
         total = sum(block.last_zxid - block.first_zxid + 1 for block in blocks)
+        # The snapshot may already hold changes up to the zxid of its digest, so only later txns' digests are compared.
         fuzzy_zxid = self.digest.zxid if self.digest else 0
         for zxid, body in index.bodies(self.zxid, up_to_zxid):
             header = txns.header_of(body)
@@ -249,7 +250,8 @@ class ConvertedImage:
         self._sessions = conversion.sessions(past.tree)
         self._records, self._paths, _, (special_paths, digest, data_bytes) = conversion.convert(past.tree)
         self.owners: dict[bytes, int] = {}
-        # Only these records may have an owner, or extras after the Stat, such as an ACL. Extras do not count as data.
+        # Only these records may have an owner, or extras such as an ACL. Extras follow the Stat, from the offset
+        # `image_end` on, and do not count as data.
         for path in special_paths:
             record = self._records[path]
             data_bytes -= len(record) - records_.image_end(record)

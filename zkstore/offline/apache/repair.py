@@ -3,6 +3,10 @@
 The new directory has one snapshot, and no log. It holds the newest tree that the server provably had: an intact
 snapshot plus the txns up to the first flaw in the log. Later txns are applied too, if a digest in the log proves that
 the resulting znodes are correct despite the flaw.
+
+A `PastTree` is a tree that was rebuilt from the files. Its `lacks` describe missing data, and its `damage` says why its
+snapshot could not be read whole. Its `held_zxid` is the newest txn that has left a trace in it, which is beyond its
+`zxid` if clients wrote while the snapshot was taken.
 """
 
 from __future__ import annotations
@@ -98,6 +102,7 @@ def repair(
             report.add(Kind.UNVERIFIED, doubt)
     elif doubts:
         notes.append("the digest in the log proves the znodes, but the lost txns may have changed sessions or quotas")
+    # Nothing is left out if no txn lies between the saved tree and the end of the files.
     if follows(past.zxid, end_zxid + 1):
         end_zxid = past.zxid
     else:
@@ -110,6 +115,7 @@ def repair(
     if written.data_bytes_max > field_bytes_max:
         cure = startup.maxbuffer_cure(written.data_bytes_max)
         report.add(Kind.REFUSED, f"a znode has {written.data_bytes_max:,} bytes of data, so {cure}")
+    # Damaged files are the reason for a repair, so they alone do not make it fail.
     report.accepted |= {Kind.DAMAGED, Kind.REDUNDANT}
 
     count = 0

@@ -142,7 +142,7 @@ def needed_bytes(path: Path) -> int:
         with suppress(DamageError, ProtocolError, FormatTooNewError):
             _read_header(window)
             for needed in snapshot_records.read(window, tree, INT32_MAX):
-                # A compressed piece is used up only when the next one is read.
+                # The file's position matches the parsed bytes only right before the next piece is read.
                 read_bytes = content.tell()
                 window.need(needed)
                 # Drop the data of the znodes that were just read.

@@ -1,4 +1,11 @@
-"""Apache's snapshots and logs as a `Source`, so that they can be inspected like zkstore's own files."""
+"""Apache's snapshots and logs as a `Source`, so that they can be inspected like zkstore's own files.
+
+A `PastTree` is a snapshot with the log replayed onto it. It is *exact* if it has no `doubts`. Its `lacks` describe
+missing data, and its `worth` is higher the less is missing. A snapshot is *fuzzy* if clients wrote while it was taken.
+
+In the report, `Kind.MISSING` means that writes may be lost, and `Kind.REDUNDANT` marks damage to a part that is not
+needed to prove the tree. `info.reach` lists the ranges of zxids in which the history has no gap, oldest first.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +64,7 @@ class ApacheSource(Source):
 
     Attributes:
         homes: where Apache would look for the files, or None if they are not in a data directory.
-        startup: after `check`, the obstacles to Apache's start on that directory, if all of it can be read.
+        startup: after `check`, the obstacles to Apache's start on that directory, if all its files can be read.
         missing_logs: a message if the newest logs of a data directory seem to be missing, or "".
         held_zxid: the newest txn that has left a trace in a fuzzy snapshot that was read.
         is_as_loaded: set it to get the trees that the server would load, even if an older snapshot gives a better one.
@@ -209,7 +216,7 @@ class ApacheSource(Source):
             self.report.add(problem.kind, problem.text)
 
     def accept_damage_before(self, zxid: int) -> None:
-        """Do not count the damage in the logs as a failure if all of it lies before the txn after `zxid`."""
+        """Do not count the damage in the logs as a failure if it cannot have cost a txn after `zxid`."""
         if self._index.first_flaw(zxid) is None:
             self._index.report.accepted.add(Kind.MISSING)
 
@@ -238,7 +245,9 @@ class ApacheSource(Source):
         self._loaded.clear()
         past = past_trees.from_snapshot(file, 0, self._progress)
         past.zxid = past.held_zxid if named is None or past.digest is not None else named
-        if past.fails_digest and self._index.blocks:  # Replaying too much does no harm.
+        if past.fails_digest and self._index.blocks:
+            # The snapshot is fuzzy, and its name does not say when it began. So replay the whole log onto it: a txn
+            # that it already holds does no harm.
             past.zxid = min(past.zxid, self._index.blocks[0].first_zxid - 1)
         base = _Base(past.zxid, file)
         self._loaded[base] = past

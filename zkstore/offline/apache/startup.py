@@ -80,6 +80,7 @@ class SnapshotState(NamedTuple):
         """Return the state of the snapshot that `past` was just read from."""
         longest = max(map(len, past.tree.nodes.values()), default=0)
         is_suspect = ROOT_LIMITS in past.tree.nodes or bool(past.tree.missing_acl_keys())
+        # Each value in `nodes` has the data's length and a Stat besides the data. Those take `IMAGE_OVERHEAD` bytes.
         return cls(past.damage, longest - IMAGE_OVERHEAD, is_suspect)
 
 
@@ -88,7 +89,8 @@ class Problem(NamedTuple):
 
     Attributes:
         message: what Apache prints, or "" if it prints nothing.
-        kind: what it means for the data. `Kind.REFUSED` if Apache stops.
+        kind: `Kind.REFUSED` if Apache stops. If it starts, `MISSING` means that it lacks writes, `DAMAGED` that its
+            data may be wrong, and `REDUNDANT` that it only skips a file.
         releases: the affected releases, in words, or "" for all.
     """
 
@@ -287,6 +289,7 @@ class _Loader:
             self.problems[at] = self.problems[at]._replace(cure=cure)
 
     def _read_header(self, log: ApacheFile, content: BinaryIO) -> bool:
+        """Add a problem if a log's header is bad. Return False if the header is complete, but has the wrong magic."""
         file = log.path
         header = content.read(FILE_HEADER_BYTES)
         magic = int.from_bytes(header[:4], signed=True)
@@ -334,6 +337,7 @@ class _Loader:
 
     def _replay(self, log: ApacheFile, body: bytes) -> None:
         session_id, _, zxid, _, kind = txns.HEADER.unpack_from(body)
+        # A txn that names a quota's znode may make Apache's quota accounting fail.
         self._is_suspect = self._is_suspect or QUOTA_ROOT in body
         if len(body) > self._field_bytes_max:
             if not self._large:
@@ -384,6 +388,7 @@ class _Loader:
                 self.problems.append(Problem(snapshot, "", cause, _REPAIR, Kind.DAMAGED, releases))
 
     def _note_jump(self, file: Path, zxid: int, kind: int) -> None:
+        """Handle a txn whose zxid is not the next one: note if it is out of order, and add a problem for a gap."""
         if zxid < self.zxid:
             self._disorder = self._disorder or f"{self.zxid}(highestZxid) > {zxid}(next log) for type {kind}"
         if follows(self.zxid, zxid, (each.zxid for each in self._snapshots)) or not self._is_continuous:

@@ -56,7 +56,8 @@ _LINES_MAX: Final = 1_000_000  # the most lines for one object, including the em
 _REASON_CHARACTERS_MAX: Final = 500
 _MALFORMED: Final = (ValueError, TypeError, AttributeError, OverflowError, RecursionError)
 _PROGRESS_LINES: Final = 10_000
-_CHILD_COUNT_FROM_IMAGE_END: Final = 12  # A Stat ends with num_children (4 bytes) and pzxid (8 bytes).
+# `image_end` is the offset at which a record's Stat ends. Its last fields are num_children (4 bytes) and pzxid (8).
+_CHILD_COUNT_FROM_IMAGE_END: Final = 12
 _OPEN_ACL: Final = [list(entry) for entry in OPEN_ACL]
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 
@@ -98,7 +99,7 @@ class _LineParser:
         self._progress = progress
         self.records: dict[bytes, bytes] = {}  # The records read so far, by path.
         self._sessions: dict[int, SessionRecord] = {}
-        self._has_digest = False  # If so, the digest will verify that the file is an unedited export.
+        self._has_digest = False  # A digest in the first line will verify that the file is an unedited export.
 
     def read(self, content: IO[bytes] | IO[str], line_bytes_max: int) -> ParsedTree:
         """Read all lines. Raises DamageError, which names the line, and FormatTooNewError; also a raw OSError."""
@@ -210,6 +211,7 @@ class _LineParser:
         for path, text in quota_usage(self.records).items():
             record = self.records[path]
             stat = records_.stat_of(record)
+            # Keep what follows the Stat, such as the ACL.
             rest = record[records_.image_end(record) :]
             stated = quotas.parse(records_.data_of(record))
             actual = quotas.parse(text)
@@ -403,6 +405,7 @@ def _record_of(line: Mapping[str, Any], written: str | bytes) -> bytes:
         if name in fields:
             fields[name] = _long(fields, name)
     owner = _long(line, "owner") if "owner" in line else fields.get("ephemeral_owner", 0)
+    # The owner of a container or TTL znode is a marker and not a session, and its Stat shows 0.
     fields["ephemeral_owner"] = 0 if is_stored_only(owner) else owner
     unknown = fields.keys() - set(_NO_STAT._fields)
     if unknown:

@@ -98,7 +98,7 @@ def create_data_directory(
     new ensemble writes its own list. Limits on clients are cleared too, so that an imported file cannot impose any.
 
     `gives_up_later` means that the old history may have had later zxids, which clients may have seen. The new servers
-    then start in a higher epoch than all of those, so that no zxid is reused and such clients can reconnect.
+    then start in an epoch above those zxids, so that no zxid is reused and such clients can reconnect.
 
     Raises StorageError, and whatever the iterable raises. A failure before the last move leaves nothing behind.
     """
@@ -172,6 +172,7 @@ def _without_settings(znode: tuple[bytes, bytes], report: Report) -> tuple[bytes
         limit = client_limits.decode(path, record)
         report.warn(f"a new directory has no limits or refusals, so this is left out: {limit}")
     stat = records_.stat_of(record)._replace(data_length=0)
+    # Keep what follows the Stat, such as the ACL.
     return path, records_.make(b"", stat, owner=stat.ephemeral_owner) + record[records_.image_end(record) :]
 
 
@@ -230,7 +231,7 @@ def _build(
     finally:
         is_gone = not all(each.is_in_place for each in store.locks)
         store.close(None if is_gone else marker)
-        if is_gone:  # This error replaces any other, because the missing files explain that one too.
+        if is_gone:  # This error replaces any other, because the missing files explain the other error too.
             raise DirectoryUnusableError(
                 "files were moved or deleted here meanwhile", where=temporary.parents[1], advice=_START_AGAIN
             )

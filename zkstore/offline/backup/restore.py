@@ -43,7 +43,8 @@ class RepairResult(NamedTuple):
     Attributes:
         landed: the new data directory.
         left_out: the txns that are lost.
-        notes, is_verified: as in `rescue.Rescued`.
+        notes: how each affected znode differs, or may differ, from what it was.
+        is_verified: whether the saved tree has matched a stored digest.
     """
 
     landed: NewDirectory
@@ -69,6 +70,7 @@ def repair(source: Source, root: Path, progress: Callable[[str], None] = lambda 
         )
     if not done.is_verified:
         report.add(Kind.UNVERIFIED, "the saved tree fails its digest, so any of its znodes may be wrong")
+    # Damaged files are the reason for a repair, so they alone do not make it fail.
     report.accepted |= {Kind.DAMAGED, Kind.REDUNDANT}
     return done
 
@@ -95,6 +97,7 @@ def _save(source: Source, root: Path, progress: Callable[[str], None]) -> Repair
 
 
 def _rescue(source: Source, root: Path, progress: Callable[[str], None]) -> RepairResult | None:
+    """Write the readable znodes of the newest checkpoint or snapshot to `root`. Return None if there are none."""
     rescued = rescue.rescue(source)
     if rescued is None:
         return None

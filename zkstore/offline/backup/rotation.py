@@ -125,7 +125,7 @@ class Rotation:
         return len(self._old) + 1
 
     def before_block(self, info: SourceInfo, block_bytes: int, tree_bytes: int) -> None:
-        """Serve as the `before_block` of `backup_writer.write`."""
+        """Count a block that `backup_writer.write` is about to write. Raise DiskFullError if there is no room."""
         self._info = info
         self._tree_bytes = tree_bytes
         self._written_bytes += block_bytes

@@ -1,6 +1,8 @@
 """Reads a backup file, which holds one tree image, or two images and the log between them.
 
 Blocks are read and verified one at a time, so memory does not grow with the file.
+
+A *tree image* is a whole tree at one zxid.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Compares two trees by merging them in path order, one slice at a time, so memory does not grow with their size.
 
 Equal slices are skipped with one list comparison, which makes two versions of the same tree fast to compare.
+
+A record holds a znode's data, then its Stat, and then any *extras*, such as an ACL. `image_end` returns the offset at
+which the Stat ends.
 """
 
 from __future__ import annotations

@@ -1,4 +1,12 @@
-"""Collects the `SourceInfo` of a data directory. Each part is opened separately, so damage does not hide the rest."""
+"""Collects the `SourceInfo` of a data directory. Each part is opened separately, so damage does not hide the rest.
+
+An *image* is a checkpoint or a snapshot. Its *mark* holds its zxid, the tree's digest, and the log's CRC there. The
+mark has `restarts_log` set if the image came from a leader, a backup or an import.
+
+In the report, `Kind.MISSING` means that acknowledged writes may be lost, and `Kind.REDUNDANT` marks damage to a part
+that is not needed to prove the tree. `losses` are the errors that may have cost the log its newest txns. The journal's
+intact segments after a gap are *stranded*.
+"""
 
 from __future__ import annotations
 
@@ -57,6 +65,7 @@ def open_directory(path: Path, log_directory: Path | None) -> SourceParts:
         parts = _open_directory(path, log_directory)
         info, _, _, close = parts
         is_retry = pause_s > 0
+        # After findings, always read once more. Go on retrying only while a process holds the lock of the directory.
         if not info.report.findings or (is_retry and not info.holder):
             return parts
         close()  # A file may look damaged while a server writes or replaces it.

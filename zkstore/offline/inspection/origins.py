@@ -1,4 +1,7 @@
-"""Tracks where each session wrote from, using the origin notes in the log (`model.origins`)."""
+"""Tracks where each session wrote from, using the origin notes in the log (`model.origins`).
+
+An *origin note* is an entry in a segment that names the address and the identities of a session's client.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,9 @@
 touch, the parents of created and deleted znodes, and all quotas. The digest is updated incrementally from the image's
 digest, so the digests in the segments are verified as in recovery. Memory grows with the number of touched znodes, not
 with the size of the tree or the log.
+
+An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup. Its *mark* holds that zxid, the
+tree's digest, and the log's CRC there.
 """
 
 from __future__ import annotations
@@ -190,6 +193,7 @@ def partial_tree(records: dict[bytes, bytes], sessions: dict[int, SessionRecord]
 
 def _roll_back_partial_segment(tree: Tree) -> None:
     """Roll the records back to the end of the last complete segment."""
+    # `touched` has the earlier record of each znode that the segment has changed, or None if the segment created it.
     for path, record in tree.touched.items():
         if record is None:
             tree.records.pop(path, None)

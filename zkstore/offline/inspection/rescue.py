@@ -5,6 +5,8 @@ perhaps not one that ever existed. So every known difference is listed.
 
 A value is never corrected on the evidence of the digest alone. In a large tree, flipping some undamaged bit would often
 make the digest match too.
+
+An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup.
 """
 
 from __future__ import annotations
@@ -167,7 +169,7 @@ def _read_table(file: PageFile, root: int, damage: list[DamageError]) -> tuple[R
 
 
 def _correct(source: Source, records: Records, shortfall: int) -> list[ZnodeNote]:
-    """Replace one znode with another file's copy of it, if that also makes the digest right."""
+    """Replace one znode with another file's copy of it, if that makes the digest right. Return its note, or []."""
     for wrong_path, path, record, origin in _other_copies(source, records):
         change = records_.digest_of(path, record) - records_.digest_of(wrong_path, records[wrong_path])
         if change & DIGEST_MASK == shortfall:

@@ -45,6 +45,7 @@ class LostTxns(NamedTuple):
 
 def candidates(source: Source) -> list[int]:
     """Return the zxids at which the tree may be intact, newest first."""
+    # Begin with the first and the last zxid of each range in which the history has no gap.
     zxids_reached = {zxid for reach in source.info.reach for zxid in reach}
     images = [image for image in (*source.info.snapshots, source.info.checkpoint) if image is not None]
     begins = {image.zxid for image in images}

@@ -1,4 +1,7 @@
-"""Reads checkpoints and snapshots page by page without LMDB, and provides the image of an empty tree."""
+"""Reads checkpoints and snapshots page by page without LMDB, and provides the image of an empty tree.
+
+An *image* is a whole tree at one zxid. Its *mark* holds that zxid, the tree's digest, and the log's CRC there.
+"""
 
 from __future__ import annotations
 
@@ -169,7 +172,7 @@ class StoredImage:
 def record_problem(record: bytes) -> str:
     """Return what is wrong with a record, or "" if it is safe to decode."""
     try:
-        end = image_end(record)
+        end = image_end(record)  # where the Stat ends, and any extras, such as an ACL, begin
         if end > len(record):
             return f"has {len(record)} bytes where there should be {end}"
         if end < len(record):

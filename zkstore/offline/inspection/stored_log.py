@@ -84,6 +84,7 @@ class StoredLog:
             self.start = SegmentEnd(*metadata.get(b"start", (0, 0)))
             if not all(type(number) is int for number in (*self.epochs, *self.start)):
                 raise TypeError("an epoch or a zxid is no number")
+            # Some stored keys differ from the names of their values; `storage.log.Log` explains each value.
             self.rewritten = RewrittenRange(*metadata[b"renewed"]) if metadata.get(b"renewed") else None
             self.forgotten = [ErasureRecord(*fields) for fields in metadata.get(b"forgotten", ())]
         except TypeError as error:

@@ -186,6 +186,7 @@ def ephemerals_by_session(view: View, progress: ProgressCounter) -> dict[int, li
     owned: dict[int, list[bytes]] = {}
     for rows in view.slices():
         for path, record in rows:
+            # `image_end` is the offset at which the Stat ends.
             (owner,) = _OWNER.unpack_from(record, image_end(record) - STAT_BYTES)
             if owner:
                 owned.setdefault(owner, []).append(path)

@@ -187,6 +187,7 @@ class PageFile:
     def check_not_overwritten(self, txnid: int) -> None:
         """Raise MovedOnError if a writer may have reused the pages of transaction `txnid`."""
         newest = self.newest().txnid
+        # A writer never overwrites a page of its two newest transactions.
         if newest > txnid + 1:
             raise MovedOnError(f"transaction {txnid} was overwritten while it was read", where=self.path)
 
@@ -347,6 +348,7 @@ class PageFile:
         for at in (0, *_PAGE_SIZES):
             number = min(at, 1)
             meta = _decode_meta(number, self._read(number, at, _HEAD_BYTES))
+            # `free.value_bytes` holds the page size, which must also be the offset of the second meta page.
             if isinstance(meta, Meta) and at in (0, meta.free.value_bytes):
                 return meta.free.value_bytes
         raise self.damage("this is not an LMDB file: neither meta page is where it should be")

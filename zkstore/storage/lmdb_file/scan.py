@@ -223,7 +223,9 @@ class Scan(StructureCheck):
             leaves = sorted_in_steps(leaves, attrgetter("number"))
         for leaf in leaves:
             page = self._enter(leaf.number, what, is_leaf=True)
-            if root.depth == 1 or what == FREE_LIST:  # In a large table, a wrong length fails the rows' checksum.
+            # Large tables can do without this check. They hold znodes or segments, whose checksums reveal a wrong
+            # length. The free list has no checksum, whatever its size.
+            if root.depth == 1 or what == FREE_LIST:
                 self._check_nodes(page, flags_known)
             yield from self._leaf_slices(leaf, page, what, flags_known)
 
