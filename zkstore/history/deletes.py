@@ -135,7 +135,8 @@ def recurring_names(deletes: Iterable[Delete]) -> set[bytes]:
             rounds[kind] += 1
             began_zxids[kind] = each.zxid
             sessions[kind].add(each.session_id)
-            if rounds[kind] >= (_ROUNDS_OF_ONE_NAME_MIN if kind == each.path else _ROUNDS_MIN):
+            has_id = kind != each.path
+            if rounds[kind] >= (_ROUNDS_MIN if has_id else _ROUNDS_OF_ONE_NAME_MIN):
                 recurring.add(kind)
     return {kind for kind in recurring if parent_of(kind) != ROOT}  # Top-level znodes are too important to hide.
 

@@ -228,7 +228,7 @@ def _time_ms_after(history: History, zxid: int) -> int:
 
 def top_level_of(path: bytes) -> bytes:
     """Return the child of the root that a path begins with, or the root if the path is the root."""
-    return ROOT + path[1:].partition(ROOT)[0]
+    return ROOT + path[1:].partition(b"/")[0]
 
 
 def _grouped(deletes: list[Delete]) -> Iterator[Deletion]:

@@ -108,7 +108,7 @@ class LiveUndo(NamedTuple):
             if now.get(parent_of(path)) is None:
                 raise StorageError(
                     f"{text_of(path)} cannot be recreated, because {text_of(parent_of(path))} is gone, too",
-                    advice="Bring that back first; you find it under Deleted",
+                    advice="Bring the parent back first; you find it under Deleted",
                 )
         missing = undo.missing_from(CachedHistory(self.trees), plan, zxid) if self.requester.is_super else ()
         return Undo(plan, zxid, missing=missing)

@@ -192,9 +192,9 @@ class ChildCreationIndex:
             stat = records_.stat_of(current_record)
             start = _start(stat, base, path)
             added = stat.num_children - start.num_children
-            # The numbers of setACLs, and of child changes that the added children do not explain.
-            changes = (stat.aversion - start.aversion, stat.cversion - start.cversion - added)
-            if max(stat.czxid, stat.mzxid) > zxid or any(changes):
+            has_new_acl = stat.aversion != start.aversion
+            has_lost_children = stat.cversion - start.cversion != added
+            if max(stat.czxid, stat.mzxid) > zxid or has_new_acl or has_lost_children:
                 del found[path]
             elif stat.pzxid > zxid:
                 child_czxids = self._child_czxids(path, stat, zxid, now, left)
@@ -408,10 +408,11 @@ class Incarnation:
         start = self._initial_record()
         if start is None:
             return None
-        # Take the last setData and setACL up to `zxid`. If all txns of one kind are later, the index is -1, which picks
-        # the newest of them. The second line drops that txn again.
-        changes = [each[bisect_right(each, zxid, key=_ZXID) - 1] for each in (self._sets, self._acls) if each]
-        changes = [(at, txn) for at, txn in changes if at <= zxid]
+        changes = []  # the last setData and the last setACL up to `zxid`
+        for of_one_kind in (self._sets, self._acls):
+            count = bisect_right(of_one_kind, zxid, key=_ZXID)
+            if count:
+                changes.append(of_one_kind[count - 1])
         if changes:
             tree = partial_tree({ROOT: _PLACEHOLDER, self.path: start}, {})
             for at, txn in changes:

@@ -28,10 +28,12 @@ from zkstore.offline.inspection.view import View
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.log_metadata import ErasureRecord
 
-_BATCH_SIZE: Final = 1000  # The number of znodes in a batch. Lists of names are cached above this length.
+_BATCH_SIZE: Final = 1000  # The number of znodes in a batch.
+_SHORT_LIST_NAMES_MAX: Final = 1000  # Only a longer list of the in-memory tree's names is cached.
 _LISTS_MAX: Final = 32  # The number of cached lists of names.
 _TIME_MS: Final = re.compile("@[0-9]{1,19}")  # milliseconds since 1970, as in "@1700000000000"
 _PARTIAL_TREES_MAX: Final = 8
+_RESOLVED_TIMES_MAX: Final = 8  # The number of points in time whose zxids are cached.
 _CHILDREN_IN_FILES_MAX: Final = 3_000  # How many children one query may read from files.
 _CHILDREN_IN_MEMORY_MAX: Final = 1_000_000
 
@@ -77,7 +79,7 @@ class TreeInMemory:
 
         name_offset = 1 if path == ROOT else len(path) + 1
         names = sorted_in_steps(child[name_offset:] for child in list(self._tree.children.get(path, ())))
-        if len(names) > _BATCH_SIZE:
+        if len(names) > _SHORT_LIST_NAMES_MAX:
             self._known.pop(path, None)
             self._known[path] = version, names
             while len(self._known) > _LISTS_MAX:
@@ -265,7 +267,7 @@ class TreeHistory:
         The web UI sends several queries per point in time, and the search for the zxid is their slowest part.
         """
         self._resolved[when] = zxid
-        while len(self._resolved) > _PARTIAL_TREES_MAX:
+        while len(self._resolved) > _RESOLVED_TIMES_MAX:
             del self._resolved[next(iter(self._resolved))]
 
     @property

@@ -156,7 +156,9 @@ def _reject_foreign_files(path: Path, files: list[Path]) -> None:
     if is_archive(path):
         if inner := next(filter(is_archive, files), None):
             raise DirectoryUnusableError(
-                f"this archive holds another one, {inner.name}", where=path, advice="Unpack it first, and name that one"
+                f"this archive holds another one, {inner.name}",
+                where=path,
+                advice="Unpack it first, and name the inner archive",
             )
         raise DirectoryUnusableError("this archive holds no data directory, snapshot, log or backup", where=path)
 

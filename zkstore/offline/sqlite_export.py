@@ -44,6 +44,8 @@ CREATE TABLE changes (
 );
 """
 _INDEX: Final = "CREATE INDEX znodes_by_path ON znodes (path)"
+_INSERT_ZNODE: Final = "INSERT INTO znodes VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+_INSERT_CHANGE: Final = "INSERT INTO changes VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 _INSERT_SESSION: Final = "REPLACE INTO sessions VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
 _PROGRESS_TXNS: Final = 8192
 
@@ -65,7 +67,7 @@ def write(source: Source, zxid: int, out: Path, progress: Progress) -> dict[str,
             database.executescript(_SCHEMA)
             if view is not None:
                 forgotten = ForgottenZnodes()
-                database.executemany(f"INSERT INTO znodes VALUES (?{', ?' * 14})", _znodes(view, forgotten, progress))
+                database.executemany(_INSERT_ZNODE, _znodes(view, forgotten, progress))
                 forgotten.add_to(source.report, is_failure=False)
             _write_history(database, source, zxid, view, progress)
             progress("indexing the paths")
@@ -146,7 +148,7 @@ def _write_history(
             if count % _PROGRESS_TXNS == 0:
                 progress(f"{count:,} txns written")
 
-    database.executemany(f"INSERT INTO changes VALUES (?{', ?' * 12})", changes())
+    database.executemany(_INSERT_CHANGE, changes())
     for session_id, session in without_tombstones({} if view is None else view.sessions).items():
         life = tracker.open.pop(session_id, SessionLifetime(session_id))
         add_session(life._replace(timeout_ms=session.timeout_ms), "open")

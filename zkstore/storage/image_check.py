@@ -60,6 +60,6 @@ def _read_metadata(scan: Scan, path: Path, expected: ImageMark | None) -> tuple[
         sessions = rows[b"sessions"]
     except (KeyError, FormatTooNewError) as error:
         raise DamageError("the image's metadata cannot be read", where=path) from error
-    if expected not in (None, mark):
+    if expected is not None and expected != mark:
         raise DamageError(f"the image has {mark}, and was written with {expected}", where=path)
     return mark, sessions

@@ -295,8 +295,8 @@ class Log(MetadataTable):
             return self.end
         if zxid <= self.start.zxid:
             return self.start if zxid == self.start.zxid else None
-        # This segment holds the next zxid, so its predecessor ends at the boundary.
-        for holder in self.read_some(zxid, 0):
+        if following := self.read_some(zxid, 0):
+            holder = following[0]  # This segment holds the next zxid, so its predecessor ends at the boundary.
             return SegmentEnd(holder.prev_zxid, holder.prev_crc)
         raise DamageError(f"a damaged key hides the segment after {zxid:#x}", where=self.path, advice=ADVICE)
 

@@ -175,9 +175,11 @@ class LogIndex:
                 progress(f"{done + block.offset >> 10:,} of {total >> 10:,} KiB of the logs checked")
             done += file.stat().st_size
 
-        # The blocks that follow a block of a later epoch (the upper 32 bits of a zxid) in the same file.
+        # The blocks that follow a block of a later epoch in the same file.
         late = {
-            new for old, new in pairwise(found) if old.file == new.file and old.last_zxid >> 32 > new.last_zxid >> 32
+            new
+            for old, new in pairwise(found)
+            if old.file == new.file and epoch_of(old.last_zxid) > epoch_of(new.last_zxid)
         }
         last_zxid = 0
         for block in sorted(found, key=attrgetter("first_zxid")):

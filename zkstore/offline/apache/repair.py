@@ -176,7 +176,8 @@ def _notes(written: SnapshotSummary, image: ConvertedImage, field_bytes_max: int
     sizes = Counter[int]()
     for path, owner in image.owners.items():
         sizes[owner] += 4 + len(path)  # A closeSession txn lists each ephemeral's path, after a 4-byte length.
-    for owner, size_bytes in sizes.most_common(1):
+    if sizes:
+        owner, size_bytes = sizes.most_common(1)[0]
         if size_bytes > field_bytes_max:
             cure = startup.maxbuffer_cure(size_bytes)
             notes.append(f"the end of session {hex_text(owner)} will be too large a txn for a later start, so {cure}")

@@ -304,7 +304,8 @@ class ApacheSource(Source):
             if epoch_of(info.end.zxid):
                 # Apache does not log commits. But a leader commits all earlier epochs before its first proposal.
                 info.is_member = True
-                info.committed_zxid = max(self._bases[-1].zxid, index.last_zxid(epoch_of(info.end.zxid) << 32))
+                epoch_start_zxid = epoch_of(info.end.zxid) << 32
+                info.committed_zxid = max(self._bases[-1].zxid, index.last_zxid(epoch_start_zxid))
 
     # --- trees --------------------------------------------------------------------------------------
 

@@ -380,7 +380,7 @@ class _Loader:
         old, new = tree.caches
         for cache, releases in ((old, _OLD_ACLS), (old, _CHECKED_ACLS), (new, _RENEWED_ACLS)):
             if (failure := cache.failure) and releases != _OLD_ACLS:
-                cause = f"{lack}. A txn needs that of {text_of(failure.path or b'/')}"
+                cause = f"{lack}. A txn needs the ACL of {text_of(failure.path or b'/')}"
                 self.problems.append(Problem(snapshot, failure.message, cause, _REPAIR, releases=releases))
             elif paths := cache.wrong_paths(tree):
                 more = f" and {len(paths) - 1:,} more" if len(paths) > 1 else ""
@@ -394,7 +394,7 @@ class _Loader:
         if follows(self.zxid, zxid, (each.zxid for each in self._snapshots)) or not self._is_continuous:
             return
         cause = f"the txns between {self.zxid:#x} and {zxid:#x} are missing"
-        cure = f"put the missing log back, from a backup or another member. Without it, {_REPAIR}"
+        cure = f"put the missing log back, from a backup or another member. If that log is lost, {_REPAIR}"
         silent = Problem(file, "", f"{cause}, and it starts without them", cure, Kind.MISSING)
         if self._last_zxid and epoch_of(zxid) == epoch_of(self.zxid):
             message = f"Committed proposal cached out of order: {zxid:#x} is not the next proposal of {self.zxid:#x}"

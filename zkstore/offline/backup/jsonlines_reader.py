@@ -195,7 +195,7 @@ class _LineParser:
                 raise StorageError(
                     f"there are children of {shorten(paths.text_of(parent))}, and no line for itself",
                     where=self._file,
-                    advice="Add one",
+                    advice="Add a line for that znode",
                 )
         if not self._has_digest:
             _fix_counters(records, counts)
@@ -228,13 +228,13 @@ class _LineParser:
                 raise StorageError(
                     f"{shorten(paths.text_of(path))} is an ephemeral, and has children, which would outlive it",
                     where=self._file,
-                    advice="Take their lines out, or make its owner 0x0",
+                    advice="Take the children's lines out, or make the ephemeral's owner 0x0",
                 )
             if owner and owner not in self._sessions:
                 raise StorageError(
                     f"{shorten(paths.text_of(path))} is an ephemeral of session {hex_text(owner)}, which has no line",
                     where=self._file,
-                    advice="Add one, or make its owner 0x0",
+                    advice="Add a line for that session, or make the ephemeral's owner 0x0",
                 )
 
     def _check_digest(self, digest: int | None) -> None:
@@ -466,7 +466,7 @@ def _source_text(line: str, name: str) -> str:
     def after_blanks(at: int) -> int:
         """Return the position of the next token."""
         match = _BLANKS.match(line, at)
-        assert match is not None, "there may be none"
+        assert match is not None, "the pattern also matches no blanks at all"
         return match.end()
 
     at = line.index("{")

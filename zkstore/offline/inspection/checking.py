@@ -43,6 +43,7 @@ from zkstore.storage.snapshots import Snapshot
 
 _PROGRESS_INTERVAL_BITS: Final = 18  # Report progress once per 256 KiB of the log.
 _FINDINGS_MAX: Final = 1000
+_STRUCTURE_ATTEMPTS: Final = 3  # How often to check an LMDB file that a running server keeps changing.
 # The check reads past the known end of the log, because damaged segments may follow that end.
 _LAST_ZXID: Final = (1 << 63) - 1
 
@@ -173,7 +174,7 @@ class _Check:
         if not file.exists():
             return
         self._files += 1
-        for _ in range(3):
+        for _ in range(_STRUCTURE_ATTEMPTS):
             before = _txnid(file)
             try:
                 structure.check(file)

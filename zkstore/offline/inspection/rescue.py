@@ -21,7 +21,7 @@ from zkstore.errors import DamageError
 from zkstore.model import record as records_
 from zkstore.model.apply import apply_segment
 from zkstore.model.paths import ROOT, invalid_reason, parent_of
-from zkstore.model.stat import Stat
+from zkstore.model.stat import Stat, wrap32
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.model.txns import parts_of, paths_of
 from zkstore.offline.inspection.overlay import partial_tree
@@ -192,7 +192,7 @@ def _other_copies(source: Source, records: Records) -> Iterator[tuple[bytes, byt
         for path, copy in copies.items():
             if path not in records and copy in unmatched:
                 yield unmatched[copy], path, copy, origin
-            elif records.get(path, copy) != copy and _may_be_same_version(records[path], copy):
+            elif path in records and records[path] != copy and _may_be_same_version(records[path], copy):
                 yield path, path, copy, origin
 
     for zxid, txn in source.txns(0, newest.zxid):
@@ -280,7 +280,7 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
             )
         if lost or data_length != stat.data_length:
             # Count the difference as deleted or created children, so that the sequence counter does not go back.
-            cversion = (stat.cversion + abs(lost) + (1 << 31)) % (1 << 32) - (1 << 31)  # wraps like a Java int
+            cversion = wrap32(stat.cversion + abs(lost))
             stat = stat._replace(cversion=cversion, num_children=children[path], data_length=data_length)
             records[path] = records_.with_stat(record, stat)
 
