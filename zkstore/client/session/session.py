@@ -160,7 +160,7 @@ class Session:
         self._former_zxid = 0  # the last zxid of a lost session, until the next session sees one
         # Whether to open a new session after one is lost. None is like False, but the deadline is not enforced either.
         self._renews = renews
-        self._has_leases = False
+        self._has_leases = False  # whether a recipe, such as a lock, has ever asked for the session
         self._is_closing = False
         self._has_ping_thread = has_ping_thread
         self._pid = 0  # Compared at each request, because uWSGI forks without running Python's at-fork hooks.
@@ -176,7 +176,7 @@ class Session:
         self._abandoned: ConnectRequest | None = None
         self._connection: Connection | None = None  # the last one, which is lost if `server` is None
         self._next: KnownServer | None = None  # a server to try next, out of turn
-        self._unsupported: dict[KnownServer, set[int]] = {}
+        self._unsupported: dict[KnownServer, set[int]] = {}  # the opcodes that each server does not implement
         self._xid = 0
         self._waiting: dict[Call, None] = {}  # an ordered set, since a cancelled call is removed from anywhere in it
         self._probe: Call | None = None
@@ -351,7 +351,10 @@ class Session:
         return call
 
     async def wait_for_session(self, *, is_patient: bool = True) -> SessionLifetime:
-        """Wait for a live session, and return it. From the first call on, the deadline is enforced."""
+        """Wait for a live session, and return it. From the first call on, the deadline is enforced.
+
+        A session that `waits` has no time limit here, and neither has a caller that `is_patient`.
+        """
         if self._ended is None:
             self.check_caller()
         if not self._has_leases:
@@ -483,6 +486,7 @@ class Session:
             task.cancel()
 
     def _end_life(self, state: SessionState, failure: Failure) -> None:
+        """Fail the requests and watches of the current session. The client may still open a new session."""
         if self._connection is not None:
             self._connection.fail_sent(lambda _: failure)
         for call in self._waiting:
@@ -494,7 +498,10 @@ class Session:
             self.life.end(failure)
 
     def _expire(self, how: str, *, may_live: bool) -> None:
-        """Handle the end of the session. A client that renews sessions continues, and any other ends."""
+        """Handle the end of the session. A client that renews sessions continues, and any other ends.
+
+        `may_live` means that the servers may still have the session, because the client has given it up by itself.
+        """
         failure = partial(SessionLostError, f"session {hex_text(self.session_id)} {how}")
         if self._ended is None and not self._is_closing:
             troubles = self._servers.failure_summary() if may_live and self.server is None else ""

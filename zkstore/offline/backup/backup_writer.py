@@ -102,21 +102,37 @@ def write(
         # Copy the log first, because a running server may purge it. An open snapshot stays readable even after a purge.
         segments, log = writer.log(source, oldest.zxid, view.zxid)
         images.append(writer.image(oldest, _crc_at(source, oldest.zxid)))
-    crc = _crc_at(source, view.zxid)
-    if log is not None:
-        log_end_zxid, log_end_crc = log.end
-        if log_end_zxid == view.zxid:
-            crc = log_end_crc
+        _, crc = log.end
+    else:
+        crc = _crc_at(source, view.zxid)
+
     noted = NotedContent(view)
-    images.append(writer.image(noted, crc))
+    newest = writer.image(noted, crc)
+    images.append(newest)
     if log is None and (time_ms := source.time_ms_at(view.zxid)) is not None:
         # This entry holds no txn. It only records the time of the last txn.
         log = LogEntry((view.zxid, crc), (view.zxid, crc), None, time_ms, ())
 
-    info = source.info
-    info.report.require()  # Fail before the index is written, so that output in a pipe cannot pass for a backup.
-    committed_zxid = view.zxid if info.is_committed else min(view.zxid, info.committed_zxid)
-    index = Index(
+    source.info.report.require()  # Fail before the index is written, so that output in a pipe cannot pass for a backup.
+    index = _index(source.info, images, log)
+    writer.end(index)
+    return BackupSummary(
+        zxid=newest.zxid,
+        committed_zxid=index.committed_zxid,
+        digest=newest.digest,
+        znodes=newest.znodes,
+        sessions=sum(closing_session_id(*session) is None for session in newest.sessions.values()),
+        first_zxid=images[0].zxid,
+        segments=segments,
+        size_bytes=writer.at,
+        forgotten=noted.forgotten,
+    )
+
+
+def _index(info: SourceInfo, images: list[ImageEntry], log: LogEntry | None) -> Index:
+    """Return the index of a backup. `images` describe its trees, oldest first."""
+    newest_zxid = images[-1].zxid
+    return Index(
         made_ms=time.time_ns() // 1_000_000,
         maker=f"zkstore {VERSION}",
         store_id=info.store_id,
@@ -124,26 +140,7 @@ def write(
         epochs=(0, 0) if info.epochs is None else (info.epochs.accepted, info.epochs.current),
         images=tuple(images),
         log=log,
-        committed_zxid=committed_zxid,
-    )
-    writer.end(index)
-    # An overflowed sequence counter needs a newer format version, which the file's first line states.
-    if writer.has_overflowed and file.seekable():
-        file.seek(0)
-        file.write(backup_format.MAGIC_OF_OVERFLOWED)
-        file.flush()
-
-    newest = images[-1]
-    return BackupSummary(
-        newest.zxid,
-        committed_zxid,
-        newest.digest,
-        newest.znodes,
-        sum(closing_session_id(*session) is None for session in newest.sessions.values()),
-        images[0].zxid if log is not None else newest.zxid,
-        segments,
-        writer.at,
-        noted.forgotten,
+        committed_zxid=newest_zxid if info.is_committed else min(newest_zxid, info.committed_zxid),
     )
 
 
@@ -189,7 +186,7 @@ class _Writer:
     ) -> None:
         self._is_stream = not file.readable()  # A stream cannot be read back, so blocks are checked in memory.
         self.at = 0
-        self.has_overflowed = False
+        self._has_overflowed = False
         self._file = file
         self._progress = progress
         self._znodes_expected = znodes_expected
@@ -222,7 +219,7 @@ class _Writer:
                 ephemerals += stat.ephemeral_owner != 0
                 # The last byte rules out nearly all records without decoding them.
                 if record[-1] == records_.OVERFLOWED_END and records_.counter_has_overflowed(record):
-                    self.has_overflowed = True
+                    self._has_overflowed = True
             self._tree_bytes = max(self._tree_bytes, disk_space.tree_bytes(znodes, data_bytes))
             blocks.append((rows[0][0], self._put_block(ZNODES, rows)))
             self._progress(f"{progress_text(znodes, znode_count(content) or self._znodes_expected)} znodes written")
@@ -278,6 +275,10 @@ class _Writer:
         content["log"] = None if index.log is None else index.log._asdict()
         at = self.put(backup_format.pack(backup_format.INDEX, content))
         self.put(backup_format.pack_end(at))
+        # An overflowed sequence counter needs a newer format version, which the file's first line states.
+        if self._has_overflowed and self._file.seekable():
+            self._file.seek(0)
+            self._file.write(backup_format.MAGIC_OF_OVERFLOWED)
         self._file.flush()
 
 
