@@ -129,6 +129,7 @@ def allows_all(
 
 @compiled
 def _concerns(entry: Acl, identities: Collection[Identity], any_sasl_user: str | None) -> bool:
+    """Return whether an ACL entry names any of these identities."""
     scheme, acl_id = entry.scheme, entry.id
     if scheme == "world":
         return acl_id == "anyone"
@@ -233,8 +234,8 @@ def fix_up(
     """Return the ACL to store for the (perms, scheme, id) entries of a create or setACL, like ZooKeeper's fixupACL.
 
     Duplicates are removed. An `auth` entry, whose id may be null, expands to one entry per authenticated user. The open
-    ACL is always returned as the object `OPEN_ACL`. Only the super user may use the `super` scheme, which
-    `forget_requests` relies on.
+    ACL is always returned as the object `OPEN_ACL`. Only the super user may use the `super` scheme, so an ACL with
+    that scheme proves who has set it.
 
     Raises InvalidAclError for an empty list, more than `limits.ACL_ENTRIES_MAX` entries, a scheme outside `schemes`, an
     id that its scheme rejects, or an `auth` that expands to nothing or to more than `limits.EXPANDED_ACL_BYTES_MAX`.
@@ -310,7 +311,7 @@ def inherited(
 ) -> tuple[Acl, ...]:
     """Return the ACL that replaces the open one at a create, with zkstore.inheritAcl. Raises InvalidAclError.
 
-    The creator expects all rights. If the parent's ACL does not grant those, entries for its logins are added.
+    The creator expects all rights. If the parent's ACL does not grant all, the creator's logins are added.
     """
     if not parent_acl or parent_acl == OPEN_ACL:
         return OPEN_ACL

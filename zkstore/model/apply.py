@@ -51,7 +51,7 @@ def create(tree: Tree, zxid: i64, txn: CreateTxn) -> bytes:
     tree.deferred_writes.add(tree.records, tree.touched, parent, 1, zxid)
     if txn.kind == CREATE_OVERFLOWING:
         _flip_counter_sign(tree, zxid, parent)
-    if _tracks_usage(tree) or has_at(path, QUOTA_ROOT, 0):
+    if _tracks_usage(tree) or has_at(path, QUOTA_ROOT, 0):  # A create below `QUOTA_ROOT` may add the first quota.
         quotas.created(tree, path, len(data) if data else 0)
         return tree.image(path)  # A quota stats znode has just had its data computed.
     return record
@@ -80,6 +80,7 @@ def set_data(tree: Tree, zxid: i64, txn: SetDataTxn) -> bytes:
 
 @compiled
 def _tracks_usage(tree: Tree) -> bool:
+    """Return whether a quota is active, or a multi is creating several quotas."""
     return len(tree.quotas) > 0 or tree.totals is not None
 
 

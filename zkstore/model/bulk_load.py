@@ -24,7 +24,7 @@ _FIRST: Final = itemgetter(0)
 _SECOND: Final = itemgetter(1)
 _SPLIT: Final = methodcaller("rpartition", b"/")
 
-_ALIKE_BYTES_MAX: Final = 4096  # Larger records are not worth copying.
+_ALIKE_BYTES_MAX: Final = 4096  # `_are_plain_alike` copies the records, which does not pay for larger ones.
 _FEW: Final = 64  # A batch with several parents is tried again in parts of this many paths.
 
 
@@ -75,8 +75,8 @@ class ChildIndexBuilder:
     def add(self, paths: Sequence[bytes]) -> None:
         """Add a batch of paths. Sorted input is fastest, because neighbours are then often siblings.
 
-        The paths are siblings if each starts with the first one's parent and has no further slash. They are joined with
-        NUL for this test, which no path contains.
+        The paths are siblings if each starts with the first one's parent and has no further slash. For this test they
+        are joined with NUL, a byte that no path contains.
         """
         first = paths[0]
         count = len(paths)

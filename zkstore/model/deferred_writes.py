@@ -8,7 +8,7 @@ one txn may change the same znode thousands of times. So while a segment is appl
 - The new data and Stat of a znode with long extras, until the end of a txn that has many changes.
 
 A record's *image* is its data and Stat, and its *extras*, such as the ACL, follow that. `touched` is the tree's table
-of the records as they were before this segment.
+of the znodes that this segment has changed, with their previous records.
 
 While an update waits, the tree has the earlier record, which is outdated but well-formed. Other threads may read it at
 any time.

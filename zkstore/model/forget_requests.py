@@ -27,8 +27,8 @@ SUPER_ACL: Final = (Acl(ALL, "super", ""),)
 class ForgetRequest(NamedTuple):
     """The znodes whose history is to be erased, a description of the requester, and the time of the request.
 
-    Versions superseded by `zxid`, the request's own txn, are erased. An offline request has zxid 0, and erases as much
-    as possible.
+    Versions superseded by `zxid`, the request's own txn, are erased. A request that is carried out on a stopped
+    server's files has zxid 0, and erases as much as possible.
     """
 
     wanted: ForgetTarget
@@ -39,7 +39,15 @@ class ForgetRequest(NamedTuple):
 
 
 class ForgetReport(NamedTuple):
-    """One server's result; see `storage.forgetting.ForgetResult`. With `is_alone`, no other server will report."""
+    """One server's result of a request.
+
+    Attributes:
+        versions: How many versions were erased.
+        was_there: Whether the znode appears anywhere in the server's history.
+        still_there: The znodes whose current data equals an erased version.
+        copies: Damaged snapshots, and other directories that mention the znode. They were left unchanged.
+        is_alone: Whether the server is standalone, so that no other server will report.
+    """
 
     versions: int = 0
     was_there: bool = True
@@ -54,7 +62,11 @@ def path_of(name: str) -> bytes:
 
 
 def scratch_of(name: str) -> bytes:
-    """Return the path of a request's scratch znode, which holds random data. See `storage.rechaining`."""
+    """Return the path of a request's scratch znode.
+
+    That znode's random data is erased along with the target, so that nobody can test a guess at the erased data against
+    the log's CRCs (`storage.rechaining`).
+    """
     return SCRATCH + name.encode()
 
 

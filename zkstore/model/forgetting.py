@@ -15,7 +15,11 @@ from zkstore.model import record as records_
 from zkstore.model import txns
 
 SCRATCH: Final = b"/zookeeper/forget-"
-"""The prefix of scratch znodes, whose random data is erased along with the target. See `storage.rechaining`."""
+"""The prefix of scratch znodes, which hold random data.
+
+That data is erased along with the target, so that nobody can test a guess at the erased data against the log's CRCs
+(`storage.rechaining`).
+"""
 
 SCRATCH_BYTES: Final = 32
 
@@ -39,7 +43,7 @@ def is_placeholder(data: bytes | None) -> bool:
 class ForgetTarget(NamedTuple):
     """The target of an erasure: one znode, and optionally its subtree.
 
-    Znodes under /zookeeper are never erased, because other state depends on their data.
+    Under /zookeeper, only scratch znodes are erased. The others stay, because other state depends on their data.
     """
 
     path: bytes

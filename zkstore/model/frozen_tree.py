@@ -55,6 +55,7 @@ class FrozenTree:
         """End a slice, and begin the next one by catching up with the changes since."""
         if not self._has_paused:  # What the current segment has changed so far is part of the frozen state.
             self._has_paused = True
+            # The oldest noted record of a znode wins, so these hide the previous records that `seal` will pass on.
             self._note({path: self._tree.records.get(path) for path in self._tree.touched})
         yield
         unseen, self._unseen = self._unseen, []

@@ -199,13 +199,13 @@ def fitted(table: Table[V], *, is_ordered: bool) -> Table[V]:
 
 @compiled
 def is_sparse(table: dict[bytes, V]) -> bool:
-    """Return whether a dict has shrunk enough to be rebuilt. The check runs each time its size halves.
+    """Return whether a dict has shrunk enough to be rebuilt. It is measured only if its length is a power of two.
 
     A dict keeps a gap for each deleted key until it next grows, and iteration is slow because it visits every gap.
     """
     count: i64 = len(table)
     is_power_of_two: bool = (count & (count - 1)) == 0
-    if not is_power_of_two or count > limits.ORDERED_DICT_PATHS_MAX:
+    if not is_power_of_two or count > limits.ORDERED_DICT_PATHS_MAX:  # Rebuilding a larger dict would pause the server.
         return False
     return table.__sizeof__() > _SPARSE_BYTES_PER_PATH * (count + _FEW)
 

@@ -68,7 +68,7 @@ def _stored_id(scheme: str, name: str) -> str:
     # hidden to be safe.
     may_lack_hash = len(kept) == _ID_LETTERS_MAX and len(kept.partition(":")[2]) <= _HASH_LETTERS_MAX
     if scheme == "digest" and (may_lack_hash or has_bare_password(kept)):
-        return f"{NO_USER}:x"
+        return f"{NO_USER}:x"  # The x stands for the hash.
     return kept
 
 

@@ -45,7 +45,7 @@ def text_of(path: bytes) -> str:
 @compiled
 def check(path: bytes) -> None:
     """Raise BadArgumentsError unless `path` is absolute and all of its names are legal."""
-    if not is_plain_path(path) and invalid_reason(path):
+    if not is_plain_path(path) and invalid_reason(path):  # The first test quickly accepts most valid paths.
         raise BadArgumentsError(path)
 
 

@@ -83,7 +83,7 @@ def usage(tree: Tree, path: bytes) -> Quota | None:
 def _parse_head(tree: Tree, path: bytes) -> Quota | None:
     """Parse only the first bytes of a quota znode's data. Return None if the znode does not exist."""
     record = tree.records.get(path)
-    # A record begins with its data's length in 4 bytes, and the data follows.
+    # A record is a znode as bytes. It begins with the data's length in 4 bytes, and the data follows.
     return None if record is None else parse(record[4 : 4 + min(_PARSED_BYTES_MAX, int32_at(record, 0))])
 
 
@@ -158,7 +158,7 @@ def _adjust(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
         stats_path = QUOTA_ROOT + governed + STATS_NAME
         if stats_path in tree.records:
             # Parse the whole text, as older releases do, or servers would compute different trees. A long text costs
-            # time only once, because the next line replaces it.
+            # time only once, because `_put_usage` replaces it with a short one.
             used = parse(records_.data_of(tree.image(stats_path)))
             _put_usage(tree, stats_path, usage_text(used.znodes + count, used.data_bytes + bytes_))
 
@@ -167,7 +167,7 @@ def _adjust(tree: Tree, path: bytes, count: int, bytes_: int) -> None:
 def _put_usage(tree: Tree, stats_path: bytes, text: bytes) -> None:
     """Replace a stats znode's data, and keep its mzxid, mtime and version."""
     record: bytes = tree.image(stats_path)
-    end = records_.image_end(record)
+    end = records_.image_end(record)  # where the Stat ends
     mzxid = int64_at(record, end - MZXID_FROM_END)
     mtime_ms = int64_at(record, end - MTIME_FROM_END)
     tree.put_data(stats_path, text, mzxid, mtime_ms, int32_at(record, end - VERSION_FROM_END))

@@ -26,10 +26,10 @@ from zkstore.native.primitives import int32_at, new_image
 _OWNER_FIELD: Final = Stat._fields.index("ephemeral_owner")  # `make` also takes a Stat as a plain tuple.
 _ZXID: Final = Struct(">q")
 
-IMAGE_OVERHEAD: Final[i64] = INT32.size + STAT_BYTES
+IMAGE_OVERHEAD: Final[i64] = INT32.size + STAT_BYTES  # the size of an image without its data
 
 OVERFLOWED_END: Final = 0xC3
-"""The last byte of a record whose counter has overflowed: msgpack's true. Few other records end with it."""
+"""The last byte of a record whose sequence counter has overflowed: msgpack's true. Few other records end with it."""
 
 _KINDS_SHARED: Final = 1024  # how many distinct extras, and distinct ACLs, are cached
 _SHARED_BYTES_MAX: Final = 1024  # Larger extras are not cached, so that little memory outlives their znodes.

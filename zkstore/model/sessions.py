@@ -222,7 +222,10 @@ class SessionTracker:
         return self._bucket_times[0] if self._bucket_times else None
 
     def first_expiry_ms(self, until_ms: int) -> int:
-        """Return a time, up to `until_ms`, before which no session can expire. A large bucket is not examined."""
+        """Return a time, up to `until_ms`, before which no session can expire.
+
+        A large bucket is assumed to have an expiring session, which saves examining it.
+        """
         if not self._bucket_times:
             return until_ms
         for bucket_ms in range(self._bucket_times[0], until_ms, self._tick_ms):

@@ -45,7 +45,7 @@ DIGEST_MASK: Final = 0xFFFFFFFFFFFFFFFF
 # A znode whose parent is deeper than this goes into `Tree._deep`. Each level takes at least 2 bytes of a path, so a
 # comparison of the path's length with twice this number is a quick first test.
 _SHALLOW_DEPTH_MAX: Final = 64
-_SLICE: Final = 256
+_SLICE: Final = 256  # `load` passes on this many znodes in each batch.
 _UNCAPTURED_MAX: Final = 16_384
 
 READ_ONLY_ACL: Final = (Acl(1, "world", "anyone"),)
@@ -253,6 +253,7 @@ class Tree:
             if len(owned) > 1:  # A Stat begins with the czxid, in big-endian order.
                 by_age = sorted(owned, key=lambda path: records_.stat_bytes_of(records[path])[:8])
                 self.ephemerals[owner] = dict.fromkeys(by_age)
+        # The loaders have counted whole records, but extras are not data.
         self.data_bytes -= sum(len(records[path]) - records_.image_end(records[path]) for path in self.special)
         if b"/" not in records:
             raise DamageError("there is no root znode")
@@ -391,6 +392,8 @@ class Tree:
     @compiled
     def seal(self) -> None:
         """Finish a segment: update the digest, and mark the changed znodes for the next checkpoint."""
+        # `counted` has the previous records of parents that are missing from `touched`, because only their Stat fields
+        # about children have changed. `difference` is their change to the digest.
         counted, difference = self.deferred_writes.end(self.records, self.touched)
         change: i64 = difference
         for path, before in self.touched.items():
@@ -409,11 +412,13 @@ class Tree:
         for note in self.on_seal:
             note(self.touched | counted if counted else self.touched)
         self.touched = {}
+        # A table may have outgrown a plain dict, or a `LargeTable` may have shrunk enough to become a dict again.
         if len(self.records) + len(self._dirty) >= limits.DICT_PATHS_MAX or not isinstance(self.records, dict):
             self._fit_tables()
 
     @compiled
     def _note_dirty(self, path: bytes, before: bytes | None, after: bytes | None) -> None:
+        """Note a change for the next checkpoint. A record of None means that the znode does not exist."""
         if after is None and path in self._uncaptured:
             self._uncaptured.remove(path)
             del self._dirty[path]

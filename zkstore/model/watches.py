@@ -382,7 +382,7 @@ class Watches(Generic[W]):
     @compiled
     def count_listed(self, path: bytes) -> i64:
         """Estimate how many watchers a change of this znode's data would notify one by one."""
-        there = self._data.at.shard(path).get(path)
+        there = self._data.at.shard(path).get(path)  # A sole watcher is stored without a dict, and counts as 0.
         return len(there) if isinstance(there, dict) and path not in self._data.crowd_at else 0
 
     @compiled

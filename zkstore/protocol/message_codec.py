@@ -110,7 +110,7 @@ def _are_identities(value: tuple[Any, ...]) -> bool:
 
 @compiled
 def are_claims(value: Any) -> bool:
-    """Validate rows of (txn index, ticket, code, body).
+    """Validate `Propose.claims`, which match txns to forwarded writes: rows of (txn index, ticket, code, body).
 
     The checks are inlined for speed, because each forwarded write has a row.
     """
@@ -172,7 +172,7 @@ _IDENTITIES: Final = _rows(_is_text, _is_text)
 _PORT: Final = _integer(0, _PORT_MAX)
 _STARTS: Final = _rows(_EPOCH, _ZXID, _LONG, _is_flag)
 _WRITES: Final = _rows(_COUNT, _COUNT, _LONG)
-# A Lineage has these fields in protocol version 6, and five more since version 7.
+# A Lineage outlines a server's history. It has these fields in protocol version 6, and five more since version 7.
 _LINEAGE_6: Final = _STARTS, _ZXID, _ZXID, _EPOCH, _EPOCH, _COUNT, _is_flag, _is_flag, _LONG, _LONG
 _LINEAGES_6: Final = _rows(*_LINEAGE_6)
 _LINEAGES: Final = _rows(
@@ -281,7 +281,7 @@ def decode(data: bytes) -> Message:
 def decode_lineage(record: type, fields: Any) -> Lineage:
     """Validate a lineage. A later release may append fields, which are ignored."""
     known = fields[: len(Lineage._fields)] if type(fields) is tuple else ()
-    if _LINEAGES((known,)) or _LINEAGES_6((known,)):
+    if _LINEAGES((known,)) or _LINEAGES_6((known,)):  # These checks take a list of rows, so pass one row.
         starts, *others = known
         if len(starts) <= limits.EPOCH_STARTS_MAX:
             lineage = Lineage(tuple(map(EpochStart._make, starts)), *others)
@@ -290,6 +290,7 @@ def decode_lineage(record: type, fields: Any) -> Lineage:
 
 
 def _count(record: Any, value: Any) -> Any:
+    """Validate and return an optional last field that is a non-negative integer."""
     if not _COUNT(value):
         raise PeerMessageError(f"{record.__name__}.{record._fields[-1]} is {value!r:.60}")
     return value

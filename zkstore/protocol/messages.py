@@ -70,7 +70,7 @@ class EpochStart(NamedTuple):
         prev_zxid: The zxid before that txn.
         time_ms: The txn's time. It tells apart two histories that have used the same epoch.
         sets_members: Whether the txn stores members that no earlier quorum has agreed on: an ensemble's first members,
-            or forced ones.
+            or members that an operator has forced.
     """
 
     epoch: int
@@ -316,8 +316,8 @@ class Ping(NamedTuple):
 class Pong(NamedTuple):
     """The learner's heartbeat reply.
 
-    `touched` lists the sessions that were active since the last Pong. `is_at_memory_limit` means that the learner is at
-    its memory limit.
+    `touched` lists the sessions that were active since the last Pong. While a voter reports `is_at_memory_limit`, the
+    leader refuses writes that grow the tree.
     """
 
     kind: int

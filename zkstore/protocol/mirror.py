@@ -8,7 +8,7 @@ result is valid only for that connection.
 in the usual order. The client picks a `number` for each mirror on a connection. If the server lacks the memory for an
 OPEN, it replies ThrottledOp.
 
-    OPEN    start a stream of `path`, or resume after the frame that had this `zxid` and `ticket`
+    OPEN    start a stream of `path`, or resume after the frame that had this `zxid` and resume `ticket` (see below)
     MORE    the client has consumed `taken_bytes` more; the server sends at most `WINDOW_BYTES` ahead
     MARK    send a frame with the server's zxid, even if the subtree has not changed
     CLOSE   end the stream, which also ends with its connection

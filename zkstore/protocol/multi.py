@@ -46,7 +46,7 @@ OpResponse = (
 
 _HEADER: Final = struct.Struct(">i?i")
 _HEADER_BYTES: Final = 9
-_DONE_AT: Final = 4
+_DONE_AT: Final = 4  # the offset of the flag `done` in a header
 
 TERMINATOR: Final = _HEADER.pack(-1, True, -1)
 """The header that ends both the operations and the results."""

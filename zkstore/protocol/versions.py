@@ -62,9 +62,9 @@ RELEASE_0_6: Final = 7
 """The version of the messages and fields that came with release 0.6.0. It changes nothing on disk."""
 
 RELEASE_0_7: Final = 8
-"""The version from which a forked server without writes gives up its history (see `consensus.fork_notices`).
+"""The version from which a server gives up a history that has diverged from the others', but has no writes of its own.
 
-It also added `messages.OVERTAKEN`, and changes nothing on disk.
+See `consensus.fork_notices`. This version also added `messages.OVERTAKEN`, and changes nothing on disk.
 """
 
 RELEASE_0_8: Final = 9

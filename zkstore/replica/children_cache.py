@@ -5,7 +5,7 @@ have lost a name are encoded again. The module `commit` reports each deletion. C
 children are the last ones in the tree's index.
 
 A vector is Jute's encoding of a list: a 4-byte count, and then each name with its 4-byte length. `name_at` is the
-offset at which a child's name starts in its path.
+offset at which a child's name starts in its path. `demand` is a `SizeCheck`, by which the caller may refuse a list.
 """
 
 from __future__ import annotations
@@ -197,6 +197,7 @@ class ChildrenCache:
 
     @compiled
     def _update(self, listing: _Listing, children: PathList, demand: SizeCheck | None) -> None:
+        """Bring a listing up to date in one step. This first finishes what a job of `prepare` has left."""
         while listing.unencoded:
             listing.encode_more()
         self._find_changes(listing, children, demand)

@@ -159,6 +159,7 @@ class ClientLog:
         Java's client does that if a reply is too large for it.
         """
         what, size, sent_ms = connection.stats.large_reply or ("", 0, 0)
+        # `out` is the unsent output, which may still hold the reply.
         was_sent_long_ago = self._replica.now_ms - sent_ms > _HANG_UP_MS and not connection.out
         if not size or was_sent_long_ago:
             return
@@ -190,7 +191,7 @@ class ClientLog:
         origin = self.expiring.pop(session_id, None)
         if connection is not None:
             departure = connection.peer, connection.timeout_ms, connection.stats.last_response_ms, now_ms
-        if origin is None and departure is None:
+        if origin is None and departure is None:  # This server has neither proposed the expiry nor had the client.
             return
         if not self.admits(_EXPIRED, session_id, _EXPIRY_WINDOW_MS) or self._is_ended_by_operator(session_id):
             return
@@ -218,7 +219,7 @@ class ClientLog:
     def _is_ended_by_operator(self, session_id: int) -> bool:
         """Return whether `zkstore end` has ended the session.
 
-        Its txn looks like an expiry, but the operator's request is still stored in the tree.
+        The txn that ends such a session looks like an expiry, but the operator's request is still stored in the tree.
         """
         tree = self._replica.tree
         for path in client_limits.stored_paths(tree):

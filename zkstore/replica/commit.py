@@ -71,7 +71,7 @@ from zkstore.replica.waiting import ConnectionState
 _CREATE: Final = int(Opcode.CREATE)
 _CHECK: Final = int(Opcode.CHECK)
 _RECONFIG: Final[i64] = int(Opcode.RECONFIG)
-_FIRST_OF_KEEPER: Final = int(min(KEEPER_WRITES))
+_FIRST_OF_KEEPER: Final = int(min(KEEPER_WRITES))  # ClickHouse Keeper's writes have the highest opcodes.
 _CONNECTING: Final = ConnectionState.CONNECTING
 _NO_REPLY: Final = -1  # Stands for the opcode where no client of this server waits for the response.
 _CHANGES_PER_YIELD: Final[i64] = 32
@@ -140,6 +140,7 @@ class Committer:
             self.commit_all(segment, proposals)
 
             is_urgent: bool = replies_early or len(tree.touched) > _LONG_SEAL_ZNODES
+            # `ready` has the connections with output to send.
             if len(replica.ready) == 1 and is_urgent and replica.send_early is not None:
                 # A single client need not wait for the bookkeeping. With several, the server is busy anyway.
                 replica.send_early()
@@ -188,6 +189,7 @@ class Committer:
         replica = self._replica
         mirrors = replica.mirrors
         syncs = replica.syncs.waiting
+        # Mirrors are clients' live copies of subtrees. They get the segment now, unless they need it txn by txn.
         publishes_each: bool = bool(mirrors.streams) and mirrors.publish_segment(segment, proposals)
         is_observed: bool = publishes_each or replica.apply_hook is not None
         self._tree.deferred_writes.begin()
@@ -231,6 +233,7 @@ class Committer:
         replica.turns.charge(charged)
 
     def _claim(self, held_writes: HeldWrites, unclaimed: Proposal, zxid: int) -> Proposal:
+        """Return the held write that has produced this proposal's txn, or else the proposal itself."""
         return held_writes.claim(unclaimed.txn, zxid, self._end) or unclaimed
 
     @compiled
@@ -243,7 +246,8 @@ class Committer:
         window = self._replica.window
         proposal: Proposal
         for proposal in reversed(proposals):
-            # Only the writes of this server's clients have a `work_ns`.
+            # Only the writes of this server's clients have a `work_ns`, and `window.count` counts those in flight. A
+            # txn that came from the leader without a request of this server has no `started_ms`.
             if proposal.work_ns or (proposal.started_ms and not window.count):
                 window.note_commit(self._replica.now_ms - proposal.started_ms)
                 return
@@ -348,7 +352,7 @@ class Committer:
         if opcode == _NO_REPLY:
             return b""
         if opcode == _RECONFIG:  # An Apache leader's reconfig arrives as a setData.
-            return record[: image_end(record)]
+            return record[: image_end(record)]  # the data and the Stat
         if type(txn) is not CreateTxn:
             return stat_bytes_of(record)
         return sized(path) if opcode == _CREATE else sized(path) + stat_bytes_of(record)
@@ -391,8 +395,8 @@ class Committer:
     ) -> None:
         """Fire a change's watches. `parent` is given for a create or a delete.
 
-        `acl` is the znode's ACL, or the ACL that it had when it was deleted. `withhold` must run before the watches
-        fire, because firing removes the one-shot watches that it looks for.
+        `acl` is the znode's ACL, or the ACL that it had when it was deleted. `withhold` keeps the event for watchers
+        that may not read the znode. It must run first, because firing removes the one-shot watches that it looks for.
         """
         replica = self._replica
         watches = self._watches

@@ -201,6 +201,7 @@ class ClientConnection:
         shared_bytes: the memory of the frames in `out` that are counted for another connection, or are queued twice.
         fixed_bytes: the memory that the connection takes while idle.
         state: see the module's docstring.
+        wants_read_only_byte: whether the ConnectResponse ends with the flag readOnly, which old clients omit.
         end_reason: why the connection was ended, for the log, or None if that is not worth logging.
         peer: the client's host and port.
         xid_bytes: the size of the xid in every header: 4, or 8 if ClickHouse has asked for that in its handshake.
@@ -362,14 +363,17 @@ class ClientConnection:
 
     @compiled
     def account_memory(self, size: i64 = 0) -> None:
-        """Account for what has been queued, and for `size` further bytes."""
+        """Account for what has been queued, and for `size` further bytes.
+
+        `unsent_bytes_max` serves as an allowance: once it is used up, the whole connection is measured again.
+        """
         self.unsent_bytes_max -= size
         if self.queued_bytes() > self.unsent_bytes_max:
             self._memory.update(self)
 
     @compiled
     def try_reserve(self, size: i64, *, is_lasting: bool = True) -> bool:
-        """Try to reserve memory for something that can be refused. A watch is lasting, but a reply is not."""
+        """Try to reserve memory for something that can be refused. `is_lasting` is False for a reply."""
         self.unsent_bytes_max -= size
         if self.queued_bytes() > self.unsent_bytes_max or self._was_refused:
             self._was_refused = not self._memory.grant(self, size, is_lasting=is_lasting)

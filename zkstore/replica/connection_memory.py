@@ -117,6 +117,7 @@ class ConnectionMemory:
         self._derive_limits()
 
     def _allowed_bytes(self) -> int:
+        """Return the usual limit plus the memory of restored watches, which can at most double it."""
         return self._share_bytes + min(self._share_bytes, self._restored_bytes)
 
     def _derive_limits(self) -> None:
@@ -202,7 +203,10 @@ class ConnectionMemory:
 
     @compiled
     def grant(self, connection: ClientConnection, size: int, *, is_lasting: bool) -> bool:
-        """Return whether a connection may take `size` more bytes. Much larger connections are closed to make room."""
+        """Return whether a connection may take `size` more bytes. Much larger connections are closed to make room.
+
+        `is_lasting` is set for watches and mirrors, which have a lower limit than replies.
+        """
         if self.bytes_max is None or connection not in self._counted:
             self.update(connection)
             return connection in self._counted

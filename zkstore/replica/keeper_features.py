@@ -108,9 +108,9 @@ class KeeperFeatures:
         elif not features or not data:
             return None
         if path in (keeper.FEATURE_FLAGS, keeper.API_VERSION) and Feature.MULTI_READ in features:
-            connection.has_keeper_flags = True
+            connection.has_keeper_flags = True  # From now on, its multiReads have Keeper's form.
         if path == keeper.MAX_REQUEST_SIZE and data:
-            connection.has_size_limit = True
+            connection.has_size_limit = True  # It now expects a reply to any request up to that size.
         stat = _UNSTORED if stored is None else records.stat_of(stored)
         return records.make(data, stat._replace(data_length=len(data)))
 
@@ -147,7 +147,7 @@ class KeeperFeatures:
 def _has_copy_of_keepers(tree: Tree) -> bool:
     """Return whether the stored feature flags look like a copy of Keeper's.
 
-    Keeper's flags are a few bytes with the first flag set. No ASCII text has that bit set.
+    Keeper's flags are a few bytes with the first flag set. That is the first byte's top bit, which ASCII text lacks.
     """
     record = tree.records.get(keeper.FEATURE_FLAGS)
     data = b"" if record is None else records.data_of(record) or b""

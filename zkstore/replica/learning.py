@@ -185,7 +185,8 @@ class LearnerRole:
     def _has_arrived(self, ticket: int) -> bool:
         """Return whether the leader has read the request with this ticket.
 
-        While a session is closing, the leader may reply to later requests before it replies to this one.
+        A reply to the request proves that, and so does a claim for a later ticket. The claim may come first, because
+        the leader can delay its reply while a session is closing.
         """
         return ticket <= self._claimed_ticket or (ticket not in self._forwarded and ticket not in self._revalidating)
 
@@ -213,7 +214,7 @@ class LearnerRole:
         self.send()
 
     def _upgrade_for(self, connection: ClientConnection, opcode: int, body: bytes) -> None:
-        """Upgrade a local session first if this request creates an ephemeral znode.
+        """Make a local session, which only this server knows, global if this request creates an ephemeral znode.
 
         The link keeps the two requests in order. If it breaks between them and the connection is closed, this server no
         longer knows the session, and the next leader decides whether it exists.

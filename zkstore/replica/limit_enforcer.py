@@ -28,6 +28,7 @@ class LimitEnforcer:
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         # The records, as last read, of the znode `LIMITS` and of its children that have the super user's ACL.
+        # A record includes the Stat, so a new or deleted limit shows as a change of the parent's record.
         self._records: dict[bytes, bytes | None] = {}
         self._stored: list[ClientLimit] = []
         self._emptied: list[bytes] = []  # the znodes that hold no limit, which the leader deletes

@@ -218,6 +218,7 @@ class Member:
         upgrade.
         """
         replica = self.replica
+        # The znode `ORDER` holds the request.
         if ORDER not in replica.tree.records or not replica.role.is_serving or replica.now_ms < self._end_downgrade_ms:
             return
         others = self.members.by_id.keys() - {replica.settings.server_id}
@@ -337,7 +338,7 @@ class Member:
         if leading is None or not leading.unsealed_count:
             return False
         if not self.peer.can_propose:
-            if self.peer.state.is_read_only:
+            if self.peer.state.is_read_only:  # The disk is full.
                 leading.abort_proposals()
             return False
         segment = leading.next_segment()
@@ -402,7 +403,10 @@ class Member:
         return frozenset(filter(is_old, self.members.by_id.keys() - {self.replica.settings.server_id}))
 
     def attainable_version(self, *, goes_back: bool = False) -> int:
-        """Return the version that the ensemble could switch to now, or else its current version."""
+        """Return the version that the ensemble could switch to now, or else its current version.
+
+        With `goes_back`, assume that all members want a downgrade.
+        """
         current = self.members.ensemble_version
         oldest = versions.SUPPORTED_BY_0_1.most
         own = self.peer.state.settings.ability
@@ -515,7 +519,7 @@ class Member:
         """
         proposed = [changed for _, changed in self._changes]
         version = max(members.ensemble_version for members in (self.members, *proposed))
-        if self.peer.state.logged_zxid < self.members.version:
+        if self.peer.state.logged_zxid < self.members.version:  # A membership's `version` is the zxid of its txn.
             version = max(version, self._recorded_version.version)
         effect = SetEnsembleVersion(version, self.replica.tree.overflowed_zxid)
         if effect != self._recorded_version:
@@ -551,6 +555,7 @@ class Member:
             self._note_version()
             self.peer.config_committed(self.members)
             self._contact.refresh()
+        # A sequence counter has changed its sign. Release 0.1.0 cannot read that txn, so its zxid is recorded too.
         if self.replica.tree.overflowed_zxid > self._recorded_version.overflowed_zxid:
             self._note_version()
 

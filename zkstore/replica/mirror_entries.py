@@ -4,6 +4,8 @@ The same code handles live commits and txns replayed from the log, so a client r
 
 A mirror is a client's live copy of the subtree at the path `top`. A mirror ticket is a hash that names the state of
 that copy. The client presents it when it reconnects, so that the stream can resume from there.
+
+A *record* is a znode as one bytes object. Its data and Stat end at `image_end`, and an ACL may follow.
 """
 
 from __future__ import annotations
@@ -180,6 +182,7 @@ class EntryBuilder:
                 elif kind == kinds.DELETE:
                     entries.append((mirror.DELETED, zxid, path))
                 else:
+                    # The Stat hides the owner values that mark containers and TTL znodes.
                     owner = 0 if is_stored_only(part[_OWNER]) else part[_OWNER]
                     entries.append((mirror.CREATED, zxid, path, part[_DATA], part[_TIME_MS], owner))
         return entries
@@ -364,6 +367,7 @@ class SubtreeSnapshot:
             paths = siblings[at : at + _SLICE]
             records = list(map(tree.records.get, paths, repeat(b"")))
             size = sum(map(len, paths)) + sum(map(len, records))
+            # Plain znodes exist, are unchanged since the snapshot, and have only data and a Stat in their records.
             is_plain = all(records) and saved.keys().isdisjoint(paths) and tree.special.keys().isdisjoint(paths)
             if is_plain and size <= _ROWS_BYTES:  # This common case needs no Python loop.
                 parents.extend(filter(tree.children.__contains__, paths))

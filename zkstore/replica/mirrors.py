@@ -211,6 +211,7 @@ class Mirrors:
         if request.verb == Verb.OPEN:
             top = request.path or ROOT
             children = self._replica.tree.children.get(top, ())
+            # The walk of the subtree copies the list of children, unless it can share another walk's copy.
             list_bytes = POINTER_BYTES * len(children) // (mirror_entries.READERS_MAX if top in self._lists else 1)
             if not connection.try_reserve(_STREAM_BYTES + len(top) + list_bytes):
                 return False
@@ -243,7 +244,7 @@ class Mirrors:
                 )
                 stream.gap = Gap(stream.top, stream.identities, request.zxid, half, tree.zxid, is_trusted)
             elif not compare_digest(half, mirror_entries.ticket(stream.viewpoint, tree.zxid, replica.applied_crc)):
-                self._replace(stream, has_gap=not is_new)
+                self._replace(stream, has_gap=not is_new)  # The client has no current copy.
             self._mark(stream)
 
     def _close(self, stream: MirrorStream) -> None:
@@ -321,7 +322,7 @@ class Mirrors:
             yield
 
     def _limit_saved_records(self, own_streams: list[MirrorStream]) -> None:
-        """End streams of one connection if their unsent snapshots keep more old records than a tree copy would."""
+        """End streams of one connection if their unsent snapshots keep more old records than two trees have."""
         room = 2 * len(self._replica.tree.records) + SAVED_RECORDS_SLACK
         for stream in own_streams:
             count = sum(rows.saved_count for rows in stream.rows)
@@ -389,6 +390,10 @@ class Mirrors:
     def _publish_steps(
         self, top: bytes, steps: list[Step], zxid: int, crc: int | None
     ) -> list[tuple[MirrorStream, bytes]]:
+        """Publish changes to the streams of `top`. Return the znodes that have become readable, with their streams.
+
+        `crc` is None if the changes do not complete a segment.
+        """
         variants: list[_EncodedEntries] = []
         opened = []
         streams = list(self.streams.get(top, ()))
@@ -423,6 +428,7 @@ class Mirrors:
         """Queue a change, and send it now or soon. It precedes the reply to any write that the client waits for."""
         self._queue(stream, piece)
         self._sends_left -= 1
+        # Send now if few streams were served so far, the client awaits a reply, or its queue is half full.
         if self._sends_left >= 0 or stream.connection.waiting or 2 * stream.queued_bytes > self._room_bytes(stream):
             self._pump(stream)
         else:
@@ -435,6 +441,7 @@ class Mirrors:
             return acl is OPEN_ACL or verdicts.setdefault(acl, stream.may_read(acl))
 
         tree = self._replica.tree
+        # The tree lists all its ACLs only while they are few.
         all_acls = tree.acls_held if len(tree.acls_held) <= ACLS_HELD_MAX else None
         builder = EntryBuilder(stream.top, tree.acl, may_read, all_acls, tree.parent_of)
         return _EncodedEntries(verdicts, msgpack.packb(builder.entries(steps)), builder.opened)

@@ -128,7 +128,7 @@ class Outstanding:
         record: bytes | None = self._tree.records.get(path)
         if record is None:
             return None
-        end = image_end(record)
+        end = image_end(record)  # A record is a znode as bytes, and this is where its Stat ends.
         owner: i64
         version, cversion, aversion, owner, num_children = _COUNTERS.unpack_from(record, end - VERSION_FROM_END)
         acl: tuple[Acl, ...] = OPEN_ACL
@@ -180,8 +180,9 @@ class Outstanding:
         """
         if record.zxid == zxid:
             return
+        # A record with a zxid is stored already. For any other, a deleted znode's record may still be at that path.
         stored: ChangeRecord = record if record.zxid else self._changes.setdefault(path, record)
-        if self._added is not None:
+        if self._added is not None:  # A multi is being prepared.
             if not stored.zxid:
                 self._added.append(path)
                 if self._by_parent is not None:

@@ -9,6 +9,9 @@ It chooses whether sessions have `leases`, carries the lease messages, and runs 
 
 A report (a Touch) tells the voters which sessions are active here. It travels by gossip, directly between any two
 servers, or on a link between the leader and a learner.
+
+Among the peer's settings, `sync_ms` is syncLimit, and `suspicion_ms` is how long a quorum waits for a silent leader,
+usually one tick. The clock `running_ms` stops while this process is paused.
 """
 
 from __future__ import annotations
@@ -51,6 +54,7 @@ class QuorumContact:
         replica = self._replica
         leases = self._leases
         replica.allows_leases = state.settings.ability.keeps_connections and len(state.config.by_id) > 1
+        # Leases are used exactly while all members keep their connections through elections.
         if (replica.keep_alive is leases) != state.keeps_connections:
             replica.end_failover("a member does not keep connections through an election")
             replica.expiry.presume_all_active()
@@ -101,11 +105,11 @@ class QuorumContact:
         """Close the connections after syncLimit without a quorum. Their clients may have moved to other servers."""
         state = self.state
         replica = self._replica
-        real_ms = state.leaderless_ms + state.evidence.paused_ms
+        real_ms = state.leaderless_ms + state.evidence.paused_ms  # the time without a leader, including pauses
         is_early = real_ms < self._limit_ms and state.evidence.paused_ms < state.settings.sync_ms
         if is_early or replica.role.is_read_only:
             return
-        if not state.has_quorum({state.settings.server_id}):
+        if not state.has_quorum({state.settings.server_id}):  # A sole voter needs to hear nobody.
             replica.close_all(list(replica.by_session.values()), f"no quorum was heard for {real_ms} ms")
             if state.role == LEADING:
                 # ZooKeeper would have held an election by now, which restarts all session timeouts.
@@ -220,6 +224,7 @@ class QuorumContact:
             self._peer.notify(server_id, self._as_understood(server_id, message))
 
     def _as_understood(self, server_id: int, message: _Message) -> _Message | Touched:
+        """Return the message without the field that releases before 0.8.0 do not know, if the server runs one."""
         if isinstance(message, Touched) and self.state.version_with(server_id) < RELEASE_0_8:
             return message._replace(config_version=None)
         return message

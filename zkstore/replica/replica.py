@@ -144,8 +144,8 @@ class Replica(ReplicaState):
     def set_switching(self, is_switching: bool) -> None:
         """Set whether this server is about to switch to another ensemble.
 
-        Until then, connecting clients wait, for at most one tick after the last call, so that they need not connect
-        twice.
+        Connecting clients wait for the switch, so that they need not connect twice. They wait for at most one tick
+        after the last call.
         """
         if is_switching:
             self.held_for_switch = self.held_for_switch or {}
@@ -162,7 +162,7 @@ class Replica(ReplicaState):
         self.epoch_zxid = 0
         self._idle_since_ms = self.now_ms
         for _, proposals in self.pending:
-            proposals[:] = unclaimed(each.txn for each in proposals)
+            proposals[:] = unclaimed(each.txn for each in proposals)  # Keep the txns, but detach their clients.
         self.outstanding.clear()
         self.window.clear_bytes()
         self.tracker = SessionTracker(self.settings.tick_ms)

@@ -59,7 +59,7 @@ class SaslSettings:
     by_kerberos: Callable[[], SaslLogin] | None = None
 
     def begin(self, token: bytes, nonce: str) -> SaslLogin:
-        """Start a login with the mechanism that the first token indicates. See `DigestMd5Login` for `nonce`."""
+        """Start a login with the mechanism that the first token indicates. `nonce` is a fresh random string."""
         if self.by_kerberos is not None and token.startswith(_KERBEROS_TOKEN):
             return self.by_kerberos()
         return DigestMd5Login(self.passwords, nonce)

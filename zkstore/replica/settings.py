@@ -72,7 +72,9 @@ class ReplicaSettings(CoreSettings):
             global. The attribute is None, and passwords are random, unless this server follows such a leader.
         chance: returns a random number from 0 to 1, for the connection throttle.
         turn_ns, window_ns, output_bytes_max, deferred_bytes_max: the limits of flow control; see `limits`.
-        closing_batch_paths, crowd_watchers_min: see `limits`. Only tests and the simulator lower them.
+        closing_batch_paths: the most ephemerals with which a session may close without queuing.
+        crowd_watchers_min: from this many watchers of one path on, their events are batched. Only tests and the
+            simulator lower these two.
         standalone_enabled: ZooKeeper's standaloneEnabled. If it is set, a reconfig must leave at least two voters.
         go_over_ms: how long all members must have supported a newer version before the ensemble switches to it.
         given_up_zxids: restoring a backup has undone the txns between these two zxids, exclusive. Clients may have

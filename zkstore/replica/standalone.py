@@ -58,11 +58,12 @@ def standalone_member(
     """Return the state machine of a standalone server. `replica` must have applied its whole log.
 
     The epochs are 0 unless the data came from an ensemble, or the zxids of epoch 0 have run out. `version` is the data
-    directory's format version. For `leaves_ensemble`, see `PeerSettings`.
+    directory's format version. `leaves_ensemble` means that the data is that of an ensemble's member. The server then
+    takes a new ensemble id before its first write.
     """
     settings = PeerSettings(
         replica.settings.server_id,
-        replica.make_password(),
+        replica.make_password(),  # 16 random bytes, which serve as a new ensemble id
         tick_ms=replica.settings.tick_ms,
         is_standalone=True,
         leaves_ensemble=leaves_ensemble,

@@ -61,7 +61,7 @@ class ApplyHook(Protocol):
     """A hook that is called before and after each txn is applied.
 
     Attributes:
-        digests: (zxid, digest) pairs by another implementation's algorithm, which replace `ReplicaState.digests`.
+        digests: (zxid, digest) pairs by Apache ZooKeeper's algorithm, which replace `ReplicaState.digests`.
     """
 
     digests: deque[tuple[int, int]]
@@ -324,7 +324,7 @@ class ReplicaState:
         self.connections.pop(connection, None)
         self.stats.sent += connection.stats.sent
         self.load.on_closed(connection)
-        if self.watches.drop(connection):
+        if self.watches.drop(connection):  # True means that watches are left to free, and no job does that yet.
             self.turns.start(self._sweep_watches())
         self.mirrors.drop(connection)
         connection.waiting.clear()

@@ -84,5 +84,5 @@ class TickSchedule:
 
     def _may_sleep_until(self, wake_ms: int) -> bool:
         """Return whether all deadlines are so long after `wake_ms` that a pause which reaches one would be noticed."""
-        until_ms = wake_ms + self._member.stall_ms + 1
+        until_ms = wake_ms + self._member.stall_ms + 1  # A tick that is later than `stall_ms` counts as a pause.
         return self._replica.next_due_ms(until_ms) >= until_ms and self._host_due_ms() >= until_ms

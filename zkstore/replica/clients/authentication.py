@@ -114,15 +114,16 @@ def authenticate(replica: ReplicaState, connection: ClientConnection, xid: int, 
     if packet.scheme == "digest":
         replica.client_log.on_digest_login(connection, proved[-1])  # The super identity may precede the digest.
     connection.reply(xid, 0, 0, b"")
-    # The events follow the reply, because some clients expect the reply as the very next frame.
+    # The new identity may allow watch events that ACLs have withheld so far. They follow the reply, because some
+    # clients expect the reply as the very next frame.
     events.release_withheld(replica, connection)
 
 
 def _verify_owner(settings: ReplicaSettings, token: bytes | None, address: str) -> Sequence[Identity]:
     """Return the super identity if the token is that of the server's owner. Raises AuthFailedError.
 
-    A caller with the token can read the data directory anyway. So it gets that identity here, as it does at the HTTP
-    port.
+    A caller with the token can read the data directory anyway. So the caller gets the super identity here, as at the
+    HTTP port.
     """
     if settings.is_owner is None or not settings.is_owner([(token or b"").decode(errors="replace")], address):
         raise AuthFailedError
@@ -153,7 +154,7 @@ def negotiate_sasl(replica: ReplicaState, connection: ClientConnection, xid: int
     if settings is None:  # The connection continues without a SASL identity.
         if connection.sasl is not None:  # kazoo would respond to each null token with another request, forever.
             raise ProtocolError("the client continued a declined sasl login: this server has no SASL users")
-        connection.sasl = DigestMd5Login({}, replica.make_nonce())
+        connection.sasl = DigestMd5Login({}, replica.make_nonce())  # This only records that a login was declined.
         replica.client_log.on_refused(connection, "sasl", f"no identity: this server has no SASL users {_JAAS}")
         connection.reply(xid, 0, 0, SaslPacket(None).encode())
         return

@@ -68,8 +68,8 @@ class BlockingRead:
         self.connection.flow.has_long_read = False
         self.connection.deferred_bytes -= len(self.body)
 
-        # `charge` adds the time since its last call to a connection's work. That time belongs to this read only if the
-        # queue of jobs is being served.
+        # `charge` adds the time since its last call to a connection's work. That time belongs to this read only if a
+        # job has called this method. Otherwise the time is charged to nobody.
         self.replica.turns.charge(self.connection if self.replica.turns.is_serving_queue else None)
         spent_ns = self.connection.stats.work_ns - self._work_before_ns
         self.replica.load.on_long_read(self.connection, self._queued_ms, self._began_ms, spent_ns)

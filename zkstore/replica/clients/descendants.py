@@ -80,7 +80,10 @@ def _walk(tree: Tree, path: bytes, may_read: MayRead, visits: int) -> int | None
 
 
 class _SlicedCount(FrozenRead):
-    """Counts from a list of all the tree's parents. Unlike a walk, this never looks at the leaves."""
+    """Counts from a list of all the tree's parents. Unlike a walk, this never looks at the leaves.
+
+    `pieces` yields None to end a slice, and finally yields the response.
+    """
 
     def pieces(self) -> Pieces:
         replica = self._replica

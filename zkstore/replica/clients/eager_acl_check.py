@@ -30,6 +30,7 @@ def reject_if_forbidden(
     if code:
         connection.reply(xid, 0, code, b"")
         if replica.audit is not None:
+            # The audit log takes proposals, so the refusal is passed as a proposal without a txn.
             refused = Proposal(UNKNOWN_TXN, connection, xid, opcode, 0)
             refused.failure = code, b""  # The reply's error code and body.
             refused.request = body

@@ -52,7 +52,8 @@ def send_missed(
     if may_receive(replica, connection, acl):
         connection.send_event(event_frame(event_type, path, _NO_ZXID))
     else:
-        # A missed NodeDeleted, which consumes two kinds of watches, is never withheld.
+        # Only NodeDeleted consumes two kinds of watches. A missed NodeDeleted never gets here, because the caller
+        # passes the open ACL for a deleted znode.
         (kind,) = CONSUMED_WATCHES[event_type]
         withhold_one(connection, (kind, path), event_type, acl)
 

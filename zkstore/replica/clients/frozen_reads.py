@@ -144,8 +144,10 @@ class PostponedEvents:
 class FrozenRead(ABC):
     """One read request that is served in slices.
 
-    Its response can be encoded twice, and has the same length both times. Only the first pass sets watches. The caller
-    must enter the context managers `frozen` and `events` before the tree changes.
+    A long response is encoded twice: once to measure it, and once to send it. It must have the same length both times.
+    Only the first pass sets watches.
+
+    The caller must enter the context managers `frozen` and `events` before the tree changes.
 
     Attributes:
         frozen, zxid: the tree as it was at the request, and its zxid.

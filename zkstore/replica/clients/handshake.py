@@ -66,8 +66,8 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
     _count_packet(replica, connection)
     connection.wants_read_only_byte = request.read_only is not None
     if options.refusal:
-        # The response does not echo the requested protocol version, and ClickHouse reports that. If it has asked for
-        # compression, it then tries again without compression by itself.
+        # The response does not echo the requested protocol version, which tells ClickHouse that its option is
+        # refused. If that option was compression, ClickHouse connects again without it.
         sessions.refuse(replica, connection, options.refusal)
         return
     connection.xid_bytes = options.xid_bytes

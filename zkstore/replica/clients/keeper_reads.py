@@ -5,6 +5,9 @@ ClickHouse would send to ZooKeeper, so it may be of any size. If a request may t
 `FrozenRead`, which `long_replies` runs. That takes two passes for a long response: one measures it, and one sends it.
 
 The generators here yield the number of znodes that they have just examined, so that the job can pause.
+
+A *record* is a znode as one bytes object. Its data and Stat end at `image_end`, and an ACL may follow. `KEEPER_ZNODES`
+are the znodes that announce Keeper's features; the server computes their data.
 """
 
 from __future__ import annotations
@@ -126,7 +129,7 @@ def _result(replica: ReplicaState, connection: ClientConnection, opcode: int, bo
     except MarshallingError:
         raise
     except RequestError as error:
-        if error.code in CAUSES:
+        if error.code in CAUSES:  # Only errors that an operator can cure are logged.
             replica.client_log.on_failed(connection, opcode, error.code, error.path)
         return encode_failed_read(opcode, error.code)
     return encode_failed_read(opcode, NoNodeError.code) if response is None else encode_result(opcode, response)
@@ -158,7 +161,7 @@ class _KeeperRead(FrozenRead):
             raise NoAuthError(path)
         if isinstance(request, SubtreeRequest):
             subtree = yield from self._subtree(request._replace(path=path))
-            return _vector(subtree, 0)
+            return _vector(subtree, 0)  # Offset 0 gives the full paths.
 
         name_at = len(path.rstrip(b"/")) + 1
         parts: list[Iterable[bytes | int | None]]
@@ -194,7 +197,7 @@ class _KeeperRead(FrozenRead):
     def _all_names(self, parent: bytes, name_at: int) -> Generator[int, None, Iterable[bytes | int | None]]:
         listings = self._replica.children_cache
         demand = partial(reserve_memory, self._connection, is_lasting=False)
-        if listings.is_far_behind(parent):
+        if listings.is_far_behind(parent):  # The cache lacks too many names to encode them in one step.
             for _ in listings.prepare(parent, demand):
                 yield 0
         # The cache shows the present tree, so it cannot serve a parent that has changed since the request.
@@ -365,6 +368,7 @@ def select_children(
 
 
 def _vector(items: list[bytes], field: int) -> Pieces:
+    """Encode a jute vector in pieces. `encode_fields` explains `field`."""
     yield pack_int32(len(items))
     at = 0
     while at < len(items):

@@ -5,6 +5,9 @@ the client reads. While the client is behind, the job waits (`flow.gate`).
 
 The reply shows the tree at the time of the request. So later events are postponed until it is sent, and none can
 overtake the reply that tells the client of its watch.
+
+A `FrozenRead` yields *steps*: a piece of the response (bytes), a number of znodes that it has examined (int), or None
+to ask for a pause.
 """
 
 from __future__ import annotations

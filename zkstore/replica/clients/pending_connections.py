@@ -23,7 +23,10 @@ from zkstore.replica.waiting import ConnectionState
 
 @compiled
 def should_hold(replica: ReplicaState) -> bool:
-    """Return whether connecting clients should wait, because a new leader is expected soon."""
+    """Return whether connecting clients should wait, because a new leader is expected soon.
+
+    A closed `gate` means that the connected clients are already waiting for that leader.
+    """
     is_between = replica.held_for_switch is not None or not replica.role.is_serving
     return replica.gate.is_closed or (is_between and replica.now_ms < replica.hold_until_ms)
 
@@ -52,14 +55,14 @@ def release_held(replica: ReplicaState) -> None:
 @compiled
 def connect(replica: ReplicaState, connection: ClientConnection, request: ConnectRequest) -> None:
     """Process a ConnectRequest now, or hold it until there is a leader."""
-    left_ms = connection.left_ms
-    # A client that has closed its side of the socket (`on_eof`) gets only a new session, and only within one tick.
+    left_ms = connection.left_ms  # when the client closed its side of the socket (`on_eof`), or None
+    # Such a client gets only a new session, and only within one tick.
     if left_ms is not None and (request.session_id or replica.now_ms - left_ms >= replica.settings.tick_ms):
         connection.end(None)  # The client has given up, and its session may be in use elsewhere by now.
         return
     if request.session_id and sessions.proved_session_id(replica, request):
         replica.keep_alive.tell_voters(request.session_id)  # The client is alive, whether or not it gets in here.
-        # On a leader without a quorum, that report may never be sent, so the leader's own tracker is told directly.
+        # A leader without a quorum may never tell the voters, so its own record of deadlines is updated directly.
         replica.tracker.touch(request.session_id, replica.now_ms)
     if should_hold(replica):
         connection.state = ConnectionState.CONNECTING

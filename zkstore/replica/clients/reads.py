@@ -5,6 +5,8 @@ RequestError. A missing znode is so common that the frequent reads return None f
 
 As in ZooKeeper, reads do not validate paths: an invalid path simply does not exist. A watch or a long reply for which
 the connection has no memory left is refused with SystemError.
+
+A *record* is a znode as one bytes object. Its data and Stat end at `image_end`, and an ACL may follow.
 """
 
 from __future__ import annotations
@@ -49,7 +51,7 @@ from zkstore.replica.keeper_features import KEEPER_ZNODES
 from zkstore.replica.state import ReplicaState
 
 _GET_DATA: Final = int(Opcode.GET_DATA)
-_SHARED_PART_BYTES: Final = 8 << 10
+_SHARED_PART_BYTES: Final = 8 << 10  # A shorter part of a listing is copied into a multiRead's response.
 _SHORT_REPLY_BYTES: Final = 4 << 10  # A reply up to this size is built without a memory check.
 
 Body = bytes | tuple[bytes, ...] | None
@@ -124,7 +126,7 @@ def get_data(replica: ReplicaState, connection: ClientConnection, body: Reader) 
     """Serve getData. The record already starts with the encoded response."""
     path, watch = requested_path(body.buffer()), body.boolean()
     record: bytes | None = readable_record(replica, connection, path)
-    if path in KEEPER_ZNODES:
+    if path in KEEPER_ZNODES:  # These announce ClickHouse Keeper's features. The server computes their data.
         record = replica.keeper.read(replica.tree, connection, path)
     if record is None:
         return None
@@ -324,7 +326,10 @@ def add_watch(replica: ReplicaState, connection: ClientConnection, body: Reader)
 
 
 def check_watches(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
-    """Serve checkWatches. Raise NoWatcherError if there is no such watch."""
+    """Serve checkWatches. Raise NoWatcherError if there is no such watch.
+
+    A watch still counts if it has fired, but an ACL has withheld the event from the client (`events`).
+    """
     request = RemoveWatchesRequest.decode(body)
     path = _watch_path(request.path)
     is_watched = replica.watches.has(path, connection, request.type)
@@ -406,6 +411,7 @@ def reserve_reply(replica: ReplicaState, connection: ClientConnection, path: byt
 
 @compiled
 def reserve_memory(connection: ClientConnection, size: i64, *, is_lasting: bool) -> None:
+    """Reserve memory, or raise SystemFailureError. A watch is lasting, whereas a reply is freed once it is sent."""
     if not connection.try_reserve(size, is_lasting=is_lasting):
         raise SystemFailureError
 

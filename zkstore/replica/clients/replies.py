@@ -52,7 +52,7 @@ from zkstore.replica.waiting import ConnectionState, Deferred, PendingSync
 _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
 _ENDED: Final = ConnectionState.ENDED
 _NO_NODE: Final[i64] = NoNodeError.code
-_USUAL_FRAME_BYTES_MAX: Final[i64] = 4 + limits.FRAME_BYTES_MAX
+_USUAL_FRAME_BYTES_MAX: Final[i64] = 4 + limits.FRAME_BYTES_MAX  # the most that a Java client takes by default
 
 THROTTLED: Final = 1 << 32
 """A pseudo-opcode for a request that was throttled instead of executed.
@@ -128,6 +128,7 @@ def _reply_with_error(
         replica.notice(f"{host}:{port}, {Opcode(opcode).name}: {error} (jute.maxbuffer)")
     code = error.code if isinstance(error, RequestError) else MarshallingError.code
     connection.reply(xid, zxid, code, b"")
+    # `CAUSES` has the errors that an operator can cure.
     if code in CAUSES and not isinstance(error, AnswerTooLargeError):
         replica.client_log.on_failed(connection, opcode, code, getattr(error, "path", None))
 
@@ -157,7 +158,8 @@ def reply_to_write(
     first = connection.waiting.popleft()
     assert first is proposal, f"{connection!r} expected a reply to {first}, not to {proposal}"
     replica.window.free(connection, 1, proposal.work_ns)
-    # This is a moving average. Its old value decays here, and `commit` adds the events of this write.
+    # `events_ns` is a moving average of the work for the watch events that this client's writes cause. Its old value
+    # decays here, and `commit` adds the events of this write.
     connection.flow.events_ns -= connection.flow.events_ns // costs.AVERAGED_WRITES
     latency_ms = replica.now_ms - proposal.started_ms
     connection.stats.note_reply(zxid, replica.now_ms, latency_ms)
@@ -167,7 +169,8 @@ def reply_to_write(
     connection.reply(proposal.xid, zxid, code, body)
     if code or proposal.failure is not None:
         _log_failure(replica, connection, proposal, code)
-    # Call this only if needed: it flushes the tree's writes, which would defeat `model.deferred_writes`.
+    # `serve_deferred` writes out the tree's batched updates (`model.deferred_writes`). So skip it if another write is
+    # next, or those updates would never be batched.
     if connection.waiting and type(connection.waiting[0]) is not Proposal:
         serve_deferred(replica, connection)
 
@@ -260,7 +263,7 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
     """Serve the reads at the head of the queue, now that the writes before them are complete."""
     waiting = connection.waiting
     replica.tree.flush_writes()
-    may_wait: bool = not connection.flow.in_flight_count
+    may_wait: bool = not connection.flow.in_flight_count  # Reads cannot wait if a write or a sync follows them.
     while waiting and type(deferred := waiting[0]) is Deferred:
         before: i64 = connection.out_bytes
         if may_wait and before > replica.gate.output_bytes_max:
@@ -281,6 +284,7 @@ def serve_deferred(replica: ReplicaState, connection: ClientConnection) -> None:
         if current_identities is not deferred.identities and deferred.opcode in SETTING_WATCHES:
             events.release_withheld(replica, connection)  # A later login has overtaken this request.
         if connection.out_bytes > replica.gate.output_bytes_max:
+            # Excuse this reply. Earlier replies stay excused only as far as they are still unsent.
             connection.excused_bytes = min(connection.excused_bytes, before) + connection.out_bytes - before
     if waiting and type(waiting[0]) is BlockingRead:
         waiting[0].begin()

@@ -7,6 +7,9 @@ There are two exceptions for ClickHouse, which loses its session whenever it los
     any other request               If the client has read that size, the request is skipped, and gets BadArguments.
 
 A request's frame has a 4-byte length, an xid of `connection.xid_bytes`, a 4-byte opcode, and then the body.
+
+`connection.has_size_limit` says that the client has read `/keeper/max_request_size`. `has_keeper_flags` says that it
+has read Keeper's feature flags, and so sends Keeper's form of multiRead.
 """
 
 from __future__ import annotations

@@ -9,6 +9,9 @@ A request that `flow.admission` does not admit is kept at the gate (`flow.gate`)
 connection's turn.
 
 A request's frame has a 4-byte length, an xid of `connection.xid_bytes`, a 4-byte opcode, and then the body.
+
+`connection.waiting` is the queue of requests that await their replies. `turns.charge` counts the time since its last
+call as a connection's work, or with None as nobody's.
 """
 
 from __future__ import annotations
@@ -62,7 +65,7 @@ def receive_all(replica: ReplicaState, arrivals: Iterable[tuple[ClientConnection
     turns.charge(None)
     for connection, data in arrivals:
         began_ns = turns.work_ns
-        turns.light_end_ns = began_ns + LIGHT_NS
+        turns.light_end_ns = began_ns + LIGHT_NS  # Each client may do this much work without queuing.
         _receive(replica, connection, data)
         if turns.work_ns == began_ns:  # No request was executed, and so nothing is charged yet.
             turns.charge(connection)
@@ -228,6 +231,7 @@ def _serve_frames(
         return offset
 
     stats = connection.stats
+    # Remember the request for the slow log if its reply may take long.
     if (connection.flow.has_long_read or connection.out_bytes > _LARGE_BYTES) and stats.last_opcode != _PING:
         stats.last_request = data[last : min(offset, last + _REMEMBERED_BYTES)]
     if not connection.waiting:
@@ -267,7 +271,7 @@ def _serve_request(
         # The request stays in flight, so some of its estimated work is still to come. That work counts against this
         # turn too.
         turns.charge_ahead(began_ns + flow.in_flight_ns - in_flight_ns - turns.work_ns)
-    if turns.work_ns >= replica.load.requests.due:
+    if turns.work_ns >= replica.load.requests.due:  # The load statistics want their next sample.
         sent = max(0, connection.out_bytes - out_bytes)
         replica.load.sample_request(connection, opcode, Reader(body.data, start, body.end), began_ns, sent)
         turns.charge(None)
@@ -276,6 +280,7 @@ def _serve_request(
 @compiled
 def _execute(replica: ReplicaState, connection: ClientConnection, xid: i64, opcode: i64, body: Reader) -> None:
     """Execute one request, or queue it."""
+    # It may be one of ClickHouse Keeper's requests that this server does not serve.
     if replica.keeper.refused and replica.keeper.refuses(opcode, body):
         _read(replica, connection, xid, _UNKNOWN, body)
     elif opcode in WRITES:
@@ -340,6 +345,7 @@ def _execute_other(replica: ReplicaState, connection: ClientConnection, xid: int
         # A mirror request must run between the commits of two segments, so execute it now. If it were queued, it would
         # run in the middle of a segment's commit.
         if opcode == MIRROR and not replica.mirrors.handle_request(connection, MirrorRequest.decode(body)):
+            # The server lacks the memory for the mirror.
             opcode = THROTTLED  # Clients retry after this reply.
         _read(replica, connection, xid, opcode, body)
 

@@ -2,6 +2,8 @@
 
 A long request is served in slices, and has the same effect as a short one: first come the events that the client had
 missed at the time of the request, then the reply, and then the events of later txns.
+
+A *record* is a znode as one bytes object. Its data and Stat end at `image_end`, and an ACL may follow.
 """
 
 from __future__ import annotations
@@ -59,8 +61,8 @@ class _SlicedRestore(FrozenRead):
         connection = self._connection
         request = self._request
         empty = SetWatches2(request.relative_zxid, (), (), (), (), ())
-        # Persistent watches get no missed events, so they must be set as early as possible. They go first, and always
-        # in slices of the full size.
+        # Persistent watches get no missed events, so they must be set as early as possible. They go first, and in
+        # slices of the default size even if the settings ask for smaller slices.
         slice_size_by_field = {
             "persistent": SLICE_ITEMS,
             "persistent_recursive": SLICE_ITEMS,
@@ -141,7 +143,7 @@ def sort_out(
     seen_zxid = request.relative_zxid
     after_zxid, before_zxid = replica.settings.given_up_zxids
     if after_zxid < seen_zxid < before_zxid:
-        seen_zxid = -1  # A restore has undone txns that the client saw, so any znode may differ from its view.
+        seen_zxid = -1  # Restoring a backup has undone txns that the client saw, so any znode may have changed.
     missed: list[tuple[EventType, bytes]] = []
     data: list[bytes] = []
     parents: list[bytes] = []

@@ -1,7 +1,7 @@
 """Handles a ConnectRequest: creates a session, resumes one, or refuses the client.
 
-Local sessions are handled here. A global session is requested through the server's role (`Role.open_session`,
-`Role.resume_session`), and `admit`, `readmit` or `refuse` is called when the outcome is known.
+Local sessions, which only this server knows, are handled here. A global session is requested through the server's role
+(`Role.open_session`, `Role.resume_session`), and `admit`, `readmit` or `refuse` is called with the outcome.
 """
 
 from __future__ import annotations
@@ -50,6 +50,7 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
     if replica.role.is_read_only and not request.read_only:
         connection.end("this server is in read-only mode, which the client does not accept")
         return
+    # `epoch_zxid` is the start of the leader's epoch. This tree has all committed txns before it.
     if request.last_zxid_seen > max(replica.tree.zxid, replica.epoch_zxid):
         connection.end(
             f"the client has seen zxid {request.last_zxid_seen:#x}, this server only {replica.tree.zxid:#x}:"

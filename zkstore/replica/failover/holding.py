@@ -51,7 +51,8 @@ class Failover:
             connection.end("its session was ending or moving when the leader was lost")
         self.writes.add(replica.role.unfinished())
 
-        # A sync stays queued, because the commit of its client's next write completes it.
+        # A sync needs a new confirmation. It stays queued, because a later write of its client may still commit, and
+        # that commit completes the sync.
         syncs = [each for each in replica.syncs.waiting if isinstance(each, PendingSync) and not each.is_complete]
         for sync in syncs:
             sync.zxid = UNKNOWN_ZXID
@@ -83,7 +84,7 @@ class Failover:
         if isinstance(role, LearnerRole) and replica.epoch_zxid == self._epoch_zxid:
             role.sync_first(lambda: replica.turns.start(job))
         else:
-            next(job, None)
+            next(job, None)  # The job has only one step, so this runs all of it.
 
     def finish(self) -> None:
         """Hand the requests in flight to the new role, and open the gate."""

@@ -64,12 +64,13 @@ class HeldWrites:
             return None
 
         write = writes[0]
-        if zxid <= connection.resumed_zxid:
+        if zxid <= connection.resumed_zxid:  # That is the no-op which moves the session to this connection.
             return None  # This txn came through the session's previous connection.
         if write.opcode == Opcode.CLOSE_SESSION:
             if type(txn) is not CloseSessionTxn:
                 return None  # A session may close in several txns, and only the last one answers the request.
         elif write.txn != txn and (closing_id or not self._restore_result(connection, write, txn, zxid)):
+            # This server had not seen the txn before, and cannot tell the write's result from it.
             end(connection, _UNCERTAIN)
             return None
 
@@ -89,8 +90,9 @@ class HeldWrites:
             return write.opcode == Opcode.CREATE_SESSION and write.txn[4:] == txn[4:]
 
         code = txn.code if isinstance(txn, ErrorTxn) else None
-        # A SessionMoved error may belong to a write that the session's previous server has forwarded late.
-        # Code 0 is a no-op, and `resumed_zxid` is set while the session's move to this connection is not applied.
+        # The txn may not be this write's if the session's move to this connection is not applied yet (`resumed_zxid`),
+        # or if the xids differ. Code 0 is a no-op, and not a write. A SessionMoved error may belong to a write that the
+        # session's previous server has forwarded late.
         if connection.resumed_zxid or txn.cxid != connection.cxid_of(write.xid) or code in (0, SessionMovedError.code):
             return False
         if code is not None and write.opcode != Opcode.MULTI:
@@ -131,7 +133,8 @@ class HeldWrites:
         for connection, writes in self._by_session.values():
             for write in writes:
                 if not (write.identities or isinstance(write.txn, CreateSessionTxn)):
-                    # Either the write's request was not kept, or the write is a createSession that was refused.
+                    # The identities are kept along with the request. So either the request was not kept, or the write
+                    # is a createSession that was refused.
                     connection.end(_UNCERTAIN)
                 elif write.losses >= _LOSSES_MAX:
                     connection.end(f"one of its writes was lost {write.losses + 1} times")

@@ -1,6 +1,8 @@
 """Decides whether a request is executed now, or why it waits. Every request but an overtaking ping passes `admit`.
 
-The package's docstring explains the gate, the write window, turns, and each reason for a `Hold`.
+The *gate* holds the connections that wait. The *window* limits the writes in flight. A *turn* is one pass of the
+server's loop: it serves new input, and then a fair queue of connections with more to do. A request is *light* up to
+`LIGHT_NS` of work, and *long* from `SLICE_NS` on. The package's docstring explains each reason for a `Hold`.
 """
 
 from __future__ import annotations
@@ -36,6 +38,7 @@ def admit(replica: FlowHost, connection: ClientConnection, opcode: i64, body: Re
         is_window_closed: bool = window.is_full() or (turns.writer_count > 0 and not turns.is_serving_queue)
         # A read needs room too if it queues behind a write, because it is then served with that write's commit.
         lacks_room: bool = is_window_closed and (opcode in WRITES or (opcode != _PING and len(connection.waiting) > 0))
+        # The cost is estimated only if it can matter: the window is closed, time is up, or the request is large.
         if lacks_room or turns.work_ns >= turns.end_ns or body.end - body.offset > _SMALL_BYTES:
             cost_ns = costs.request_ns(replica, connection, opcode, body)
             if lacks_room and not _overtakes(replica, connection, cost_ns, body.end - body.offset):
@@ -64,8 +67,9 @@ def _overtakes(replica: FlowHost, connection: ClientConnection, cost_ns: i64, si
     window: WriteWindow = replica.window
     if connection.flow.in_flight_ns + cost_ns > LIGHT_NS or window.overtaken_ns > window.work_ns_max // 2:
         return False
-    if window.count + replica.turns.writer_count >= window.count_max:
+    if window.count + replica.turns.writer_count >= window.count_max:  # Keep a place for each queued writer.
         return False
+    # Beyond the limit on bytes, only a small request of a client with nothing in flight may enter.
     if window.size_bytes > window.bytes_max and (size > _SMALL_BYTES or connection.flow.in_flight_ns > 0):
         return False
     window.overtaken_ns += cost_ns
@@ -78,7 +82,7 @@ def _fits_turn(replica: FlowHost, cost_ns: i64) -> bool:
     turns: Turns = replica.turns
     if turns.work_ns < turns.end_ns:
         return turns.is_serving_queue or cost_ns < SLICE_NS
-    return turns.work_ns + cost_ns <= turns.light_end_ns
+    return turns.work_ns + cost_ns <= turns.light_end_ns  # Time is up, so only light work fits.
 
 
 def is_throttled(replica: FlowHost, connection: ClientConnection, opcode: int, waited_ms: int) -> bool:

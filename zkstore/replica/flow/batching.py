@@ -28,7 +28,7 @@ from zkstore.replica.flow.window import WriteWindow
 
 _SHORT_WAIT_S: Final = 0.001  # The resolution of epoll's timeout.
 # The wait while writes are in flight, because their commit is likely to come soon. No other trio task runs during a
-# wait, so this is no longer than such tasks have to wait on a busy server anyway.
+# wait. That is acceptable, because those tasks wait as long on a busy server.
 _LONG_WAIT_S: Final = 0.004
 # Clients that got their replies together send again in a burst. After a gap longer than this, no more writes of the
 # burst are expected.
@@ -41,7 +41,7 @@ _HEAVY_BYTES_PER_MS: Final[i64] = CLOUD_DISK_BYTES_PER_MS
 @compiled
 @final
 class Batching:
-    """One member's open batch. `run_effects` executes the effects that the member leaves to its host.
+    """One member's open batch. `run_effects` performs the disk writes and sends that the member has requested.
 
     Attributes:
         is_waiting: whether something waits for a deadline. If so, the caller must call again even if no input arrives.

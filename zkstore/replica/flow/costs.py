@@ -3,6 +3,9 @@
 Other work is measured (`turns`). But a commit cannot pause, so the write window (`window`) has to know the cost of a
 request before it admits the request. The forecast also says which held request is the lightest. Its figures are rough
 nanoseconds of the compiled build.
+
+`SLICE_NS` is the length of one step of a long job. It serves as the forecast for work of unknown size, which then
+counts as long. A *record* is a znode as one bytes object: its data and Stat, followed by any ACL.
 """
 
 from __future__ import annotations
@@ -176,6 +179,7 @@ def read_ns(replica: FlowHost, connection: ClientConnection, opcode: int, body: 
 
 @compiled
 def _sized_ns(opcode: int, size: i64) -> i64:
+    """Return the cost of a read, judged only by the size of its request."""
     byte_ns: i64 = _BYTE_NS.get(opcode, 1)
     return _READ_NS + byte_ns * size
 
@@ -223,11 +227,11 @@ def reply_bytes(replica: FlowHost, connection: ClientConnection, opcode: int, bo
         except TruncatedRecordError:
             size = 0
     elif opcode == _GET_ACL and (record := replica.tree.records.get(body[4:])):
-        size = len(record) - image_end(record)
+        size = len(record) - image_end(record)  # what follows the data and the Stat
     elif opcode == _WHO_AM_I:
         size = connection.identities_bytes
     elif opcode == _GET_EPHEMERALS and (owned := replica.tree.ephemerals.get(connection.session_id)):
-        size = len(owned) * (len(next(reversed(owned))) + 4)
+        size = len(owned) * (len(next(reversed(owned))) + 4)  # The newest path serves as the sample.
     return size
 
 
@@ -273,7 +277,7 @@ def _part_bytes(replica: FlowHost, opcode: int, request: Operation | SetAclReque
 
 @compiled
 def is_plain_listing(opcode: int, request: object) -> bool:
-    """Return whether a read lists all children, and nothing but their names."""
+    """Return whether a read lists all children, and nothing but their names. A `kind` other than 0 is a filter."""
     if type(request) is ListWithDataRequest:
         return not (request.kind or request.with_stat or request.with_data)
     return opcode in _LISTINGS or (type(request) is FilteredListRequest and not request.kind)

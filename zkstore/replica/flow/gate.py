@@ -1,6 +1,8 @@
 """The one place where a connection is held, so that its requests wait, and where it is released again.
 
-The package's docstring has the reasons and the rules.
+A held connection's socket is still read, so that its pings are seen. If too many requests pile up, the connection is
+*paused*: its socket is no longer read. `ready` has the connections that the network layer must look at next. The
+package's docstring has the reasons for a hold, and the rules.
 """
 
 from __future__ import annotations
@@ -25,8 +27,8 @@ _BRIEF_MS: Final = 250  # Until a connection has been held for this long, its fu
 _PINGS_PER_TIMEOUT: Final = 8  # kazoo expects a ping's reply within less than a third of its timeout.
 
 # Enum members are slow to look up in Python 3.11.
-_QUEUED: Final = (Hold.TURN, Hold.WINDOW)
-_OWN: Final = (Hold.OUTPUT, Hold.LONG_READ, Hold.PIPELINE)
+_QUEUED: Final = (Hold.TURN, Hold.WINDOW)  # The connection waits in the fair queue (`turns`).
+_OWN: Final = (Hold.OUTPUT, Hold.LONG_READ, Hold.PIPELINE)  # The connection waits for its own replies.
 _CONNECTING: Final = ConnectionState.CONNECTING
 _ENDED: Final = ConnectionState.ENDED
 
@@ -230,9 +232,11 @@ class Gate:
             if not connection.flow.is_paused:
                 continue
             replica.ready[connection] = None
+            # Skip a client that has unread output, whose socket will be read again, or whose session has ended.
             if connection.out or self._reads_ahead(connection) or not replica.role.touch(connection.session_id):
                 continue
             waited_ms = min(self._waited_ms(connection), replica.now_ms - held.pinged_ms)
+            # A reply says that the session is alive, which this server knows only until `lease_ms`.
             if waited_ms >= connection.timeout_ms // _PINGS_PER_TIMEOUT and replica.now_ms <= connection.lease_ms:
                 held.pinged_ms = replica.now_ms
                 connection.reply_to_ping(replica.tree.zxid)

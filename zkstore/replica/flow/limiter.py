@@ -105,7 +105,7 @@ class Limiter:
 
     Attributes:
         buckets: the limits in force, by their action and target.
-        is_active: whether there is a rate to check.
+        is_active: whether there is a rate to check, or a connection still waits.
         has_refusals: whether any address is refused.
         on_delay: called when `next_due_ms` may have come nearer. The server sets it.
     """
@@ -226,7 +226,10 @@ class Limiter:
 
     @compiled
     def _tokens(self, own: list[Bucket], opcode: int, body: Reader) -> dict[Bucket, int]:
-        """Return how many tokens a request takes from each bucket."""
+        """Return how many tokens a request takes from each bucket.
+
+        `own` has the buckets of the client's session, identities and address.
+        """
         size: i64 = body.end - body.offset
         is_sampled: bool = opcode == _MULTI_READ and size > limits.FRAME_BYTES_MAX
         paths = _first_paths(body) if is_sampled else _paths_of(opcode, body)
@@ -238,7 +241,7 @@ class Limiter:
         # A limit on a subtree may be set on the path itself, or on any of its ancestors.
         path: bytes
         for path in paths:
-            end: i64 = 0 if path else -1
+            end: i64 = 0 if path else -1  # `path[:end]` is each ancestor in turn. -1 skips a part without a path.
             while 0 <= end <= self._subtree_bytes_max:
                 found = self._by_subtree.get(path[:end])
                 if found is not None:

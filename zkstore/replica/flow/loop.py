@@ -28,7 +28,7 @@ class TurnLoop:
 
     Args:
         propose: hands the new writes to the leader or the disk, if they are due (`batching`).
-        send: sends these connections' output, and reports to `Gate.on_sent`.
+        send: sends these connections' output, and then calls `Gate.on_sent` for each connection.
     """
 
     __slots__ = ("_propose", "_replica", "_send", "_turns")
@@ -60,7 +60,7 @@ class TurnLoop:
         # Read `is_busy` before the reports run. They may make room in the write window for queued work, but that work
         # can wait until new input has been read.
         is_busy = self._turns.is_busy
-        if reports and replica.window.holds_writers():
+        if reports and replica.window.holds_writers():  # So many writes are in flight that further ones wait.
             self._propose()  # The disk can then sync new writes during a long commit.
         for report in reports:
             report()
@@ -73,7 +73,7 @@ class TurnLoop:
     def settle(self) -> None:
         """Hand on the writes, and send the replies. Call this after an event outside a turn, too."""
         self._propose()
-        ready = self._replica.ready
+        ready = self._replica.ready  # the connections with output to send
         while ready:
             connections = list(ready)
             ready.clear()

@@ -23,7 +23,7 @@ from zkstore.native import compiled, i64, use_compiled
 from zkstore.replica.connection import ClientConnection, FlowState
 from zkstore.replica.flow.window import WriteWindow
 
-SLICE_NS: Final[i64] = limits.SLICE_NS
+SLICE_NS: Final[i64] = limits.SLICE_NS  # how long a queued connection or job runs at a time
 LIGHT_NS: Final[i64] = 50_000
 """The work that a connection may do in any turn without queuing. It is about that of a few system calls."""
 
@@ -153,6 +153,7 @@ class Turns:
             if self.work_ns > first_ns and self.work_ns + next_ns > end_ns + SLICE_NS:
                 break  # A long step gets a turn of its own.
 
+            # the number of entries that could run now
             sharing = len(self._queue) + (0 if self._window.is_full() else len(self._writers))
             heappop(queue)
             began_ns = self.work_ns
@@ -160,7 +161,7 @@ class Turns:
             self.light_end_ns = began_ns + LIGHT_NS
             if queue is self._writers:
                 self.writer_count -= 1
-                self._window.overtaken_ns = 0
+                self._window.overtaken_ns = 0  # A queued writer has its turn, so light clients may overtake again.
 
             if isinstance(entry, _Job):
                 self._run(entry)

@@ -27,8 +27,8 @@ from zkstore.replica.waiting import ConnectionState
 
 # For every 16 ms of base latency, the limit on work grows by its usual value (`settings.window_ns`).
 _BASE_MS_PER_WINDOW: Final[i64] = 16
-# The limit on work also grows towards its usual value times the actual latency divided by 36 ms, if that is more. If
-# this constant were smaller, the latency that a long window itself causes could keep that window long.
+# The limit on work also grows to its usual value for every 36 ms of actual latency. A long window itself causes
+# latency, so with a smaller number it could keep itself long.
 _LATENCY_MS_PER_WINDOW: Final[i64] = 36
 # A connection's share is at least this many writes, because fewer would waste a slow sync. Large writes are still
 # bounded by the whole window.

@@ -111,6 +111,7 @@ class SessionCloser:
                 self.postpone(session_id, partial(self.close, session_id, proposal))
             return
 
+        # The members that lack ClickHouse Keeper's requests (`old_servers`) are taken not to know tombstones either.
         needs_slices = not self._fits_one_txn(session_id) and not replica.keeper.old_servers()
         if needs_slices and self._is_stopping:
             return  # The session keeps all its ephemerals, as if the request had come after the shutdown.
@@ -130,7 +131,7 @@ class SessionCloser:
             self._wake()
         elif self._may_close_now(weight := self._weight_of(session_id)):
             self._propose_close(session_id, cxid, proposal)
-            # Light closes that clients request never wait, so they must not use up the room of the closes that do.
+            # Light closes that clients request never wait, so they must not use up the room of the waiting closes.
             self._note_proposed(weight if weight > self._light_weight_max or proposal.connection is None else 0)
         else:
             self._enqueue(session_id, cxid, proposal, 0)
@@ -194,6 +195,7 @@ class SessionCloser:
         replica = self._replica
         outstanding = replica.outstanding
         count_max: i64 = replica.settings.close_session_ephemerals_max
+        # Each outstanding change deletes at most one ephemeral, so the difference is a lower bound.
         if len(replica.tree.ephemerals.get(session_id, ())) - len(outstanding) > count_max:
             return False  # This avoids listing what may be a million ephemerals.
         paths = outstanding.ephemerals(session_id)

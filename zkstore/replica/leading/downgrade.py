@@ -39,8 +39,8 @@ class Downgrade:
         self._written: tuple[str, ...] | None = None
         members = reconfiguration.members
         if ORDER in replica.tree.records and (members is None or not members.version):
-            # Withdraw a stale request. Either a standalone server was restarted with this release instead of being
-            # downgraded, or a new ensemble inherited the request from a backup.
+            # The request is stale, because no membership is stored. Either a standalone server was restarted with this
+            # release instead of being downgraded, or a new ensemble inherited the request from a backup.
             write(Opcode.MULTI, WITHDRAW_DOWNGRADE)
 
     def tick(self) -> None:

@@ -12,6 +12,8 @@ on the local disk. A failed request also becomes a proposal and takes a zxid, wh
 
 A learner is a follower or an observer, and a link is the connection to one. A ticket is a number that matches a reply
 to its request. A claim tells a learner which txn belongs to a write that it has forwarded.
+
+An *origin* is a client's address and identities, which the log stores beside the txns.
 """
 
 from __future__ import annotations
@@ -128,7 +130,8 @@ class LeaderRole:
     def propose_request(self, requester: Requester, xid: i64, opcode: i64, body: Reader) -> Proposal:
         """Validate a write against the outstanding changes, assign its zxid and queue it. A failure takes a zxid too.
 
-        A local session is upgraded first if the request needs that. A closeSession may get its zxid later.
+        A local session, which only this server knows, first becomes global if the request creates an ephemeral. A
+        closeSession may get its zxid later.
         """
         replica = self._replica
         session_id = requester.session_id
@@ -172,7 +175,7 @@ class LeaderRole:
         else:
             request = decode_operation(opcode, body)
 
-        reserve = self.queue.memory_limit.reserve
+        reserve = self.queue.memory_limit.reserve  # the allowance for small writes, or None unless memory is low
         is_flooded = replica.window.size_bytes > _OVERLOAD_FACTOR * replica.window.bytes_max
         if opcode != _DELETE and (is_flooded or reserve is not None):
             if requests is None:
@@ -194,7 +197,7 @@ class LeaderRole:
 
         if context.acl_bytes:
             proposal.size += acls.MEMORY_PER_BYTE * context.acl_bytes
-        if context.outcomes:
+        if context.outcomes:  # It has ClickHouse Keeper's operations, which may change any number of znodes.
             proposal.outcomes = context.outcomes
             proposal.size += OPERATION_BYTES * context.removed_count + context.removed_bytes
         if reserve is not None and costs is not None:
@@ -309,6 +312,7 @@ class LeaderRole:
             raise PeerMessageError(f"a leader does not accept {type(message).__name__}")
 
     def _revalidate(self, link: int, server_id: int, message: Revalidate) -> None:
+        """Answer a learner's request to resume a session for one of its clients."""
         session_id = message.session_id
         is_overtaken = self.sessions.is_overtaken(session_id, message.password, server_id)
         # The client may have gone on to another server, which must keep the session. A learner before 0.7 does not

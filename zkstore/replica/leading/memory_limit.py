@@ -50,7 +50,7 @@ class MemoryLimit:
             self._at_limit.discard(server_id)
 
     def tick(self, members: Membership | None) -> None:
-        """Re-evaluate the limit. Learners that are out of sync are dropped, because they would not report recovery."""
+        """Re-evaluate the limit. Forget the reports of learners that are out of sync, which would never be revoked."""
         replica = self._replica
         if self._at_limit:
             self._at_limit &= self._ensemble.synced_learners()

@@ -107,7 +107,7 @@ _NAMED_BY_CLIENT: Final = frozenset({CreateMode.PERSISTENT, CreateMode.EPHEMERAL
 _CREATE_CONTAINER: Final = int(Opcode.CREATE_CONTAINER)
 _CHECK_NOT_EXISTS: Final = int(Opcode.CHECK_NOT_EXISTS)
 _CREATE_IF_NOT_EXISTS: Final = int(Opcode.CREATE_IF_NOT_EXISTS)
-_FIRST_OF_KEEPER: Final = int(min(KEEPER_WRITES))
+_FIRST_OF_KEEPER: Final = int(min(KEEPER_WRITES))  # ClickHouse Keeper's writes have the highest opcodes.
 
 
 @compiled
@@ -267,7 +267,7 @@ class TxnPreparer:
         # An ACL is inherited from a znode that exists or from an earlier operation, perhaps through several creates.
         largest = max([0, *sizes, *map(acls.expanded_bytes, parent_acls.values())])
         if largest:
-            largest += acls.expanded_bytes([(acls.ALL, "auth", "")], identities)
+            largest += acls.expanded_bytes([(acls.ALL, "auth", "")], identities)  # The creator's logins may be added.
         return [largest if index in parent_by_index else size for index, size in enumerate(sizes)]
 
     def _overflow_counter(self, created: int) -> tuple[int, int]:
@@ -312,7 +312,7 @@ class TxnPreparer:
             raise NoAuthError(path)  # Servers read their membership from this znode, so only a reconfig may change it.
         if self._settings.enforce_quota:
             record = self._tree.records.get(path)
-            before_bytes: i64 = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
+            before_bytes: i64 = 0 if record is None else image_end(record) - IMAGE_OVERHEAD  # the data's length
             self._check_quota(path, 0, len(request.data or b"") - before_bytes)
         _check_version(request.version, znode.version, path)
 
@@ -349,7 +349,7 @@ class TxnPreparer:
         """Prepare a reconfig. The caller has already checked everything except the permission."""
         znode = self.check_reconfig_permission(context)
         self._outstanding.change(CONFIG, znode, context.zxid)
-        znode.version = -1
+        znode.version = -1  # as in ZooKeeper
         znode.set_data(data, context.time_ms)
         return ReconfigTxn(RECONFIG, context.session_id, context.cxid, context.time_ms, data)
 

@@ -105,11 +105,11 @@ class ProposalQueue:
     def propose(self, proposal: Proposal) -> None:
         """Queue a proposal that was prepared for the next zxid."""
         if not self._open and not self._replica.pending_count:
-            self._replica.window.was_empty = True
+            self._replica.window.was_empty = True  # For flow control: this txn's latency includes no queuing.
         self.proposed_zxid += 1
         self._open.append(proposal)
         self._replica.window.add_bytes(proposal.size)
-        reserve = self.memory_limit.reserve
+        reserve = self.memory_limit.reserve  # While memory is low, a deletion makes room for other small writes.
         if reserve is not None:
             reserve.refund(proposal.txn)
 

@@ -143,7 +143,7 @@ class Reconfiguration:
     def change_version(self, zxid: int, time_ms: int) -> ReconfigTxn | None:
         """Return a txn that changes the ensemble's protocol and format version, or None if no change is due.
 
-        The version rises once all members have supported it for a while. It falls at once if all members have
+        The version rises once all members have supported it for `go_over_ms`. It falls at once if all members have
         zkstore.upgradeHold=true, or if an operator has requested a downgrade.
         """
         if self.members is None or not self.members.version or self.pending is not None:
@@ -152,6 +152,7 @@ class Reconfiguration:
         version = self._ensemble.attainable_version(goes_back=is_requested)
         now_ms = self._replica.now_ms
         present = self.members.ensemble_version
+        # The lower version cannot store a sequence counter that has overflowed.
         if version == present or (version < present and self._has_overflowed()):
             self._supported_since_ms = None
             return None

@@ -107,7 +107,7 @@ class Reserve:
         Each cost is the memory that the operation adds, and the length of the value that it writes.
         """
         deletes = any(type(op.request) in (DeleteRequest, SubtreeRequest) for op in ops)
-        claims = any(_creates_ephemeral(op.request) for op in ops)
+        claims = any(_creates_ephemeral(op.request) for op in ops)  # as when a consumer claims a queue's item
         costs = []
         requests = []
         for (opcode, request), acl_size in zip(ops, acl_sizes, strict=True):
@@ -121,7 +121,9 @@ class Reserve:
                 requests.append(request)
 
         if not self._replica.reserve_bytes and any(type(each) is SetDataRequest for each in requests):
-            raise SystemFailureError  # The server is over its limit, and a checkpoint may keep the old value in memory.
+            # With no reserve, the server is over its limit. Even a value of the same length may then be too much,
+            # because a running checkpoint keeps the old value in memory.
+            raise SystemFailureError
         if size := sum(size for size, _ in costs):
             pool = self._pool_of(requester)
             pool_bytes = self._replica.reserve_bytes // 2
@@ -184,7 +186,7 @@ class Reserve:
         added_bytes = data_bytes
         if data_bytes <= limits.SMALL_VALUE_BYTES_MAX:
             record = self._replica.tree.records.get(path)
-            stored_bytes = 0 if record is None else image_end(record) - IMAGE_OVERHEAD
+            stored_bytes = 0 if record is None else image_end(record) - IMAGE_OVERHEAD  # the data's length
             charged_bytes = max((charge.data_bytes for charge in self._by_path.get(path, ())), default=0)
             added_bytes -= max(stored_bytes, charged_bytes)
         if added_bytes <= 0:

@@ -4,9 +4,9 @@ A session outlives its connections. It is created and closed by txns, so every s
 which server owns it, and only the owner may forward its writes. So writes that are still on their way when the session
 moves are refused. They cannot take effect after the client's next read.
 
-With leases, client connections stay open during an election, so the previous owner could forward such a write to the
-next leader. The leader therefore also marks a move with a no-op txn that carries the session's id. Each server that
-applies this txn closes the session's older connection.
+With *leases*, a quorum keeps sessions alive even without a leader, and client connections stay open during an election.
+So the previous owner could forward such a write to the next leader. The leader therefore also marks a move with a no-op
+txn that carries the session's id. Each server that applies this txn closes the session's older connection.
 
 A Revalidate is a learner's request to resume a session. A Touch is its report of active sessions (`replica.leases`).
 A Revalidate can arrive after its client has left that learner and connected to another server. With leases, a learner
@@ -132,7 +132,7 @@ class LeaderSessions:
 
     def open_again(self, connection: ClientConnection, lost: CreateSessionTxn) -> Proposal:
         """Propose a client's new or upgraded session again, because its txn was lost when the leader changed."""
-        if connection.session_id:
+        if connection.session_id:  # It is an upgraded local session, whose client is already sending requests.
             self._replica.tracker.add(lost.session_id, lost.timeout_ms, self._replica.now_ms)
         self._queue.log_origin(lost.session_id, connection.identities, connection.peer[1])
         return self._propose_session(connection, lost.session_id, lost.timeout_ms, lost.password)

@@ -76,7 +76,7 @@ class Expiry:
         self.overdue: list[int] = []
         self._replica = replica
         self._active: dict[int, Activity] = {}
-        self._restarted_ms = -1 << 62  # No timeout starts before this time.
+        self._restarted_ms = -1 << 62  # No timeout starts before this time, which is at first in the far past.
         self._presumed_ms: int | None = replica.now_ms  # Every client is presumed active at this time, if it is set.
         # A session created after `_presumed_ms` is presumed active at the time stored here. Unlike a grant, this
         # presumption can be shortened by the other voters' replies.
@@ -109,7 +109,7 @@ class Expiry:
         A server that is catching up may apply the creation long after the client has died. So it only presumes that
         the client is active, which the other voters can correct.
         """
-        if self._presumed_ms is not None and self._unrecovered is None:
+        if self._presumed_ms is not None and self._unrecovered is None:  # It has yet to ask the other voters.
             self._created_ms[session_id] = self._replica.now_ms
         else:
             self.grant((session_id,), timeout_ms)

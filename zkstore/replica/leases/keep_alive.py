@@ -47,7 +47,7 @@ class NoLeases:
 
     def release(self, connection: ClientConnection) -> None:
         """Let a connection's held requests go on."""
-        if connection.flow.hold is Hold.QUORUM:
+        if connection.flow.hold is Hold.QUORUM:  # They have waited for a leader, or for a lease.
             self._replica.gate.release(connection)
 
     def drop(self, connection: ClientConnection) -> None:

@@ -184,8 +184,8 @@ class Leases:
 
         Otherwise a server that is cut off would tell a client that its session lives, while the others expire it.
 
-        A learner sends that report through the leader, which also tests the link. A Revalidate on a stuck link could
-        arrive after the client has given up, and take the session away from the client's next server.
+        A learner sends that report through the leader, which also tests the link. On a stuck link, the request to
+        resume could arrive after the client has given up, and take the session away from the client's next server.
         """
         connection.state = ConnectionState.CONNECTING
         if session_id:
@@ -366,7 +366,7 @@ class Leases:
                 del self._connecting[session_id]
             elif now_ms > connection.lease_ms:
                 self._touched[session_id] = None
-        if self.unconfirmed_ms >= voters.state.settings.suspicion_ms:
+        if self.unconfirmed_ms >= voters.state.settings.suspicion_ms:  # That is usually one tick.
             self.forget_departed()
 
     def forget_departed(self) -> None:
@@ -412,7 +412,8 @@ class Leases:
         for timeout_ms, session_ids in touch.sessions:
             self.expiry.grant(session_ids, timeout_ms, touch.age_ms)
             # Servers switch to leases one by one. A leader that has not yet done so ignores grants, and expires
-            # sessions by the deadlines in `tracker`.
+            # sessions by the deadlines in `tracker`, which is empty on other servers. A leader with leases
+            # (`keeps_connections`) skips a repeated report here, because `tracker` would take its old activity for new.
             if tracker and not (touch.age_ms and voters.state.keeps_connections):
                 for session_id in session_ids:
                     tracker.touch(session_id, now_ms, timeout_ms)
@@ -431,7 +432,7 @@ class Leases:
             return
 
         report.epochs[server_id] = touched.promised_epoch
-        is_last_ticket = touched.ticket in report.tickets[-1:]
+        is_last_ticket = touched.ticket in report.tickets[-1:]  # A report that the leader passes on has no `tickets`.
         if is_last_ticket and self._replica.now_ms - report.repeated_ms < self.expiry.round_ms:
             report.prompt.add(server_id)
 

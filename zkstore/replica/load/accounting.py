@@ -95,6 +95,7 @@ class Namespaces:
     def add(self, opcode: int, path: bytes, times: float, size: int, sent: int, records: Mapping[bytes, bytes]) -> None:
         """Count an operation of a request with `opcode`.
 
+        The sample stands for `times` operations.
         `size` is the operation's share of the request's bytes, and `sent` is its share of the reply's bytes.
         """
         whole, self._remainder = divmod(self._remainder + times, 1)
@@ -105,6 +106,7 @@ class Namespaces:
         elif len(path) > PATH_BYTES_MAX:  # The path was truncated, so its znode cannot be looked up.
             by_name, size = self.read_bytes, size + sent
         else:
+            # A read counts as the path, plus the znode's data and Stat.
             by_name, size = self.read_bytes, len(path) + (image_end(records[path]) if path in records else 0)
         # `/app/jobs` gives `app`. Sampling has appended a `*` to the path of a sequential create.
         name = path.removesuffix(b"*")[1:].partition(b"/")[0].decode("utf-8", "replace")
@@ -178,7 +180,7 @@ class Load:
     def on_long_read(self, connection: ClientConnection, started_ms: int, begun_ms: int, work_ns: int) -> None:
         """Account for the work that a read still needed after its connection's turn had ended.
 
-        The read is `connection.stats.last_request`. `SlowLog.add_read` explains the two times.
+        The read is `connection.stats.last_request`. It was queued at `started_ms`, and its work began at `begun_ms`.
         """
         if frame := connection.stats.last_request:
             part, _ = describe(connection, frame)
@@ -216,6 +218,7 @@ class Load:
 
         There can be thousands of short connections, so their usage is only summed by host and identity.
         """
+        # A connection is not short if it was open at the end of a period, or has done much work.
         if connection.stats.counted is not None or connection.stats.work_ns > _SHORT_WORK_NS_MAX:
             self._read(connection, 0.0)
             return

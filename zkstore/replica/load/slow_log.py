@@ -139,6 +139,7 @@ class SlowLog:
             paths = paths_of(proposal.txn)
             part = Part(operation_name(proposal.opcode), shortened(paths[0]) if paths else requested_path(proposal))
             turn_ms, disk_ms, quorum_ms = self._divide(proposal.started_ms, now_ms)
+            # `proposal.size` includes an overhead in memory for each operation, which is no part of the request.
             size = max(0, proposal.size - OPERATION_BYTES * len(proposal.operations))
             self._add(connection, part, size, (turn_ms + proposal.queued_ms, disk_ms, quorum_ms, 0), now_ms)
 
@@ -170,7 +171,10 @@ class SlowLog:
             self._add(connection, part, size, (work_ms, 0, 0, 0), now_ms)
 
     def add_unsent(self, connection: ClientConnection, size: int, duration_ms: int, now_ms: int) -> None:
-        """Add `size` bytes of output that have waited for the client to read."""
+        """Add `size` bytes of output that have waited for the client to read.
+
+        The entry names the client's last large request. If there is none, it names events, or else the last operation.
+        """
         if self._admits(connection, duration_ms, now_ms):
             stats = connection.stats
             part = Part(operation_name(Opcode.NOTIFICATION if stats.events else stats.last_opcode), b"")
