@@ -34,7 +34,7 @@ class FrozenTree:
     def __init__(self, tree: Tree, top: bytes) -> None:
         self._tree = tree
         self._top = top
-        self._prefix = top if top == ROOT else top + ROOT
+        self._prefix = top if top == ROOT else top + b"/"
         self._unseen: list[Mapping[bytes, bytes | None]] = []
         self.saved: dict[bytes, bytes | None] = {}
         self._changed_below: dict[bytes, list[bytes]] = {}

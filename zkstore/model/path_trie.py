@@ -118,7 +118,7 @@ def _split(node: _Node, path: bytes, at: int) -> _Node:
 @compiled
 def _name_at(path: bytes, at: i64) -> bytes:
     """Return the slash at this offset, with the name that follows it."""
-    end: i64 = path.find(ROOT, at + 1)
+    end: i64 = path.find(b"/", at + 1)
     return path[at:] if end < 0 else path[at:end]
 
 

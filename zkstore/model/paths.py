@@ -50,7 +50,7 @@ def check(path: bytes) -> None:
 
 
 def _has_relative_name(path: bytes) -> bool:
-    names = path.split(ROOT)
+    names = path.split(b"/")
     return b"." in names or b".." in names
 
 
@@ -64,9 +64,9 @@ def _is_legal_text(path: bytes) -> bool:
 @compiled
 def invalid_reason(path: bytes) -> str:
     """Return a readable reason why `check` rejects a path, or "" if the path is valid."""
-    if not path.startswith(ROOT):
+    if not path.startswith(b"/"):
         return "it does not begin with a slash"
-    if path.endswith(ROOT) and path != ROOT:
+    if path.endswith(b"/") and path != ROOT:
         return "it ends with a slash"
     if b"//" in path:
         return "it has two slashes in a row"

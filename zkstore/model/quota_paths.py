@@ -42,6 +42,6 @@ def is_exempt_from_undo(path: bytes, *, is_there_still: bool) -> bool:
     A stats znode is created and deleted with its quota. If it still exists (`is_there_still`), it is skipped too,
     because the servers maintain its data.
     """
-    if path.startswith(QUOTA_ROOT + ROOT):
+    if path.startswith(QUOTA_ROOT + b"/"):
         return is_there_still and path.endswith(STATS_NAME)
     return is_reserved(path)

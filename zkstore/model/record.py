@@ -137,8 +137,7 @@ def _shared(packed: bytes) -> Extras:
 
 def _unpacked(packed: bytes, acl_of: Callable[[AclEntries], tuple[Acl, ...]]) -> Extras:
     owner, entries, *more = msgpack.unpackb(packed, use_list=False)
-    # These bounds are those of a signed 64-bit integer.
-    if type(owner) is not int or not CONTAINER_OWNER <= owner < -CONTAINER_OWNER:
+    if type(owner) is not int or not -(1 << 63) <= owner < 1 << 63:
         raise ValueError(f"an owner is {owner!r:.40}")
     return Extras(owner, acl_of(entries), *more)
 

@@ -11,7 +11,6 @@ from typing import Final
 
 from zkstore.model.large_table import PathList, Table, parts_of
 from zkstore.model.path_trie import PathTrie
-from zkstore.model.paths import ROOT
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import int32_at
 
@@ -68,7 +67,7 @@ def count(
 @compiled
 def _count_by_scan(records: Table[bytes], top: bytes) -> tuple[int, int]:
     """Like `count` for an existing znode, but read all records in the order in which they lie in their table."""
-    prefix: bytes = top + ROOT
+    prefix: bytes = top + b"/"
     znodes: i64 = 1
     bytes_: i64 = max(0, int32_at(records[top], 0))
     part: dict[bytes, bytes]

@@ -20,8 +20,7 @@ from typing import Any, Final, NamedTuple, cast, final
 from zkstore import limits
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError
-from zkstore.model import bulk_load as slices_
-from zkstore.model import quota_paths
+from zkstore.model import bulk_load, quota_paths
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.capture import Capture
@@ -194,7 +193,7 @@ class Tree:
         tree.records = records
         count = 0
         odd: list[bytes] = []
-        families = slices_.ChildIndexBuilder()
+        families = bulk_load.ChildIndexBuilder()
         try:
             for paths, values in slices:
                 count += len(paths)
@@ -236,7 +235,7 @@ class Tree:
         self.digest += sum(map(crc32, values, map(crc32, paths)))
         lengths = list(map(len, values))
         self.data_bytes += sum(map(len, paths)) + sum(lengths) - IMAGE_OVERHEAD * len(paths)
-        return slices_.special_paths(paths, values, lengths)
+        return bulk_load.special_paths(paths, values, lengths)
 
     def _build_indexes(
         self,
@@ -273,7 +272,7 @@ class Tree:
 
     def _link(self, parent: bytes, paths: Iterable[bytes]) -> None:
         """Enter a parent's children into `_deep`, if the parent is deep enough."""
-        if parent.count(ROOT) > _SHALLOW_DEPTH_MAX:
+        if parent.count(b"/") > _SHALLOW_DEPTH_MAX:
             if parent in self._deep:
                 parent, _ = self._deep[parent]
             for path in paths:

@@ -60,7 +60,7 @@ from zkstore.replica.clients.sessions import admit
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.failover.writes import HeldWrites
 from zkstore.replica.fan_out import FanOut
-from zkstore.replica.flow.costs import AVERAGED_WRITES, ITEM_NS, WRITE_NS
+from zkstore.replica.flow.costs import AVERAGED_WRITES, ITEM_NS
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.outcomes import only_response
 from zkstore.replica.outstanding import Outstanding
@@ -75,6 +75,7 @@ _FIRST_OF_KEEPER: Final = int(min(KEEPER_WRITES))  # ClickHouse Keeper's writes 
 _CONNECTING: Final = ConnectionState.CONNECTING
 _NO_REPLY: Final = -1  # Stands for the opcode where no client of this server waits for the response.
 _CHANGES_PER_YIELD: Final[i64] = 32
+_EVENT_NS: Final[i64] = 4_000  # The estimated work of an event, besides `ITEM_NS` for each watcher.
 _LONG_SEAL_ZNODES: Final[i64] = 2_000  # The bookkeeping after so many changes takes a millisecond.
 _DIGESTS_KEPT: Final = 1024  # How many recent digests are kept for comparison with the leader's.
 _CREATED: Final = EventType.NODE_CREATED
@@ -432,7 +433,7 @@ class Committer:
         self._replica.stats.note_event(event.event_type, len(watchers) + in_crowds, len(frame))
         self._replica.load.on_event(event.path, len(watchers) + in_crowds, len(frame))
         if watchers:
-            self._events_ns += WRITE_NS + ITEM_NS * len(watchers)
+            self._events_ns += _EVENT_NS + ITEM_NS * len(watchers)
 
         watcher: ClientConnection
         for watcher in watchers:

@@ -44,10 +44,12 @@ ITEM_NS: Final[i64] = 500
 AVERAGED_WRITES: Final[i64] = 4
 """The length of the moving average in `FlowState.events_ns`."""
 _PART_NS: Final[i64] = 2_000  # One operation of a multi.
+_ACL_ENTRY_NS: Final[i64] = 2_000  # Each entry after the first in the ACL that a write stores.
 _READ_NS: Final[i64] = 1_200
 _LOOK_UP_NS: Final[i64] = 150  # Looking at one ancestor, ephemeral, entry of an ACL or identity.
 _WRITTEN_BYTE_NS: Final[i64] = 3  # This includes the disk's time, because later writes wait for that too.
 _COPIED_BYTES_PER_NS: Final[i64] = 4  # A setACL builds its znode's record anew.
+_REPLY_BYTES_PER_NS: Final[i64] = 2
 
 _OPERATION_HEAD_BYTES: Final = 9  # The header of a multi's operation: opcode, done flag and error code.
 _SHALLOW_PATH_BYTES: Final[i64] = 128  # A path up to this length has too few ancestors to add to the cost.
@@ -74,7 +76,8 @@ _BYTE_NS: Final[dict[int, int]] = {
     Opcode.SET_WATCHES2: 30,
 }
 _MEASURED_CHILDREN_MAX: Final = 32  # Adding up more records than this would be work in itself.
-_UNKNOWN_BYTES: Final[i64] = 2 * SLICE_NS  # This makes a read count as long.
+# The size that is assumed for a reply of unknown size. It takes a whole slice, so that its read counts as long.
+_UNKNOWN_BYTES: Final[i64] = _REPLY_BYTES_PER_NS * SLICE_NS
 
 
 @compiled
@@ -127,7 +130,7 @@ def operation_ns(replica: FlowHost, connection: ClientConnection, opcode: i64, b
         if opcode != _SET_ACL:
             at += 4 + _number_at(data, at, end)  # Skip the data.
         entry_count: i64 = min(_number_at(data, at, end), _ACL_ENTRIES_MAX)
-        cost_ns += WRITE_NS // 2 * max(0, entry_count - 1)
+        cost_ns += _ACL_ENTRY_NS * max(0, entry_count - 1)
     return cost_ns
 
 
@@ -162,7 +165,7 @@ def read_ns(replica: FlowHost, connection: ClientConnection, opcode: int, body: 
     """Return the cost of a read that has not been served yet. A multiRead is judged by its first operation."""
     if opcode in _WALKS:
         return SLICE_NS
-    cost_ns: i64 = _sized_ns(opcode, len(body)) + reply_size // 2
+    cost_ns: i64 = _sized_ns(opcode, len(body)) + reply_size // _REPLY_BYTES_PER_NS
     if opcode == _WHO_AM_I:
         return cost_ns + ITEM_NS * len(connection.identities)
     if opcode == _GET_EPHEMERALS:

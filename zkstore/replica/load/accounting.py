@@ -45,6 +45,7 @@ _SAMPLE_DISTANCE_NS_MAX: Final = 20_000_000
 _SAMPLE_DISTANCE_EVENTS_MAX: Final = 80_000
 _WATCH_SAMPLES: Final = 100
 _SHORT_WORK_NS_MAX: Final = 5_000_000  # A short connection with more work than this gets a row of its own.
+_SHORT_CLIENTS_MAX: Final = 128  # The sums of short connections go into the table once this many clients have some.
 _TOP_ROWS_OF_MINUTE: Final = 12  # The tables of a past minute keep this many rows for each column.
 _SLOWEST_OF_MINUTE: Final = 20
 _NS_PER_MS: Final = 1e6
@@ -228,7 +229,7 @@ class Load:
         key = host, identity
         sums = self._short.get(key)
         if sums is None:
-            if len(self._short) >= _CONNECTIONS_PER_SLICE:
+            if len(self._short) >= _SHORT_CLIENTS_MAX:
                 self._add_short()
             sums = self._short[key] = _ShortUsage()
         sums.work_ns += connection.stats.work_ns
