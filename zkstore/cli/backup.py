@@ -175,7 +175,8 @@ def _write(
             elif str(options.file) != "-":
                 write = partial(write, before_block=partial(require_room, options.file.parent))
             written = write(file)
-    # If a running server holds the directory, tell it that it has a current backup.
+    # `holder` is the server that has locked the directory, if one runs. Tell it about the backup, unless the backup has
+    # an earlier tree (--at), or the source was stale or damaged.
     if options.at is None and source.info.holder and not report.findings:
         try:
             backup_markers.write_last_backup(source.info.path)

@@ -31,7 +31,7 @@ def complete(commands: Iterable[str], run: Callable[[str, list[str]], int]) -> i
     words = finished_words[1:]  # without the program's name
     if not words:
         _answer(Parser("", ""), 0, commands)
-    elif words[0] == "inspect" and len(words) == 2:
+    elif words[0] == "inspect" and len(words) == 2:  # After `inspect SOURCE` comes a subcommand.
         from zkstore.cli.inspect.program import COMMANDS
 
         _answer(Parser("", ""), 2, COMMANDS)

@@ -1,4 +1,7 @@
-"""`zkstore crash-test`: checks that a server on the operator's disk keeps its acknowledged writes through crashes."""
+"""`zkstore crash-test`: checks that a server on the operator's disk keeps its acknowledged writes through crashes.
+
+The `Ledger` records which writes were acknowledged, and collects the test's findings.
+"""
 
 from __future__ import annotations
 

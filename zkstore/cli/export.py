@@ -65,12 +65,13 @@ def _export(options: argparse.Namespace, report: Report) -> Result:
         if options.format == "sqlite":
             value = _write_sqlite(options, source, zxid, progress)
         else:
+            # While it is read, `content` notes the znodes whose data `zkstore forget` has replaced with a placeholder.
             content = NotedContent(source.whole_view(zxid))
             is_for_a_server = options.format == "apache"
             write = _write_apache if is_for_a_server else _write_lines
             value = write(options, source, content, progress)
             content.forgotten.add_to(source.report, is_failure=is_for_a_server)
-    if not value:
+    if not value:  # The export itself went to stdout, so print no summary.
         return Result()
     value["stale"] = stale_text(report)
     return Result(_as_text(value), value if options.json else None, done="the export was made")

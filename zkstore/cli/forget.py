@@ -1,4 +1,9 @@
-"""`zkstore forget`: permanently erases a znode's earlier data from history."""
+"""`zkstore forget`: permanently erases a znode's earlier data from history.
+
+Each server sends a report. `was_there` says whether the znode occurs anywhere in that server's history. `still_there`
+lists the znodes whose current data equals an erased version, and `copies` the files and directories that were left
+unchanged. A result's `missing` lists the servers that have not reported yet.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""`zkstore init`: writes the files of a secured ensemble, and says how to put them in place."""
+"""`zkstore init`: writes the files of a secured ensemble, and says how to put them in place.
+
+The `Folder` is the directory of --dir. Its `inventory` lists the ensemble's servers and clients, and `former` is the
+inventory from before this run. `changed` names the files and subfolders that this run has written.
+"""
 
 from __future__ import annotations
 

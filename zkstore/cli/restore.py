@@ -143,7 +143,8 @@ def _into_server(
     source.report.warn(*outcome.warnings)
     planned_writes.print_omissions("restore", outcome)
     code = 1 if outcome.omissions and not options.dry_run else 0
-    # `last_write` may read all znodes to find this time, which is not worth doing for one subtree.
+    # Take the time of the last write from the log alone. `last_write` would fall back to reading all znodes, which is
+    # not worth doing for one subtree.
     time_ms = source.time_ms_at(subtree.zxid)
     if options.json:
         value = {"zxid": f"{subtree.zxid:#x}", "steps": list(map(step_value, plan.steps)), "last_write_ms": time_ms}
@@ -193,7 +194,7 @@ def _read_deletion(options: argparse.Namespace, source: Source, progress: Callab
     view = source.whole_view(first_zxid - 1)
     deleted = deleted_records.read(source, deletions.Selection(top, first_zxid, last_zxid), view)
     view.check()
-    source.report.require()
+    source.report.require()  # Raises if the reads have found damage that is not accepted.
     if options.target is not None:
         target = options.target.encode()
         inner_parents = ((path, record) for path, record in deleted.parents.items() if paths.is_at_or_below(path, top))

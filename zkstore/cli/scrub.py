@@ -47,7 +47,8 @@ def _await_end(client: AdminClient, port: AdminPort | str, begun: dict[str, Any]
     """Poll a server until its scrub has ended. `begun` is its reply to the request to scrub, or an error message.
 
     A server numbers its scrubs, and `begun["number"]` is the number of the requested scrub. The numbering starts again
-    when the server restarts.
+    when the server restarts. In a reply, "begun" and "ended" are the numbers of the last scrubs that have begun and
+    ended, and "found" counts all damage so far, for each part of the data.
     """
     status = begun
     while isinstance(begun, dict) and isinstance(status, dict):

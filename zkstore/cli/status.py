@@ -1,4 +1,9 @@
-"""`zkstore status`: shows an ensemble's servers in a table, and checks that they have one leader and equal trees."""
+"""`zkstore status`: shows an ensemble's servers in a table, and checks that they have one leader and equal trees.
+
+A `Survey` holds the responses of one ensemble or standalone server. Its `findings` are the problems, and make the exit
+code 1. Its `health` is the judgement of the servers' own health reports, or None if no server has sent one. A `Verdict`
+is the answer to --ok-to-stop.
+"""
 
 from __future__ import annotations
 
@@ -228,6 +233,7 @@ def as_text(surveyed: Survey, *, with_versions: bool = False, columns: int | Non
 def _summaries(surveyed: Survey) -> Iterator[str]:
     health = surveyed.health
     leaders = sum(each.mode == "leader" for each in surveyed.servers)
+    # Name the leader despite findings, unless cloned servers or differing trees (`contradictions`) cast doubt on it.
     is_led = health is not None and leaders == 1 and not surveyed.contradictions
     if is_led or not surveyed.findings:
         yield _healthy_summary(surveyed)
@@ -243,6 +249,7 @@ def _findings(surveyed: Survey) -> Iterator[str]:
         yield from map(str, findings)
         if cure:
             yield f"  -> {cure}."
+    # Only a detailed report has the field "warnings".
     if surveyed.health and surveyed.health.faults and not any("warnings" in each for each in surveyed.reports.values()):
         yield "for details, run `zkstore status` on a server's machine, as its user or as root, or log in as super"
 
@@ -381,6 +388,7 @@ def _warnings(surveyed: Survey) -> Iterator[str]:
     for server in servers:
         for warning in server.warnings or ():
             is_fault = any(warning["message"] == fault.cause for fault in faults)
+            # Skip a warning that is already printed as a fault.
             if is_fault or (has_fork and warning["kind"] == WarningKind.FORK):
                 continue
             # Group by path if possible. The message includes the znode's size, which may differ on a lagging server.

@@ -1,4 +1,9 @@
-"""The entry point of `zkstore takeover`: its arguments, and the actions plan, start, status and abort."""
+"""The entry point of `zkstore takeover`: its arguments, and the actions plan, start, status and abort.
+
+The old servers are Apache's, and the new ones are zkstore's. `hold_ms` limits how long the old servers may be
+suspended. A `ProcessLocator` says how to find ZooKeeper's process on an old machine. It `is_managed` if it names a
+service or a container, whose automatic restart this command can switch off.
+"""
 
 from __future__ import annotations
 
@@ -253,6 +258,7 @@ def _status_text(server: NewServer) -> str:
             return f"{leader}; the last takeover: {report['reason']}"
         return leader
     text = f"is {report['stage']} for the takeover {report['name']}"
+    # An armed server has every acknowledged write, and takes over once it learns that the old voters have ended.
     if server.stage is TakeoverStage.ARMED:
         text += (
             ", and waits to learn its outcome. If no server serves for long, start the old servers again (see --help)"

@@ -1,4 +1,8 @@
-"""`zkstore undo`: reverts a txn or a subtree's changes. It shows the writes, or applies them to a live server."""
+"""`zkstore undo`: reverts a txn or a subtree's changes. It shows the writes, or applies them to a live server.
+
+`reverted` is the planned undo. Its `missing` lists the deletions that it does not bring back in full, and its `deleted`
+holds the znodes to recreate for --deleted.
+"""
 
 from __future__ import annotations
 
@@ -261,6 +265,7 @@ def _print(options: argparse.Namespace, reverted: undo.Undo, outcome: Outcome) -
         terminal.print_json({**value, **applied, **effects}, indent=2, is_ascii=True)
         return
 
+    # Both are set only if the user has named a path, and this command has looked up the last txn there.
     if options.txn and options.subtree:
         terminal.print_text(f"the last change at or below {path_text(path_of(options.subtree))} is --txn {options.txn}")
     for step in steps:

@@ -64,6 +64,7 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
     advice = ""
     apache = {}
     words = source_words(options.directory, options)
+    # `is_own` means zkstore's own files, as opposed to Apache's files or an archive.
     if is_own := any_source.is_own(options.directory, options.log_directory):
         try:
             checked = verify(options.directory, log_directory=options.log_directory, progress=progress)
@@ -102,6 +103,8 @@ def _advice(options: argparse.Namespace, for_standalone: str) -> str:
         info = source.info
         if info.kind == "data directory" and info.log_path is None:
             first = "If the server has a dataLogDir, name it with --log-directory before you change anything.\n"
+        # Epochs show that the log's metadata could be read. Only then does a missing ensemble id prove that the server
+        # is standalone.
         if info.kind == "data directory" and info.epochs is not None and not info.ensemble_id:
             return for_standalone
         if not options.directory.is_dir() and options.repair_to is None:  # Saving from a backup starts no server.
@@ -135,6 +138,7 @@ def _repair(options: argparse.Namespace, report: Report) -> Result:
 
 
 def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
+    """Describe the new directory (`done.landed`), and the txns that the repair has left out."""
     saved = done.landed
     left = done.left_out
     counts = f"{terminal.counted(saved.znodes, 'znode')}, {terminal.counted(saved.sessions, 'session')}"

@@ -3,6 +3,8 @@
 A server on this machine is found by its client address, and requests to it carry the token from its data directory.
 That token grants the rights of the user `super`. Any other server is expected to have its HTTP port at `--admin-port`,
 and requests to it carry the caller's login.
+
+In a value of the type `AdminPort | str`, a string says why the server's port was not found.
 """
 
 from __future__ import annotations
@@ -69,6 +71,7 @@ def hosts_of(host: str) -> set[str]:
 
 
 def _is_own(host: str) -> bool:
+    """Return whether an IP address belongs to this machine."""
     with (
         suppress(OSError),
         socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as probe,
@@ -145,6 +148,7 @@ class AdminClient:
         return [self.find(group) for group in named if group]
 
     def _find_one(self, address: Address, here: list[RunningServer], taken: list[Address]) -> AdminPort | str:
+        """Return the HTTP port for a client address. `taken` has the HTTP ports of this user's servers, `here`."""
         if (server := server_at(address, here)) is not None:
             return port_of(server) or "it has no HTTP port on loopback; see admin.serverPort, and its log"
         if is_local(address):

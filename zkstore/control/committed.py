@@ -6,6 +6,9 @@ command then waits until the member's log reaches the zxid of that sync. This wa
 acknowledged before the command began.
 
 A standalone server acknowledges only what is in its log, so its directory is current unless it is damaged.
+
+The command and the server talk through small files in the data directory (`backup_markers`). The file `synced` has a
+member's answer to the last request for a sync. `info.holder` is the server that has locked the directory, if any.
 """
 
 from __future__ import annotations

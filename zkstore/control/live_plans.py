@@ -3,6 +3,9 @@
 `wanted` maps paths to the records that they should get. In a `RecordChange`, `now` is the server's record and `then`
 the wanted one, with None for a znode that does not exist. An interim ACL is a znode's ACL plus a temporary entry, which
 lets the undo or restore write to that znode.
+
+A client without a login may get a generated one for that entry. `logins.resume_login` gives a later run the same login,
+so that it can read what an interrupted run has left.
 """
 
 from __future__ import annotations
@@ -184,14 +187,15 @@ async def _would_overwrite(client: Client, target: str) -> bool:
 async def _plan(client: Client, target: str, wanted: dict[bytes, bytes], progress: Callable[[str], None]) -> Plan:
     live = await _read(client, [target], lambda path: not paths.is_reserved(path.encode()), progress)
     # An interrupted run may have created znodes that its user cannot read. If that run has also left interim ACLs, go
-    # on despite the unreadable znodes, so that those ACLs are removed.
+    # on despite the unreadable znodes, so that those ACLs are removed. `own_acl` is the ACL without a temporary entry.
     if live.unreadable and all(records_.acl_of(each) == planner.own_acl(each) for each in live.records.values()):
         raise NoAuthError(min(live.unreadable))
     for path, record in live.records.items():
         if planner.is_ephemeral(record) and path in wanted:
             raise NodeExistsError(path)
     plan = live.noted_in(planner.plan(await live.changes_to(client, wanted), checks_versions=False))
-    plan.steps.sort(key=lambda step: (True, "") if step.verb is StepVerb.DELETE else (False, step.path))  # deletes last
+    # Sort by path, but put the deletes last and keep their order.
+    plan.steps.sort(key=lambda step: (True, "") if step.verb is StepVerb.DELETE else (False, step.path))
     return plan
 
 
@@ -208,4 +212,5 @@ def _is_unmodified_copy(path: bytes, now: bytes, then: bytes | None) -> bool:
         return False
     if path == paths.ROOT:  # The root always exists, so a restore changes it and does not create it.
         return True
+    # A restore creates a new znode. A live znode with the czxid and ctime of the wanted one is the original.
     return records_.stat_of(now).version == 0 and not planner.is_same_znode(now, then)

@@ -46,6 +46,7 @@ class Collector:
         return alone
 
     def _ask(self, port: AdminPort | str, minute_ms: int | None) -> list[Row]:
+        """Return the reports that one server gives. If it cannot be asked, return one report that says why."""
         fields = self._client.ask(port, "top?servers=all" + ("" if minute_ms is None else f"&minute={minute_ms}"))
         if isinstance(fields, str) or isinstance(port, str):
             return [{"trouble": fields}]

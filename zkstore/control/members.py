@@ -37,7 +37,7 @@ class Ensemble:
             try:
                 self._port = port
                 self.members = self.survey()
-                if self._state(port)["zabstate"] != "broadcast":
+                if self._state(port)["zabstate"] != "broadcast":  # the phase of Zab in which a leader takes writes
                     raise AdminError("it has no leader; `zkstore status` says more")
                 self._name = name
                 return

@@ -89,7 +89,7 @@ def _has_zkstore_txns(place: directory.DataDirectory, log_directory: Path | None
     """
     # Ignore read errors here; the server reports them when it starts.
     with suppress(StorageError, OSError):
-        if not (place.root / "lock").exists():
+        if not (place.root / "lock").exists():  # No server has used this directory.
             return False
         if directory.ensemble_version(place) > versions.FIRST:
             return True
@@ -174,6 +174,8 @@ def _settings_in_scripts(path: Path, in_file: list[RawSetting]) -> list[RawSetti
     environ = {name: value for name, value in os.environ.items() if name not in own_options}
     java = java_options.read(environ, [path.parent], is_kafka=False)
     protections.require_exact_names(in_file, java.below_file)
+    # A protection is a setting that decides who may connect, log in or pass an ACL. Fail if the scripts have one that
+    # the observer must copy but cannot apply, unless the voter's file overrides it.
     for each in protections.not_overridden(java.unapplied, in_file):
         if each.field and (_SHARED_SETTINGS.fullmatch(each.field) or _CLIENT_TLS_SETTINGS.fullmatch(each.field)):
             raise ConfigError(each.message)

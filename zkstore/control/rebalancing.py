@@ -102,6 +102,7 @@ def _recount(ensemble: Ensemble, rows: Sequence[Row]) -> None:
 
 def shares(counts: Sequence[int], movable: Sequence[int]) -> list[int]:
     """Return the most even counts that can be reached, with the fewest moves."""
+    # Start with the clients that cannot move, and then hand out the movable ones.
     result = [count - free for count, free in zip(counts, movable, strict=True)]
     for _ in range(sum(movable)):
         # Give the next client to a server with the fewest. In a tie, prefer a server that can keep one of its own.

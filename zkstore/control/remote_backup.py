@@ -2,6 +2,9 @@
 
 The backup is written by the same blocking code as for a directory, in a worker thread. That thread sends its requests
 through a client in the trio loop.
+
+The server sends a tree in slices, which are runs of znodes sorted by path. `HistoryFacts.sees_all` means that the
+client is logged in as super.
 """
 
 from __future__ import annotations
@@ -87,7 +90,7 @@ class RemoteSource:
 
     def whole_view(self, zxid: int | None = None) -> RemoteView:
         """Return the tree at `zxid`, or by default at the zxid that was the newest when the backup began."""
-        self.info.report.require()
+        self.info.report.require()  # Raises if the server is stale, unless the user has allowed that.
         view = RemoteView(self._client, self._history.end_zxid if zxid is None else zxid)
         link = SegmentEnd(view.zxid, view.crc)
         if self.info.end.zxid <= view.zxid:
@@ -195,6 +198,7 @@ async def _write(
         try:
             written = await trio.to_thread.run_sync(in_thread, abandon_on_cancel=True)
         except errors.HistoryError as error:
+            # If the history now begins later, the server may have purged the data that was being copied.
             if (await client.history.facts()).first_zxid > history.first_zxid:
                 raise errors.MovedOnError(str(error), where=job.servers, advice=backup_writer.PURGE_ADVICE) from error
             raise

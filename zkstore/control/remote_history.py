@@ -109,6 +109,7 @@ async def since(client: Client, top: bytes, when: str, until_zxid: int | None) -
     if (zxid := time_parsing.zxid_of(when)) is None:
         time_ms = time_parsing.time_ms_of(when, time_parsing.now_ms())
         first_ms = history.info.first_time_ms
+        # If the log still begins at zxid 0, a time before its first txn means all changes.
         is_before_all = not history.info.start.zxid and first_ms is not None and time_ms < first_ms
         text = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds")
         zxid = 0 if is_before_all else await client.history.resolve(text)

@@ -100,14 +100,20 @@ async def _request_forgetting(client: Client, name: str, wanted: ForgetTarget, w
 
 
 async def downgrade(client: Client, who: str, wait_s: float | None) -> tuple[str, tuple[str, ...]]:
-    """Request the downgrade and wait up to `wait_s` for it, or cancel it if `wait_s` is None. Raises ZkStoreError."""
+    """Request the downgrade and wait up to `wait_s` for it, or cancel it if `wait_s` is None. Raises ZkStoreError.
+
+    Return a line for the user, and the obstacles to the downgrade. Without obstacles, the request has succeeded.
+    """
     async with client:
         await _require_super(client, "downgrade the ensemble")
         return await _cancel_downgrade(client) if wait_s is None else await _request_downgrade(client, who, wait_s)
 
 
 async def _request_downgrade(client: Client, who: str, wait_s: float) -> tuple[str, tuple[str, ...]]:
-    """Request the downgrade. Return the outcome and any obstacles; if there are obstacles, withdraw a new request."""
+    """Request the downgrade. Return the outcome and any obstacles; if there are obstacles, withdraw a new request.
+
+    The request is the znode `ORDER`, a child of `DOWNGRADE`.
+    """
     was_requested = False
     try:
         await _make_parent(client, DOWNGRADE.decode())

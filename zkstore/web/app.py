@@ -128,8 +128,8 @@ class WebApp:
         self.warnings: Callable[[], list[str]] = list
         self.streams: dict[str, ChangeStream] = {}
         self._readers = trio.CapacityLimiter(_READERS_MAX)
-        self._has_read = trio.Event()
-        self._scans = 0
+        self._has_read = trio.Event()  # set by each read of history
+        self._scans = 0  # how many calls of `iterate_in_thread` are under way
 
     @property
     def frame_bytes_max(self) -> int:
@@ -274,6 +274,7 @@ class WebApp:
         return await report_thread.run(work)
 
     def _locked(self, work: Callable[[], T], reads_files: bool) -> T:
+        """Run `work`. With `reads_files`, hold the lock on the history's files, and bring them up to date first."""
         if not reads_files:
             return work()
         with self.trees.file_lock:

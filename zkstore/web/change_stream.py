@@ -43,7 +43,7 @@ class ChangeStream:
         self._reader = reader
         self._facts = facts
         self._records: dict[bytes, bytes | None] = {}
-        self._pending: dict[bytes, str] = {}
+        self._pending: dict[bytes, str] = {}  # the kind of each change that is not sent yet, by path
         self._turn = 0
 
     def belong_to(self, user: WebUser | None) -> None:
@@ -78,7 +78,7 @@ class ChangeStream:
             records[path] = record = tree.get(path)
             if known is not None and not self._may_read(record):  # Comparing would reveal its Stat.
                 self._pending[path] = _CLOSED
-            elif (now := values.mark(record)) != known:
+            elif (now := values.mark(record)) != known:  # `values.mark` returns a record's `KnownStat`.
                 self._pending[path] = _difference(known, now)
         self._records = records
 
@@ -107,6 +107,7 @@ class ChangeStream:
             await trio.sleep_until((poll + 1) / _POLLS_PER_SECOND)
 
     def _changes(self) -> list[tuple[bytes, str]]:
+        """Return (path, kind of change) for each change since the last call that the user may see."""
         get = self._reader.trees.current().get
         found, self._pending = self._pending, {}
         for path, known in self._records.items():

@@ -1,4 +1,8 @@
-"""The endpoints that exist only when the web UI shows files: a summary, the sessions, and the heaviest writers."""
+"""The endpoints that exist only when the web UI shows files: a summary, the sessions, and the heaviest writers.
+
+`info.has_whole_tree` is False for txn logs without a snapshot. `without_tombstones` drops the session records that only
+mark another session as closing.
+"""
 
 from __future__ import annotations
 

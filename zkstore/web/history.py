@@ -145,7 +145,7 @@ def _version_value(reader: UserView, version: ZnodeVersion, origins: OriginNotes
         **values.data_value(version.data, _VERSION_BYTES_MAX),
     }
     if version.what is ChangeKind.FOUND:
-        return value | {"session": ""}  # the log no longer has the txn
+        return value | {"session": ""}  # This version is older than the history, so its txn is unknown.
     return value | who(reader, version.zxid, version.session_id, origins)
 
 
@@ -171,6 +171,7 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
     back = walk.BackwardScan(reader.trees, before, _TXNS_SCANNED_MAX)
     until = back.last - 1
     after_zxid = reader.trees.resolve(after) if after else 0
+    # The filter decides which changes the reader may see. It must step back over every txn, even a hidden one.
     event_filter = None if reader.access.is_super else walk.BackwardEventFilter(reader.access, reader.trees, until)
 
     found: list[dict[str, Any]] = []
@@ -226,7 +227,7 @@ def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str,
         raise StorageError("the log does not reach back that far; choose a later moment")
 
     found: list[dict[str, Any]] = []
-    parents: dict[bytes, bool] = {}
+    parents: dict[bytes, bool] = {}  # the cache of `may_discover`, which tests whether listing would reveal a path
     is_cut = False
     for path in sorted_in_steps(walk.touched_paths(trees.source(), below, before.zxid, after.zxid)):
         old, new = before.get(path), after.get(path)

@@ -1,4 +1,8 @@
-"""Znodes as JSON, now or at a past point in time: one znode, its children, a subtree, or search results."""
+"""Znodes as JSON, now or at a past point in time: one znode, its children, a subtree, or search results.
+
+A `moment` is a zxid or a time, or "" for now. `partial_at` returns the same tree as `at`, but is faster if only a few
+znodes are read. A user "may discover" a znode if listing children, from the top downwards, would reveal it.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +66,7 @@ def znode(reader: UserView, path: bytes, moment: str) -> dict[str, Any]:
 def _rights(reader: UserView, tree: TreeAt, path: bytes, acl: tuple[acls.Acl, ...]) -> list[str]:
     """Return the reader's permissions on a znode. The permission to delete it comes from its parent's ACL."""
     found = [name for name, bit in values.PERMISSIONS if name != "delete" and reader.access.has_permission(bit, acl)]
-    parent = None if path in PROTECTED else tree.get(parent_of(path))
+    parent = None if path in PROTECTED else tree.get(parent_of(path))  # A protected znode cannot be deleted.
     if parent is not None and reader.access.has_permission(acls.DELETE, records_.acl_of(parent)):
         found.append("delete")
     return found
@@ -138,7 +142,7 @@ class Subtree(NamedTuple):
 def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtree:
     """Return the visible part of a subtree. Raises StorageError if it has more than `count_max` znodes."""
     tree = reader.trees.at(moment)
-    reader.record(tree, path)
+    reader.record(tree, path)  # Raises unless the znode exists and the user may read it.
 
     found: list[tuple[bytes, bytes]] = []
     is_whole = True
@@ -171,6 +175,7 @@ def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtr
 
 
 def _redacted(reader: UserView, tree: TreeAt, path: bytes, record: bytes) -> bytes:
+    """Return the record with its ACL as the user may see it. A record without extra fields has the open ACL."""
     extras = records_.extras_of(record)
     if extras is None:
         return record

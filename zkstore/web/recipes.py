@@ -1,4 +1,7 @@
-"""Locks, elections and services as JSON, at one znode or in a subtree, now or at a past point in time."""
+"""Locks, elections and services as JSON, at one znode or in a subtree, now or at a past point in time.
+
+A use is one lock, election or service that was found. Its participants are its holders, waiters or instances.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ _SEGMENTS_FOR_ORIGINS: Final = 500
 
 
 class _ReaderView:
-    """Implements `shapes.VisibleZnodes` for one reader and one tree.
+    """Implements `detection.VisibleZnodes` for one reader and one tree.
 
     Attributes:
         has_gaps: whether some children in a past tree are hidden from the reader, because they were deleted later.
@@ -62,6 +65,7 @@ class _ReaderView:
         return [values.text(name) for name in names]
 
     def read(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | None]:
+        """Return each znode's data and Stat, or None if the user may not read it. Missing znodes are left out."""
         found: dict[str, tuple[bytes | None, Stat] | None] = {}
         self._tree.prefetch([path.encode() for path in paths])
         for path in paths:
@@ -79,7 +83,7 @@ class _ReaderView:
 def at_znode(reader: UserView, path: bytes, moment: str, rows: int, addresses: Mapping[int, str]) -> dict[str, Any]:
     """Return the recipe at a znode, with its first `rows` participants. `addresses` maps sessions to addresses."""
     tree = reader.trees.partial_at(moment)
-    reader.record(tree, path)
+    reader.record(tree, path)  # Raises unless the znode exists and the user may read it.
     return {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), addresses)}
 
 

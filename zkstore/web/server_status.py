@@ -146,6 +146,7 @@ async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
     load_report.check_minute(minute or None)  # Check it here, because a nursery would raise an exception group.
     async with trio.open_nursery() as nursery:  # Ask in parallel, so that a silent server delays the page only once.
         nursery.start_soon(ask_health)
+        # The key "events", whatever its value, asks each server for its recent events too.
         by_server = await ensemble_reports.gather(
             view, load_report.REPORT, rights, {"minute": minute} if minute else {"events": ""}
         )

@@ -69,6 +69,7 @@ class _Call:
         async with self._writer() as writer:
             path, version = await self._seen_znode(writer)
             action = await whole_subtrees.plan_delete(writer, path, version)
+            # A caller that has seen no preview must confirm the number of znodes instead.
             if not (self._is_preview or self._mark):
                 count = len(action.plan.steps)
                 confirmed = parameters.integer(self._given, "count")

@@ -23,7 +23,10 @@ ADVICE: Final = "Open the undo again to review it"
 
 
 def action(undo: Undo, tree: TreeAt, access: HistoryAccess, bytes_max: int) -> Action:
-    """Return the action for an undo. `tree` is the current tree."""
+    """Return the action for an undo. `tree` is the current tree.
+
+    The user confirms all writes as a whole, so the action has a single term (see `Action.terms`).
+    """
     plan = actions.with_live_ephemerals(undo.plan, tree, access)
     return Action(plan, partial(carry_out, undo=undo, bytes_max=bytes_max), lambda: [_writes_of(plan)], undo.warnings)
 

@@ -51,6 +51,8 @@ def kind_value(record: bytes) -> dict[str, Any]:
     """Return the znode's kind, with its TTL or owning session if it has one."""
     stat = records_.stat_of(record)
     extras = records_.extras_of(record)
+    # As in ZooKeeper, special values of the owner mark containers and TTL znodes. Only the record's extra fields hold
+    # those values.
     owner = stat.ephemeral_owner if extras is None else extras.owner
     if owner == records_.CONTAINER_OWNER:
         return {"kind": "container"}
@@ -113,5 +115,6 @@ def row_value(name: bytes, record: bytes) -> dict[str, Any]:
         "num_children": stat.num_children,
         "changed_ms": stat.mtime_ms,
         "mark": mark(record),
+        # A record without extra fields has the open ACL.
         "is_restricted": bool(records_.extras_of(record)) and any(entry.scheme != "world" for entry in acl_of(record)),
     }

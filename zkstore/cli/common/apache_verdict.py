@@ -35,11 +35,12 @@ def source_words(path: Path, options: argparse.Namespace) -> str:
 
 def startup_text(source: Source, options: argparse.Namespace) -> str:
     """Say whether Apache starts on its directory, with a cure for each finding. Return "" for other sources."""
-    if not isinstance(source, ApacheSource) or source.homes is None:
+    if not isinstance(source, ApacheSource) or source.homes is None:  # Only a data directory has `homes`.
         return ""
     if (startup := source.startup) is None:
         return "Apache's start was not checked, because not every file can be read."
 
+    # `verify` prints the findings as a numbered list. Each cure refers to its findings by those numbers.
     numbers = {finding.message: number for number, finding in enumerate(source.report.findings, 1)}
     cures: dict[str, list[int]] = {}
     for problem in sorted(startup.problems, key=lambda each: numbers[each.text]):

@@ -145,6 +145,7 @@ class _PropertyTable:
             if not decoding.is_valid(text):
                 raise ValueError("it in UTF-8, which this file is not")
             parsed = parse(text)
+            # A parser returns `Adjusted` if it has had to change the value.
             return parsed.value if isinstance(parsed, Adjusted) else parsed
         except ValueError as error:
             raise ConfigError(f"{self.location(name)}: give {error}") from None

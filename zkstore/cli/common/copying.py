@@ -1,4 +1,13 @@
-"""Opens the source of `backup`, `export` and `restore`, and decides from their options which findings are failures."""
+"""Opens the source of `backup`, `export` and `restore`, and decides from their options which findings are failures.
+
+A finding is a problem in the source's report. It makes the command fail, unless its kind is in `report.accepted`:
+
+    MISSING       acknowledged writes may be missing from the end of the log
+    STALE         a member may be behind its ensemble
+    UNVERIFIED    the tree can be read, but nothing proves that it is right
+    REDUNDANT     a file is damaged or missing, but the tree can be proved without that file
+    PLACEHOLDER   the files are intact, but a znode lacks its real data, as after `zkstore forget`
+"""
 
 from __future__ import annotations
 
@@ -74,25 +83,33 @@ def open_for_copy(
             if source.report.has(Kind.STALE):
                 source.report.advice = _CURRENT_ADVICE
         if source.report.has(Kind.STALE):
-            source.report.require()
+            source.report.require()  # Raises unless all findings are accepted.
         warn_of_uncommitted(source.info, zxid)
         yield CopyPoint(source, zxid)
 
 
 def stale_text(report: Report) -> str | None:
-    """Return the JSON field `stale`: why a copy does not count as the last backup, or None."""
+    """Return the JSON field `stale`: why a copy does not count as the last backup, or None.
+
+    A placeholder is no such reason, because the source has the same placeholder.
+    """
     return next((finding.message for finding in report.findings if finding.kind is not Kind.PLACEHOLDER), None)
 
 
 def _set_accepted_and_advice(info: SourceInfo, options: argparse.Namespace, *, wants_end: bool) -> None:
-    """Set the kinds of findings that the source's report accepts, and its advice for the other kinds."""
+    """Set the kinds of findings that the source's report accepts, and its advice for the other kinds.
+
+    `wants_end` means that the user has asked for the newest tree.
+    """
     report = info.report
     if options.allow_stale:
         report.accepted |= {Kind.MISSING, Kind.STALE, Kind.UNVERIFIED, Kind.REDUNDANT}
     elif not wants_end:  # An earlier tree needs the log only up to its own zxid.
         report.accepted |= {Kind.MISSING, Kind.REDUNDANT}
     elif info.clean is not None and info.log_path is None and not getattr(options, "history", False):
-        report.accepted.add(Kind.REDUNDANT)  # The checkpoint of a clean shutdown needs no --log-directory.
+        # The txn log was not found, but the server has shut down cleanly, so its checkpoint has the newest tree.
+        # Only a copy with --history needs the log.
+        report.accepted.add(Kind.REDUNDANT)
     if report.has(Kind.STALE):
         report.advice = STALE_ADVICE
         return

@@ -15,7 +15,7 @@ from typing import Any, ClassVar, Final, NoReturn
 from zkstore.common import durations
 
 _SIMILARITY_MIN: Final = 0.7
-_PLAUSIBLE_MS_MIN: Final = 100
+_PLAUSIBLE_MS_MIN: Final = 100  # A smaller number without a unit gets a warning, as the user may have meant seconds.
 
 _EQUIVALENT_OPTIONS: Final = {
     **dict.fromkeys(("p", "port"), ("--client-port", "--server")),

@@ -45,6 +45,7 @@ def run(work: Callable[[], Awaitable[T]], way_to_finish: Callable[[], str]) -> T
     try:
         return trio.run(explained, restrict_keyboard_interrupt_to_checkpoints=True)
     except ZkStoreError as error:
+        # The notes contain the general advice `RUN_AGAIN`. Replace it with this command's own advice.
         error.__notes__ = [note.replace(RUN_AGAIN, way_to_finish()) for note in getattr(error, "__notes__", ())]
         raise
 
@@ -67,6 +68,7 @@ def shortfall_text(outcome: Outcome) -> str:
     if outcome.omissions:
         paths = dict.fromkeys(omission.path.encode() for omission in outcome.omissions)
         parts.append(f"left out {terminal.counted(len(paths), 'znode')}: {escape_line(listed(list(paths)))}")
+    # Each warning is about a counter of sequential names that was not restored.
     if outcome.warnings:
         parts.append(f"left {terminal.counted(len(outcome.warnings), 'sequence counter')} behind")
     return "".join(f"; {part}" for part in parts)

@@ -74,6 +74,7 @@ class ProgressMeter:
             print(line, file=self._errors, flush=True)
 
     def _estimate(self, text: str, now_s: float) -> str:
+        """Return a prefix such as "40%, about 9 s left: ", or "" if the report has no count."""
         match = _DONE_OF_TOTAL.search(text)
         if match is None:
             return ""
@@ -86,7 +87,7 @@ class ProgressMeter:
 
         share = min(done / max(total, 1), 1.0)
         begun_s = self._step_begun_s
-        before = 0.0
+        before = 0.0  # the total weight of the earlier steps
         for words, weight in self._steps.items():
             if words in text:
                 share = (before + share * weight) / sum(self._steps.values())

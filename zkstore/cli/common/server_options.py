@@ -112,6 +112,8 @@ def _fill_in(options: argparse.Namespace, default: str, has_chroot: bool) -> Non
     _fill_in_tls(options, variables, profile)
     _fill_in_login(options, profile)
 
+    # The local TLS port needs a certificate. If the user has given neither a profile nor TLS options, try the server's
+    # own files. A command with the default THIS_MACHINE finds its own way to the local servers.
     is_local = default != THIS_MACHINE and options.server in _LOCAL_TLS
     if not is_local or name or tls_flags.may_request_tls(options):
         return
@@ -166,7 +168,7 @@ def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_t
         if is_tls or (not only_tls and port in server.addresses.client_ports):
             if is_tls:
                 vars(options).update(server.addresses.tls_files)
-            if not len(options.auth):
+            if not len(options.auth):  # Unlike `bool`, `len` also counts a login from the variable or the profile.
                 options.auth = credentials.Identities([(OWNER_SCHEME, server.token.encode())], is_from_flag=False)
             return True
     return False

@@ -3,6 +3,8 @@
 Each source of data, such as a backup, has a report of the problems found in it. `conclude` passes the command an empty
 report, to which the command adds the report of each source. If the command adds no report, it fails, so that it cannot
 claim success for data that it has not checked.
+
+Such a problem is called a finding. A failure is a finding of a kind that the command has not accepted.
 """
 
 from __future__ import annotations
@@ -68,7 +70,7 @@ def conclude(command: str, work: Callable[[Report], Result], *, failure_code: in
             raise
         terminal.print_error(f"zkstore {command}: {stopped}")
         return failure_code
-    except UnprovedError as error:
+    except UnprovedError as error:  # The command has stopped early, because a report has failures.
         if error.report not in report.parts:
             report.include(error.report)
         _print_report(command, report, said=_reason(report))

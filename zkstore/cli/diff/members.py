@@ -3,6 +3,9 @@
 `zkstore.offline.members` compares the members in pairs, at the last zxid that both have. The older member of a pair may
 have later txns that the newer member lacks; these txns are the comparison's `tail`. Members that agree form a group,
 which lists its newest member first.
+
+In a `Comparison`, `first` is the newer member and `second` the older one. A member's `vote` is its epoch and its last
+zxid, and the member with the highest vote is the newest.
 """
 
 from __future__ import annotations
@@ -89,7 +92,8 @@ def _not_compared(members: list[MemberFiles], scope: Scope) -> list[str]:
 def _named_report(member: MemberFiles) -> Report:
     """Return a member's report with its name in each message.
 
-    A digest mismatch is not a failure here, because the tree can still be compared.
+    A tree can still be compared if its digest does not match (UNVERIFIED), or if a file that it does not need is
+    damaged (REDUNDANT). So these findings are not failures here.
     """
     named = Report(member.name)
     own = member.source.report
@@ -187,7 +191,7 @@ def _print_advice(comparisons: list[Comparison], groups: list[list[MemberFiles]]
     if (
         is_majority
         and since_zxid is not None
-        and all(found.zxid for found in comparisons)
+        and all(found.zxid for found in comparisons)  # Every pair could be compared.
         and min(agreed) >= since_zxid
     ):
         odd = [member for group in groups if group is not most for member in group]

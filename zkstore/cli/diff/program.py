@@ -75,6 +75,7 @@ class _Side(NamedTuple):
     """One of the two trees to compare.
 
     Attributes:
+        slices: its znodes as (path, record), sorted by path, in batches.
         has_kinds: containers and TTL znodes can be distinguished from other znodes.
         has_digests: the password digests in its ACLs are not redacted.
         has_path: the requested znode exists in it.
@@ -189,6 +190,7 @@ def _open(
 
     source, _ = stack.enter_context(any_source.open_any(Path(name), log_directory, progress_to_stderr("zkstore diff")))
     report.include(source.report)
+    # Only --from may name a time before the first txn, which `resolve_since` turns into zxid 0.
     resolve = source.resolve if moment != options.since else source.resolve_since
     view = source.view(None if moment is None else resolve(moment))
     if path != ROOT:
@@ -231,7 +233,7 @@ def _print(
     has_ephemerals = options.ephemerals or options.stat or (before.zxid is not None and before.zxid == after.zxid)
     has_kinds = before.has_kinds and after.has_kinds
     has_digests = before.has_digests and after.has_digests
-    skipped: list[bytes] = []
+    skipped: list[bytes] = []  # the ephemerals that differ, but are left out of the comparison
     forgotten = ForgottenZnodes(has_ephemerals=has_ephemerals)
     for each in diff.differences(
         _noted(_counted(before, progress), forgotten),

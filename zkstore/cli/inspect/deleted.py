@@ -1,4 +1,8 @@
-"""`inspect deleted`: lists deletions, each with the command that restores the deleted znodes."""
+"""`inspect deleted`: lists deletions, each with the command that restores the deleted znodes.
+
+A `Deletion` is a series of deletes by one session, from `first` to `last`. A session's origin is its client's address
+and identities.
+"""
 
 from __future__ import annotations
 
@@ -122,7 +126,7 @@ def _examples(texts: list[str]) -> str:
 
 def server_of(source: Source) -> str:
     """Return the address of the server that uses the source as its data directory, or else a placeholder."""
-    if source.info.holder:
+    if source.info.holder:  # A server has locked the directory.
         for each in local_servers.running():
             address = each.client_address(is_secure=not each.addresses.plain)
             if address and each.data_dir == source.info.path.resolve():

@@ -1,4 +1,8 @@
-"""`inspect history` and `inspect blame`: show how one znode changed, and who changed it."""
+"""`inspect history` and `inspect blame`: show how one znode changed, and who changed it.
+
+A version of the kind FOUND is not a change. It is the state in which the znode was when the history began. A version's
+`owner` is the session of an ephemeral znode, or 0.
+"""
 
 from __future__ import annotations
 

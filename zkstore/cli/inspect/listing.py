@@ -158,6 +158,8 @@ def _name_after(path: bytes, after: bytes | None) -> bytes | None:
 
 def _with_last(view: View, path: bytes, first: bytes | None) -> Iterator[tuple[bytes, bytes, bool]]:
     """Yield (name, record, is_last) for each child, starting with `first`."""
+    # Each child is held back until the next one shows that it is not the last. `view.children` starts after `first`, so
+    # `first` itself is read separately.
     before: tuple[bytes, bytes] | None = None
     if first is not None and (record := view.get(join(path, first))) is not None:
         before = first, record

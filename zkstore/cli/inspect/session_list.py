@@ -35,6 +35,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         return _ended(source, options, screen)
     view = view_of(source, options)
     owned = ephemerals_by_session(view, read_progress(view, screen))
+    # A tombstone is a record that marks another session as closing. It belongs to no client.
     wanted = sorted(without_tombstones(view.sessions).keys() | owned.keys())
     if options.after is not None:
         wanted = [session_id for session_id in wanted if session_id > _parse_session_id(options.after)]
@@ -52,6 +53,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
             screen.value({**value, "origin": origin_value(origin)})
             continue
         text = _paths_text(paths, options)
+        # If the source is a log without a snapshot, the session may just have begun before that log.
         if session is None and source.info.has_whole_tree:
             text += "  (ephemeral without a session)"
         if timeout_ms is not None:

@@ -43,7 +43,10 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
 
 
 def claim_of(checked: CheckResult, walked: str) -> str:
-    """Return the last line of a check that has found no damage. `walked` says how much was checked."""
+    """Return the last line of a check that has found no damage. `walked` says how much was checked.
+
+    The file `log-end` records where the log must end. Without that record, an outdated log would go unnoticed.
+    """
     verdict = _UNPROVED_END if checked.is_end_unproved else "all is well"
     last_write = f"; {checked.last_write}" if checked.last_write else ""
     return f"{verdict}: {walked}{last_write}; {_LARGE_ZNODES_HINT}"

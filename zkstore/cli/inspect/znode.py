@@ -74,6 +74,8 @@ def _stat(path: bytes, record: bytes, screen: Screen) -> None:
 
 def kind_of(record: bytes, stat: Stat) -> str:
     """Describe the znode's kind: persistent, ephemeral, container or TTL."""
+    # As in ZooKeeper, special values of the owner mark containers and TTL znodes. The Stat does not show those values,
+    # so read the owner from the record's extra fields.
     extras = records_.extras_of(record)
     if extras is not None and extras.owner == records_.CONTAINER_OWNER:
         return "container"

@@ -177,6 +177,8 @@ class _LockedRun:
                     _print_error(f"{self._lock.path} is taken")
                 return self._busy_status
             end = await self._run_command(held)
+            # `end` is None if the supervisor has died. The supervisor terminates the command only if the lock may be
+            # lost.
             is_lost = end is not None and end.was_terminated
             try:
                 await self._lock.release()
@@ -202,6 +204,7 @@ class _LockedRun:
             return system.clock_s() + held.time_left_s  # Read the clock first, so a pause cannot extend the deadline.
 
         async def report() -> None:
+            """Keep sending the supervisor the current deadline, and send a last one when the lock is lost."""
             while not await held.wait_lost(timeout_s * _REPORT_INTERVAL_FRACTION * 1000):
                 self._supervisor.move_deadline(deadline_s())
             self._supervisor.move_deadline(deadline_s())

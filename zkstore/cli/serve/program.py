@@ -126,6 +126,7 @@ def run(config: Config) -> int:
     """Run the server and return the exit code. Each expected fatal error is logged as one line."""
     late_imports.pin_release()  # An upgrade of the installed files must not mix two releases in this process.
     code = 0
+    # `beside` opens the services that run beside the client port, such as the HTTP port.
     beside = partial(side_services.opened, show=owner_token.show_at_terminal)
     try:
         trio.run(serve, config, _announce, _exit_at_once, beside)

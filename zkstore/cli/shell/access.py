@@ -218,10 +218,12 @@ def match_acl(acl: tuple[Acl, ...], identities: list[Identity]) -> MatchedAcl:
 
 
 def _matches(entry: Acl, identities: list[Identity]) -> bool:
+    """Return whether the entry names one of the identities, whichever permissions it grants."""
     return acls.allows((entry._replace(perms=acls.ALL),), acls.ALL, identities)
 
 
 def _is_redacted(entry: Acl) -> bool:
+    """Return whether the server has hidden the entry's digest. Redacting such an entry again changes nothing."""
     return entry.scheme == _DIGEST and acls.redact((entry,)) == (entry,)
 
 

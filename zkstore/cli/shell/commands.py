@@ -33,6 +33,8 @@ async def _close(shell: LiveShell, line: CommandLine) -> CommandResult:
 
 
 def _search(what: str) -> Command:
+    """Return the definition of the command `what`, which is "locks" or "services"."""
+
     async def search(shell: Shell, line: CommandLine) -> CommandResult:
         from zkstore.cli.shell import recipes  # Imported here so that other commands start faster.
 

@@ -1,4 +1,8 @@
-"""The shell's `deleteall` and `setAcl -R`. They need an event loop, so the shell imports this module only for them."""
+"""The shell's `deleteall` and `setAcl -R`. They need an event loop, so the shell imports this module only for them.
+
+An outline is the list of a subtree's znodes, from which the writes are planned. An omission is a znode that the writes
+leave out, with the reason.
+"""
 
 from __future__ import annotations
 

@@ -73,6 +73,10 @@ def _has_members(surveyed: Survey) -> bool:
 
 
 def _answer_of(witness: Facts, lines: Sequence[str], wanted: Membership | None) -> Answer:
+    """Compare `wanted` with the members that one server, the `witness`, reports.
+
+    `lines` is empty if the caller may not see the server lines. Only their checksum, `members_crc`, is compared then.
+    """
     if witness.mode == "standalone":
         is_meant = wanted is None or len(wanted.members) == 1
         return Answer(Committed.YES if is_meant else Committed.NO, "the server runs standalone")

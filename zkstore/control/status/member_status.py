@@ -263,6 +263,7 @@ def _role_findings(
     serving = [server for server in servers if server.trouble is None]
     standalone = [server.address for server in serving if server.mode == "standalone"]
     is_lone_standalone = len(standalone) == len(servers) == 1
+    # If all serving servers have one of these modes, assume that their leader is just not in the list.
     led_modes = ("observer", "follower") if may_lack_leader else ("observer",)
     has_unlisted_leader = bool(serving) and all(server.mode in led_modes for server in serving)
     has_answers = any(server.has_answered for server in servers)  # A silent server may well lead.

@@ -88,6 +88,8 @@ class Query:
         if self.is_closed and not self.reports and (own_tls := _own_tls(self.tls_files)):
             await self._ask_health_word(own_tls)
 
+        # Only releases after `_OLD_RELEASES` give health reports. A server that does not serve names no release, so it
+        # is asked too.
         is_current = self.server.release not in (None, *_OLD_RELEASES)
         is_idle = self.server.trouble is not None and self.server.trouble.kind is Kind.NOT_SERVING
         if not self.reports and not self.is_closed and (is_current or is_idle):

@@ -96,6 +96,7 @@ async def survey(group: Mapping[Address, RunningServer | None], access: Access, 
     servers = [_completed(each.server, reports) for each in queries]
     _add_processes(servers, group)
     if shows_all and any(each.server_id is not None for each in servers):
+        # During an upgrade from 0.4.0, the other members may give health reports although the local one gives none.
         rows, of_upgraded = await _other_members(queries, reports or old_members)
         servers += rows
         reports = reports or {key: old_members.get(key, {}) | each for key, each in of_upgraded.items()}
@@ -147,6 +148,7 @@ def _add_reported_lags(servers: Sequence[MemberStatus], reports: Mapping[int, Fi
 
 
 def _may_need_tls(servers: Sequence[MemberStatus], queries: Sequence[Query]) -> bool:
+    """Return whether all servers are silent, as TLS ports are to plain text, and none has a known HTTP port."""
     are_silent = all(each.trouble and each.trouble.kind is Kind.SILENT for each in servers)
     return are_silent and not any(each.http for each in queries)
 
@@ -296,6 +298,7 @@ def _port_findings(queries: Sequence[Query]) -> Iterator[Finding]:
     """Yield a finding for each server that has reported, but whose client port has failed for no known reason."""
     for query in queries:
         trouble = query.port_trouble
+        # The fact "refusal" says why the client port takes no connection.
         if trouble and query.own_report and "refusal" not in query.own_report["facts"]:
             text = f"it runs, but its client port has failed this command ({trouble}); {_CHECK_PORT}"
             yield Finding(trouble.kind, text, str(query.address))

@@ -114,6 +114,7 @@ class TakeoverDriver:
                 await trio.sleep(_POLL_INTERVAL_S)
                 if not nursery.child_tasks and not takeover.actions:
                     break  # The takeover is over, or a server is unreachable and no more progress is possible.
+            # Once all new servers know that the takeover is called off, old servers that have died may start again.
             if takeover.is_withdrawn:
                 for machine in self._machines.values():
                     nursery.start_soon(self._send_best_effort, machine, "revive")

@@ -87,7 +87,7 @@ def read(files: OldFiles, server_id: int) -> OldSettings:
         except ValueError:
             unknown[key] = "zkstore does not understand its value" + ("" if setting.secret else f" {text!r}")
             continue
-        if isinstance(value, Adjusted):
+        if isinstance(value, Adjusted):  # The parser has had to change the value.
             value = value.value
         if setting.several:
             value = fields.get(setting.field, frozenset()) | value

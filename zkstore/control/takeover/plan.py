@@ -1,4 +1,9 @@
-"""Reads the new servers' reports: whether they are ready for a takeover, and which servers they will replace."""
+"""Reads the new servers' reports: whether they are ready for a takeover, and which servers they will replace.
+
+In a report, "lines" has the new ensemble's server.N lines, and "epoch" is the old leader's epoch, or 0 without a
+leader. "digest_zxid" is the last zxid that the server has applied, and "first_zxid" is that of the new ensemble's first
+txn; older releases lack this field. "silence_ms" is syncLimit in ms.
+"""
 
 from __future__ import annotations
 

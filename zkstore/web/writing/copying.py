@@ -2,6 +2,10 @@
 
 A small subtree moves in one transaction. Any other subtree is copied first, and then each source znode is deleted only
 if it has not changed since it was copied. If a copy or a move is interrupted, running it again finishes it.
+
+In a plan's changes, `now` is a znode's current record and `then` is its planned record; None means no znode. `own_acl`
+returns a znode's ACL without the temporary entry that an unfinished write of many znodes may have added.
+`memory.borrow` reserves memory until the response is sent, or refuses the request.
 """
 
 from __future__ import annotations
@@ -48,7 +52,7 @@ async def plan(writer: Writer, top: str, target: str, *, moves: bool) -> Action:
     source = await _read(writer.client, writer.tree, top)
     if not source:
         raise errors.NoNodeError(top)
-    memory.borrow(COPIES * len(target) * len(source))
+    memory.borrow(COPIES * len(target) * len(source))  # Each new path begins with `target`.
     wanted, ephemerals = await report_thread.run(subtrees.relocated, source.items(), top.encode(), target.encode())
     if not wanted or (moves and ephemerals):
         living = next(path for path, record in source.items() if planner.is_ephemeral(record))
@@ -99,6 +103,7 @@ class _Copy:
         return Action(whole, execute, self._terms, cautions, may_be_atomic=is_one_step)
 
     def _terms(self) -> Iterator[Iterable[object]]:
+        """Yield what the user agrees to by confirming the preview; see `Action.terms`."""
         yield self.top, self.target, self.moves, bool(self.existing)
         yield from map(own_acl, self.wanted.values())
 
@@ -112,6 +117,7 @@ class _Copy:
         return (
             executor.fits(whole, self.writer.bytes_max)
             and sum(step.counter for step in whole.steps) <= _ADVANCED_AT_ONCE_MAX
+            # No new parent of sequential znodes has to refuse other clients until its counter is set.
             and not executor.closed_queues(whole, self.writer.bytes_max)
             and all(self.writer.may(_NEEDED_ON_PARENTS, own_acl(record)) for record in parents)
         )

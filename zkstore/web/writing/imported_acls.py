@@ -5,6 +5,8 @@ as in a plain create. However, if both a new znode and its parent have the open 
 znode gets the ACL of its new parent. Otherwise, settings from an open /staging would be public below a protected /prod.
 
 If the user asks for the file's ACLs, they apply exactly, to existing znodes too.
+
+`own_acl` returns a znode's ACL without the temporary entry that an unfinished write of many znodes may have added.
 """
 
 from __future__ import annotations
@@ -60,6 +62,8 @@ class AclChoice:
             return current
         if self._writer.may(acls.ADMIN, current):
             return self._from_file(path, in_file)
+        # Without the admin permission, the user has read the ACL without its digests. If nothing else differs from the
+        # file's ACL, there may be nothing to change.
         if acls.may_be_redacted(current, in_file):
             return current
         raise errors.NoAuthError(path)
@@ -74,6 +78,7 @@ class AclChoice:
         acl = self._passed_down(parent)
         if not writer.may(acls.READ, acl):
             raise _hidden_acl_error(path)
+        # The ACL has digests, and only the admin permission would let the user see them.
         if acl != acls.redact(acl) and not writer.may(acls.ADMIN, acl):
             self._hidden.add(path)
         return acl
@@ -91,6 +96,7 @@ class AclChoice:
         if self._takes_file_acls or in_file != OPEN_ACL or parent == ROOT:
             return False
         parent_in_file = self._file.records.get(parent)
+        # The file's top znode has no parent in the file. It follows its parent only if it is imported to a new path.
         return self._file.is_relocated if parent_in_file is None else own_acl(parent_in_file) == OPEN_ACL
 
     def _acl_below(self, parent: bytes) -> tuple[Acl, ...]:

@@ -1,4 +1,8 @@
-"""Plans an import. Missing znodes are created, existing znodes get the file's values, and nothing is deleted."""
+"""Plans an import. Missing znodes are created, existing znodes get the file's values, and nothing is deleted.
+
+`own_acl` returns a znode's ACL without the temporary entry that an unfinished write of many znodes may have added.
+`memory.borrow` reserves memory until the response is sent, or refuses the request.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Plans to delete a subtree, or to give it one ACL. `client.restoring.recursive` has the rules."""
+"""Plans to delete a subtree, or to give it one ACL. `client.restoring.recursive` has the rules.
+
+In a plan's changes, `now` is a znode's current record and `then` is its planned record; None means no znode.
+`memory.borrow` reserves memory until the response is sent, or refuses the request.
+"""
 
 from __future__ import annotations
 
@@ -102,6 +106,7 @@ def _deletion(writer: Writer, top: str, version: int, found: dict[bytes, bytes])
     return Action(
         plan,
         partial(recursive.delete, plan=plan, bytes_max=writer.bytes_max),
+        # The action's only term, which the user confirms: the paths, with czxids that reveal a recreated znode.
         lambda: [((path, czxid_of(record)) for path, record in records.items())],
         [caution] if unreadable else [],
     )
@@ -136,6 +141,10 @@ async def plan_set_acl(writer: Writer, top: str, acl: tuple[Acl, ...], version: 
 
 
 def _outline_for_acl(writer: Writer, found: dict[bytes, bytes]) -> recursive.Outline:
+    """Return the znodes whose ACLs the user may set.
+
+    `unreadable` in the result lists the other znodes, and the parents whose children the user may not list.
+    """
     outline = recursive.Outline({}, [])
     for path, record in found.items():
         may_set = writer.may(acls.ADMIN, acl_of(record))
