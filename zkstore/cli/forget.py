@@ -67,7 +67,7 @@ def main(arguments: list[str]) -> int:
         rest = (
             "running servers will finish any request that they received"
             if options.data_dir is None
-            else "run the command once more: some files may still have the old data, and do not fit the others"
+            else "run the command once more: some files may be rewritten, while others still have the old data"
         )
         terminal.print_error(f"zkstore forget: stopped; {rest}")
         return 1

@@ -30,7 +30,7 @@ examples:
   zkstore rebalance zk1:2181,zk2:2181,zk3:2181 --auth-file super.auth
 """
 _TIMEOUT_MS: Final = 5_000  # The server itself waits two seconds for a silent member.
-_PRICE: Final = (
+_EFFECT_ON_CLIENTS: Final = (
     "their requests in flight fail, and a client that never resumes a session, such as ClickHouse, loses its session"
     " and its ephemerals"
 )
@@ -55,7 +55,7 @@ def _run(client: AdminClient, options: argparse.Namespace) -> Outcome:
 
 
 def _announce(count: int) -> None:
-    terminal.print_error(f"zkstore rebalance: moving {terminal.counted(count, 'client')}: {_PRICE}")
+    terminal.print_error(f"zkstore rebalance: moving {terminal.counted(count, 'client')}: {_EFFECT_ON_CLIENTS}")
 
 
 def _not_resumed(rows: Sequence[Row]) -> int | None:
@@ -70,7 +70,7 @@ def _as_text(rows: Sequence[Row], findings: Sequence[str], *, is_dry_run: bool) 
     cells = [_HEADINGS, *((row.address, row.server_id, row.before, row.closed, row.after) for row in rows)]
     lines = [f"{name:<{width}}" + "".join(f"{number:>8}" for number in numbers) for name, *numbers in cells]
     closed = sum(row.closed for row in rows)
-    verb = f"would reconnect: {_PRICE}. Nothing was changed" if is_dry_run else "had to reconnect"
+    verb = f"would reconnect: {_EFFECT_ON_CLIENTS}. Nothing was changed" if is_dry_run else "had to reconnect"
     summary = f"{closed} of {sum(row.before for row in rows)} clients {verb}"
     if not is_dry_run and (lost := _not_resumed(rows)):
         summary += f"; {lost} of them have not resumed their sessions, which expire with their ephemerals"

@@ -208,7 +208,7 @@ def _called_off_text(reason: str, ended: Sequence[OldServer], locator: ProcessLo
     lines = [f"the takeover was called off, and the old ensemble goes on: {reason}"]
     for each in ended:
         instructions = remote_script.restart_instructions(locator.at(each.host, each.server_id))
-        lines.append(f"{each} was already ended, and is missing from it. On its machine: {instructions}")
+        lines.append(f"{each} was already ended, so the old ensemble lacks it. On its machine: {instructions}")
     return "\n".join(lines)
 
 

@@ -169,7 +169,8 @@ def _use_local_server(parser: Parser, options: argparse.Namespace) -> None:
     """Find a local server if none is named. If this user runs the server and gave no login, log in as its owner."""
     if options.server is None:
         source = options.source and options.source.resolve()
-        groups = local_servers.by_ensemble(each for each in local_servers.running() if source in (None, each.data_dir))
+        servers = [each for each in local_servers.running() if source is None or each.data_dir == source]
+        groups = local_servers.by_ensemble(servers)
         found = [each.client_address(is_secure=not each.addresses.plain) for each, *_ in groups]
         names = [str(connect_string.Address(*address)) for address in found if address]
         if len(names) != 1:

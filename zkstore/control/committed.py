@@ -46,18 +46,26 @@ class CopyPoint(NamedTuple):
     zxid: int
 
 
+class _SyncResult(NamedTuple):
+    """The zxid that a server has applied after a sync, or else why the sync has failed."""
+
+    zxid: int | None = None
+    failure: str | None = None
+
+
 def after_sync(data_dir: Path, reopen: Callable[[], Source], at: str | None) -> CopyPoint:
     """Open a running member's directory once it has all that its ensemble has committed, or else report it as stale."""
     synced = _sync(data_dir)
     applied_zxid = backup_markers.read_committed(data_dir)
-    needed_zxid = synced if isinstance(synced, int) else applied_zxid or 0
+    # After a failed sync, wait at least for the txns that the member has recorded as committed.
+    needed_zxid = (applied_zxid or 0) if synced.zxid is None else synced.zxid
     for _ in _polls():
         source = reopen()
         if source.info.end.zxid >= needed_zxid:
             break
     info = source.info
     zxid = source.resolve_or_newest(at)
-    stale = _staleness(source, needed_zxid, synced if isinstance(synced, str) else None)
+    stale = _staleness(source, needed_zxid, synced.failure)
     if stale is None:
         info.committed_zxid = max(info.committed_zxid, needed_zxid)
         return CopyPoint(source, min(zxid, info.committed_zxid))
@@ -65,7 +73,7 @@ def after_sync(data_dir: Path, reopen: Callable[[], Source], at: str | None) -> 
     info.report.add(Kind.STALE, stale)
     # A server that cannot be asked is not known to be behind. Accept it, so that its scheduled backups keep working.
     # A server without any txn is not accepted.
-    if synced == _CANNOT_ASK and info.end.zxid >= max(needed_zxid, 1):
+    if synced.failure == _CANNOT_ASK and info.end.zxid >= max(needed_zxid, 1):
         info.report.accepted.add(Kind.STALE)
     return CopyPoint(source, zxid if applied_zxid is None else _without_uncommitted(info, zxid))
 
@@ -110,8 +118,8 @@ def _polls() -> Iterator[None]:
         yield
 
 
-def _sync(data_dir: Path) -> int | str:
-    """Have the directory's server sync with its leader. Return its applied zxid, or the reason for a failure."""
+def _sync(data_dir: Path) -> _SyncResult:
+    """Have the directory's server sync with its leader."""
     has_marker = (data_dir / backup_markers.SYNCED).exists()
     if has_marker:
         before = backup_markers.read_synced(data_dir)
@@ -125,20 +133,20 @@ def _sync(data_dir: Path) -> int | str:
                 # So a changed ticket proves that this sync began after the command did.
                 if now and before and now.ticket != before.ticket:
                     if now.zxid is not None:
-                        return now.zxid
+                        return _SyncResult(now.zxid)
                     has_begun = True
         if has_begun:
-            return NO_QUORUM
+            return _SyncResult(failure=NO_QUORUM)
 
     from zkstore.control import client_sync  # Imports the client, which a healthy member's backup does not need.
 
     try:
         zxid = client_sync.sync_server_of(data_dir, COMMIT_WAIT_S)
     except TimeoutError:
-        return _NO_ANSWER
+        return _SyncResult(failure=_NO_ANSWER)
     if zxid is None:
-        return _NO_ANSWER if has_marker else _CANNOT_ASK
-    return zxid
+        return _SyncResult(failure=_NO_ANSWER if has_marker else _CANNOT_ASK)
+    return _SyncResult(zxid)
 
 
 def _staleness(source: Source, needed_zxid: int, sync_failure: str | None) -> str | None:

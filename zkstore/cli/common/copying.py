@@ -119,4 +119,4 @@ def _set_accepted_and_advice(info: SourceInfo, options: argparse.Namespace, *, w
     if report.failures:
         report.advice += f". --allow-stale takes what can be read, up to {info.end.zxid:#x}"
     if info.kind == "data directory" and info.log_path is None:  # The txn log was not found.
-        report.advice = f"To get the newest tree that can be seen without it, name its moment: --at {info.end.zxid:#x}"
+        report.advice = f"To copy the newest tree that can be read without the log, use --at {info.end.zxid:#x}"

@@ -135,9 +135,10 @@ class Parser(argparse.ArgumentParser):
         known = self._option_string_actions
         candidates = (self.options_by_key.get(bare, ""), f"--{bare}", *_EQUIVALENT_OPTIONS.get(bare, ()))
         near = [each for each in candidates if each in known]
-        argument, advice = _HINTS.get(bare, (None, ""))
-        if not near and argument in ("", *(action.dest for action in self._actions)):
-            return f"there is no option {name}; {advice}"
+        if not near and bare in _HINTS:
+            argument, advice = _HINTS[bare]
+            if not argument or any(action.dest == argument for action in self._actions):
+                return f"there is no option {name}; {advice}"
         near = near or difflib.get_close_matches(name, known, n=1, cutoff=_SIMILARITY_MIN)
         return f"there is no option {name}" + (f"; did you mean {near[0]}?" if near else "")
 

@@ -58,26 +58,28 @@ def _dumps(value: Any, indent: int | None, *, is_ascii: bool = True) -> str:
 
 def _deep_json(value: Any, encode: Callable[[Any], str]) -> Iterator[str]:
     """Yield a value's JSON in pieces, without recursion or indentation. Keys must be strings."""
-    stack: list[tuple[str, tuple[Any, ...]]] = [("", (value,))]  # literal text, and the value after it, if any
+    nothing = object()
+    stack: list[tuple[str, Any]] = [("", value)]  # literal text, and the value after it or `nothing`
     while stack:
-        text, following = stack.pop()
+        text, each = stack.pop()
         yield text
-        for each in following:
-            if isinstance(each, dict):
-                braces = ("{", "}")
-                items = [(f"{encode(key)}: ", item) for key, item in each.items()]
-            elif isinstance(each, list | tuple):
-                braces = ("[", "]")
-                items = [("", item) for item in each]
-            else:
-                yield encode(each)
-                continue
-            opening, closing = braces
-            yield opening
-            stack.append((closing, ()))
-            for at, (key, item) in reversed(list(enumerate(items))):
-                separator = ", " if at else ""
-                stack.append((separator + key, (item,)))
+        if each is nothing:
+            continue
+        if isinstance(each, dict):
+            braces = ("{", "}")
+            items = [(f"{encode(key)}: ", item) for key, item in each.items()]
+        elif isinstance(each, list | tuple):
+            braces = ("[", "]")
+            items = [("", item) for item in each]
+        else:
+            yield encode(each)
+            continue
+        opening, closing = braces
+        yield opening
+        stack.append((closing, nothing))
+        for at, (key, item) in reversed(list(enumerate(items))):
+            separator = ", " if at else ""
+            stack.append((separator + key, item))
 
 
 def print_error(text: str) -> None:

@@ -147,7 +147,10 @@ def _places(parser: Parser, options: argparse.Namespace) -> tuple[_Place, _Place
 
 
 def _compare_members(parser: Parser, options: argparse.Namespace) -> int:
-    places = [options.a, *filter(None, [options.b]), *options.more]
+    places = [options.a]
+    if options.b:
+        places.append(options.b)
+    places += options.more
     if len(places) < 2 or any(map(_is_server, places)):
         parser.error("name the data directories of two or more members; `zkstore status` compares running servers")
     if options.since or options.until or options.growth or options.csv or options.is_server_named:

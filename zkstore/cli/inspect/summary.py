@@ -160,7 +160,7 @@ def _newest_rows(info: SourceInfo) -> list[tuple[str, str]]:
     last = "" if info.last_time_ms is None else f"  {time_text(info.last_time_ms)}"
     rows.append(("newest zxid", f"{zxids.text(info.end.zxid)}{last}"))
     if info.made_ms is not None:
-        rows.append(("last write", last.strip() or "not recorded; `zkstore verify` finds that of the newest value"))
+        rows.append(("last write", last.strip() or "not recorded; `zkstore verify` finds the newest value's time"))
         rows.append(("backed up", time_text(info.made_ms)))
     if not info.is_committed:
         known = zxids.text(info.committed_zxid)

@@ -148,7 +148,8 @@ async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
         notices.append(f"The search stopped after {counted(limit, 'znode')}. Give a deeper path or a higher --limit.")
     if closed:
         notices.append(
-            f"It skipped {counted(len(closed), 'znode')} that you may not read, such as {escape_line(closed[0])}."
+            f"The search skipped {counted(len(closed), 'znode')} that you may not read,"
+            f" such as {escape_line(closed[0])}."
         )
 
     rows = None if "--all" in line.flags else SHOWN_MAX

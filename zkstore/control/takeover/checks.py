@@ -73,7 +73,7 @@ def conclude(checks: Sequence[Check], accepted: Collection[str]) -> str:
         if names := _names(each for each in obstacles if each.outcome is outcome):
             sentences.append(f"{outcome.value.capitalize()}: {names}")
     if all(each.may_accept for each in obstacles):
-        sentences.append("Correct that. If you have made sure that one does no harm, confirm it with --accept NAME")
+        sentences.append("Correct that. If you are sure that a result does no harm, confirm it with --accept NAME")
     raise ZkStoreError(". ".join(sentences))
 
 

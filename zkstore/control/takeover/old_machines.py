@@ -161,7 +161,7 @@ async def open_shell(server: OldServer, run: str, script: str) -> AsyncIterator[
             )
         except OSError as error:
             raise MachineError(f"{server}: {command[0]} cannot be run ({error.strerror}). Correct --run") from None
-        assert process.stdin is not None and process.stdout is not None, "it was opened so"
+        assert process.stdin is not None and process.stdout is not None, "both were opened as pipes"
         try:
             # The script goes through stdin. As an argument, it would need different quoting for ssh, sudo and sh.
             # The braces make the shell read the whole script before the script reads its commands from the same input.

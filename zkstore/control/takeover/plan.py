@@ -96,7 +96,7 @@ def find_problems(servers: Sequence[NewServer]) -> list[str]:
         elif not report["epoch"]:
             problems.append(f"{each.address}: it has no leader in the old ensemble yet")
         if "first_zxid" not in report:
-            problems.append(f"{each.address}: its release cannot make the checks; upgrade it to that of this command")
+            problems.append(f"{each.address}: its release cannot make the checks; upgrade it to this command's release")
         if report["digests_differing"]:
             problems.append(
                 f"{each.address}: its tree differed from the old leader's; restart it, and watch zk_digests_differing"
@@ -145,7 +145,7 @@ def servers_in(config: bytes) -> list[OldServer]:
             has_client_address=bool(each.client or each.secure_client),
         )
         for each in members.members
-        for address in each.addresses[:1]
+        for address in each.addresses[:1]  # A server may have several addresses. Use the first.
     ]
 
 
