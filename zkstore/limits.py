@@ -24,7 +24,10 @@ This is enough for about two million of ClickHouse's paths.
 """
 
 LONG_REPLY_BYTES_MAX: Final = (1 << 31) - 32
-"""The largest response to one of Keeper's reads. With its header, it has the largest length that a frame can have."""
+"""The largest response to a read that ClickHouse Keeper adds to the protocol.
+
+With its header, such a response has the largest length that a frame can have.
+"""
 
 LONG_REPLY_BUFFER_BYTES: Final = 512 << 10
 """How much of such a response is in memory at a time. A longer one is encoded as the client reads it."""
@@ -204,7 +207,7 @@ The server prepares the next writes while the earlier ones are synced.
 WINDOW_SHARES: Final = 5
 """While light writers are active, a connection that pipelines may use only 1/`WINDOW_SHARES` of the window.
 
-The window is the limit on the work of the writes in flight; see `WINDOW_NS`.
+A light writer causes little work. The window is the limit on the work of the writes in flight; see `WINDOW_NS`.
 """
 
 DICT_PATHS_MAX: Final = 340_000

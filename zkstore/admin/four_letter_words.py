@@ -299,7 +299,7 @@ def _wchc(view: ServerView) -> Iterator[str]:
 
 
 def _path(path: bytes) -> str:
-    r"""Escape a path to one line, so that a watch on /a\\n0x1 cannot be mistaken for another session."""
+    r"""Escape a path to one line, so that a watch on /a\n0x1 cannot be mistaken for another session."""
     return escape_line(path.decode("utf-8", "replace"))
 
 

@@ -57,7 +57,7 @@ REPORTERS: Final[Mapping[str, Reporter]] = {
     SESSIONS_REPORT: _report_sessions,
     **moves.ORDERS,
 }
-"""The reports that a server offers only if it has an HTTP port."""
+"""The reports and actions that members may request from this server only if it has an HTTP port."""
 
 
 async def _still_recovering(_: Request) -> Response:
@@ -119,7 +119,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
             server.routes = _routes(service.view)
             server.token = service.token
             server.before_routing = partial(_add_web_ui, server, service, nursery)
-            server.after_handling = partial(http_logins.review, service.view)
+            server.after_handling = partial(http_logins.review, service.view)  # This reports failed logins.
             service.view.reporters |= REPORTERS
             server.lender = service.replica.memory
             service.view.warnings.add_port("admin", certificates)

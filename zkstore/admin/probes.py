@@ -20,7 +20,7 @@ def routes(view: ServerView) -> Iterable[Route]:
 
 
 def _why_unready(view: ServerView) -> str:
-    """Return why clients should go elsewhere, or "". Anybody may ask, so only the public facts are judged."""
+    """Return why clients should use another server, or "". Anybody may ask, so the reason uses only public facts."""
     if view.is_recovering:
         return "the server is still recovering its data"
     facts = view.facts().public()

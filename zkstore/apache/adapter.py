@@ -14,6 +14,8 @@ The next leader may discard txns that arrive before UPTODATE, so they are logged
 joins, it truncates the txns that it does not know to be committed. A snapshot is fuzzy: it may already contain some of
 the txns that follow it. So those txns are applied leniently (see `tree`), and the tree is exact from NEWLEADER on.
 
+To *confirm* a txn is to send Apache's leader its ACK. To *seal* a segment is to close it and pass it to the learner.
+
 An observer receives a txn when it is committed. A non-voting follower gets it earlier; see
 `server.takeover.participant_state`.
 
@@ -274,7 +276,7 @@ class LeaderAdapter:
         elif kind == packets.NEW_LEADER:
             self._on_new_leader(packet.data or b"")
         elif kind == packets.UP_TO_DATE:
-            self._send(packets.ACK, self.epoch << 32)
+            self._send(packets.ACK, self.epoch << 32)  # the zxid at which the leader's epoch begins
             self._is_up_to_date = True
             self._publish_snapshot()
             self._serve()
@@ -374,6 +376,7 @@ class LeaderAdapter:
         if translated.digest is not None:
             self._expect(zxid, translated.digest)
         txn = translated.txn
+        # `learned` fills in the ephemerals that a closeSession deletes. A setData cannot change which those are.
         self._open.append(txn if type(txn) is SetDataTxn else self._owned.learned(translated))
         self._open_bytes += len(data)
 

@@ -2,6 +2,8 @@
 
 Apache stores how many children were ever created under a znode. The cversion that it shows to clients is twice that
 number, minus the current number of children. zkstore stores the cversion that clients see.
+
+A *raw* znode is a value of `ApacheTree.nodes`: length-prefixed data, followed by a `tree.RawStat`.
 """
 
 from __future__ import annotations
@@ -158,7 +160,7 @@ def convert(tree: ApacheTree) -> Converted:
     odd = sorted(tree.odd)
     tree.odd = set()
     nodes[ROOT] = nodes.pop(b"")
-    odd[0] = ROOT
+    odd[0] = ROOT  # in place of b""
 
     extras: dict[int, bytes] = {OPEN_ACL_KEY: b""}
     digest = tree.plain_digest
@@ -166,6 +168,7 @@ def convert(tree: ApacheTree) -> Converted:
     for path in odd:
         nodes[path] = record = _record(tree, path, nodes[path], counts.get(path, 0), extras)
         digest += digest_of(path, record)
+        # IMAGE_OVERHEAD is the size of the data's length and of the Stat.
         data_bytes += len(path) + len(record) - IMAGE_OVERHEAD
     return Converted(nodes, paths, children, RecordTotals(odd, digest, data_bytes))
 
@@ -188,6 +191,7 @@ def _record(tree: ApacheTree, path: bytes, raw: bytes, count: int, extras_cache:
     key = stat.acl_key
     owner = stat.owner
     has_overflowed = stat.created < 0
+    # The stored owner may only mark a container or a TTL znode. Clients see the owner 0 for those.
     shown_owner = owner if owner and not is_stored_only(owner) else 0
     cversion = wrap32(2 * stat.created - count)
     unchanged = stat[:5]  # czxid, mzxid, ctime, mtime and version

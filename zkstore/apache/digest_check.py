@@ -29,6 +29,7 @@ There are never this many txns in flight. Digests pile up only for txns that a l
 """
 
 
+# `DigestCheck.digests` gets a digest at this interval, and keeps the newest `_KEPT_MAX`.
 _KEPT_EVERY_TXNS: Final = 128
 _KEPT_MAX: Final = 1024
 

@@ -112,6 +112,7 @@ class ForwardedRequests:
                 self._unreadable.remove(forward.ticket)
                 code = MarshallingError.code
             elif forward.opcode == Opcode.MULTI and (codes := failed_codes(data)):
+                # The reply to a failed multi has the code 0 in its header, and each operation's error in its body.
                 code, body = 0, b"".join(map(encode_error, codes)) + TERMINATOR
 
         self._claims.append((index, forward.ticket, code, body))
@@ -153,7 +154,7 @@ class ForwardedRequests:
     def revalidate(self, request: Revalidate) -> Packet | Revalidated:
         """Return the packet that revalidates a session, or an immediate refusal if the password is wrong."""
         if request.session_id == PROBE_SESSION or request.password != password_of(request.session_id):
-            return Revalidated(REVALIDATED, request.ticket, 0)
+            return Revalidated(REVALIDATED, request.ticket, 0)  # A timeout of 0 refuses the session.
         self._revalidating.append(request)
         return Packet(packets.REVALIDATE, -1, packets.revalidation(request.session_id, request.timeout_ms))
 

@@ -21,7 +21,7 @@ PAUSE_MS_MIN: Final = 30_000
 PAUSE_MS_MAX: Final = 16 * 60_000
 
 _PROBE_INTERVAL_MS: Final = 500
-_ZNODES_PER_MS: Final = 20  # Even a busy machine parses a snapshot faster.
+_ZNODES_PER_MS: Final = 20  # A snapshot's time limit assumes this speed, which even a busy machine exceeds.
 _QUEUE_BYTES_MIN: Final = 1 << 16
 """If less than this arrives ahead of a late reply, there was no queue: the leader or the network stood still."""
 

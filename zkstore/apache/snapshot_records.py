@@ -71,7 +71,7 @@ def _read_acls(window: ByteWindow, tree: ApacheTree, field_bytes_max: int) -> It
             (perms,) = unpack_int32(window.data, window.at)
             window.at += INT32.size
             fields: list[bytes | None] = []
-            for _ in range(2):
+            for _ in range(2):  # the scheme and the id
                 yield INT32.size
                 length = _length(window, field_bytes_max)
                 end = INT32.size + max(length, 0)

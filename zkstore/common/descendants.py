@@ -40,7 +40,7 @@ class Descendants:
 
     def signal(self, number: int, *also: int) -> bool:
         """Send a signal to all descendants and to the pids in `also`. Return False if there are none left."""
-        # Sorting usually puts parents first. Otherwise a shell would start its next command when its child dies.
+        # Sorting usually puts parents first. If a child died first, its shell would start the next command.
         pids = sorted(self.find().union(also))
         for pid in pids:
             with suppress(ProcessLookupError, PermissionError):

@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 SLICE_ITEMS: Final = 512
 """The number of items in one step. At a microsecond or two per item, a step takes about a millisecond."""
-_RUN_SIZE: Final = 4096
+_RUN_SIZE: Final = 4096  # `sorted_in_steps` sorts this many items at a time, and then merges the sorted runs.
 
 
 def let_threads_run() -> None:

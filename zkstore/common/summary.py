@@ -18,7 +18,7 @@ QUANTILES: Final = (0.5, 0.9, 0.95, 0.99)
 _STEPS: Final = 1024  # The smallest bucket is 1/1024 wide. With a power of two, small integers fall on bucket edges.
 _BITS: Final = 5  # This many bits after a value's highest bit select its bucket.
 _WINDOW_MS: Final = 300_000
-_NEW_MAX: Final = 64
+_NEW_MAX: Final = 64  # With more distinct values than this, `add` moves their counts into the buckets.
 
 
 @compiled
@@ -52,6 +52,7 @@ class Summary:
         self._count = 0
         self._sum = self._min = self._max = 0.0
         self._new: dict[float, int] = {}
+        # The count in each bucket, for the current period of `_WINDOW_MS` and for the one before it.
         self._recent: dict[int, int] = {}
         self._before: dict[int, int] = {}
 

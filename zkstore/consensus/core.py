@@ -492,7 +492,8 @@ class Core:
             self.forked.compare(server_id, self.lineage, other, self.running_ms, leads=leads)
             if known is not None and not other.last_zxid and known.empty_epoch <= self.promised_epoch + EPOCH_GAP_MAX:
                 # The forked server has set its data aside, and is empty. Its former clients cannot connect to a server
-                # with a lower zxid than they have seen, so our epoch must overtake the one that it had.
+                # with a lower zxid than they have seen, so our epoch must overtake the one that it had (`empty_epoch`).
+                # An epoch that is implausibly far ahead is ignored, or it could use up our epochs.
                 self.highest_promise = max(self.highest_promise, known.empty_epoch)
             self.count_own_writes()
         return server_id in self.forked.by_id

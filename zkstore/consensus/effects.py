@@ -160,7 +160,7 @@ DiskEffect: TypeAlias = (
 class Learned(NamedTuple):
     """A segment was added to the log, directly after the previous one. It is not committed yet.
 
-    `claims` is described in `protocol.messages.Propose`.
+    `claims` says which txns answer the requests that this server has forwarded (see `protocol.messages.Propose`).
     """
 
     segment: Segment
@@ -216,7 +216,7 @@ class SetEnsembleVersion(NamedTuple):
     """Before any later write, record the ensemble's new version in the file `format`, which older releases check.
 
     The log contains, or is about to contain, the txn that switches the ensemble to this version.
-    For `overflowed_zxid`, see `model.tree`.
+    `overflowed_zxid` is the last txn that changed the sign of a sequence counter, or 0.
     """
 
     version: int
@@ -260,7 +260,7 @@ class LogLine(NamedTuple):
 
 
 class Stop(NamedTuple):
-    """An invariant is violated at `zxid`, and this server must stop. `invariant` is a key in `invariants`."""
+    """An invariant is violated at `zxid`, and this server must stop. `invariant` is its name in the manual."""
 
     invariant: str
     zxid: int

@@ -389,10 +389,11 @@ class FastLeaderElection:
         supporters |= {self.server_id} & self._voters
         knows_better = leading.config_version > self._config_version
         if self._quorums.has_quorum(supporters) or knows_better or self._is_late:
-            # The leader may have no weight here: its followers then use a configuration that we have not seen.
+            # Follow even a leader without weight in our configuration. Its followers use one that we have not seen.
             self.follow(leading)
 
     def _has_changed_vote(self, vote: Vote) -> bool:
+        """Return whether the sender of this vote has stopped supporting the elected leader."""
         assert self.decision is not None
         if vote.state == LOOKING:
             # Votes only improve within a round, so a better vote was sent after our decision.

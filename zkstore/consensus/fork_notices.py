@@ -31,7 +31,7 @@ class ForkNotices:
         self._election = election
         # When each forked server was last sent a vote, and the result of `_news` at that time.
         self._told: dict[int, tuple[int, object]] = {}
-        # Whether each server has adopted an epoch, according to its last vote. Without a lineage, we assume so.
+        # Whether each server has adopted an epoch, according to its last vote. A vote without a lineage counts as yes.
         self._has_epoch: dict[int, bool] = {}
 
     def is_of_fork(self, vote: Vote, *, leads: bool) -> bool:
@@ -51,7 +51,8 @@ class ForkNotices:
     def tick(self, possible_peers: Set[int]) -> None:
         """Send the forked peers our current count of writes, and give way if that is due.
 
-        These may be the only votes that the peers get: a server that waits, or has forced new members, sends no others.
+        The count travels in votes. A server that waits, or has forced new members, sends those peers no other votes.
+        `possible_peers` are the servers that may be up.
         """
         state, forked = self._state, self._state.forked
         is_long_leaderless = state.running_ms - state.leaderless_since_ms >= state.settings.init_ms
@@ -60,6 +61,7 @@ class ForkNotices:
         forked.expire(state.running_ms)
         state.count_own_writes()
         for server_id, peer in forked.by_id.items():
+            # A FOREIGN peer has another ensemble id. It gets no votes, and reads our lineage in the handshake.
             if peer.lineage and peer.fork.kind is not ForkKind.FOREIGN:
                 self._confront(server_id, peer.lineage)
 

@@ -12,6 +12,10 @@ Each side of a fork serves only if it has a quorum. But an operator can *force* 
 members, which *omits* the other servers. Both sides can then have a quorum, and `ForkedPeer.makes_us_wait` chooses the
 side that serves.
 
+An *outsider* is a server that has data, but has never joined an ensemble. A server *is moving* if all addresses in its
+`server.N` lines differ from the committed ones. An epoch *sets members* if it begins with an ensemble's first members,
+or with forced ones.
+
 Invariants:
 
 - Both sides find the same fork, because `find` depends only on the two lineages. No clock decides which side serves.
@@ -104,10 +108,7 @@ def _has_returned_from_copy(newer: Lineage, older: Lineage) -> bool:
 
 
 def _is_foreign(outsider: Lineage, member: Lineage) -> bool:
-    """Return whether the member's ensemble cannot have begun with the outsider's data, or with a newer state of it.
-
-    An outsider is a server that has data, but has never joined an ensemble.
-    """
+    """Return whether the member's ensemble cannot have begun with the outsider's data, or a newer state of it."""
     if not member.config_version:
         # The member knows of no commit, as after a crash. Its log may still show that it began with an empty tree.
         own_starts = {*member.starts} - {*outsider.starts}
@@ -181,6 +182,7 @@ class ForkedPeer(NamedTuple):
         ours, theirs, other = self.ours, self.theirs, self.lineage
         if self.fork.kind is not ForkKind.FORCED or other is None or other.is_waiting:
             return False
+        # Until both counts are known, only an omitted server without a leader waits.
         if ours is None or theirs is None:
             return not self.fork.is_here and not has_leader
         if self.fork.is_here:
@@ -207,7 +209,8 @@ class ForkedPeers:
             until one is found.
         gives_way_to: The server for whose data this server gives up its history. The owner must set the local data
             aside, and begin again with an empty disk.
-        source, served_ms: The values for the same fields of this server's `Lineage`.
+        source: The arguments with which `zkstore diff` reads this server's tree. Forked peers get them.
+        served_ms: The wall-clock time at which this server last had an established role.
     """
 
     def __init__(self) -> None:

@@ -99,7 +99,8 @@ def has_commits_of(log: Lineage, other: Lineage) -> bool | None:
 def shared_zxid(one: Lineage, other: Lineage) -> int:
     """Return the last zxid up to which two logs are known to be the same, or 0."""
     for restored, member in ((one, other), (other, one)):
-        # Restored data has no lineage. Until its server adopts an epoch, that server has acknowledged no new txn.
+        # A restored server is an outsider (it has data, but no ensemble) without epoch starts. Until it adopts an
+        # epoch, it has acknowledged no new txn. So its whole log is presumed shared, unless the member's disproves it.
         is_unused = restored.is_outsider and not restored.starts and restored.adopted_epoch < restored.promised_epoch
         if is_unused and has_commits_of(member, restored) is not False:
             return restored.last_zxid

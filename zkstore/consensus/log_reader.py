@@ -61,7 +61,8 @@ def commit_point(log: RecoveredLog, clean_zxid: int, marked_zxid: int) -> int:
     `clean_zxid` is from the file `clean`, which a clean shutdown writes. `marked_zxid` is from the file `committed`, in
     which a running member notes what it has applied. Each is 0 if its file is missing.
 
-    A segment's `digest_zxid` was committed when the segment was proposed, so the log itself proves that much.
+    Each segment names a zxid, `digest_zxid`, that was already committed when the segment was proposed. So the log
+    itself proves the commits up to there.
 
     `marked_zxid` may be ahead of the log, if the disk was slow. If the log ends in the same epoch, it is a prefix of
     that leader's log, and so all of it is committed. If it ends in an earlier epoch, its last txns may be ones that the

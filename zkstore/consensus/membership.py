@@ -26,7 +26,10 @@ from zkstore.errors import ConfigError, MemberIdRangeError
 from zkstore.protocol.versions import FIRST
 
 SERVER_ID_MAX: Final = (1 << 63) - 1
-"""Operators often derive server ids from machine numbers. Only the last byte fits into a session id."""
+"""Large ids are allowed, because operators often derive them from machine numbers.
+
+A session id holds only the last byte of its server's id.
+"""
 
 WEIGHT_MAX: Final = 1 << 31
 """Far above any realistic weight, and low enough for sums to fit the 64 bits that other servers use."""

@@ -84,7 +84,7 @@ class Peer:
         self._election.configure(state.config)
         self._config_changes = 0
         self._is_started = False
-        self._has_left_epoch_0 = False
+        self._has_left_epoch_0 = False  # whether a standalone server's role in epoch 0 has ended
         self._next_link = -1
         # The links that learners have opened while this server has no role. Each has the time at which it was opened,
         # and the learner's Join if that has arrived.
@@ -94,7 +94,7 @@ class Peer:
         self._retry_at_ms = self._started_ms = self._omitted_heard_ms = state.running_ms
         self._first_choice: int | None = None
         self._last_leader: int | None = None
-        self._gone: frozenset[int] = frozenset()
+        self._gone: frozenset[int] = frozenset()  # the servers whose votes the next election does not wait for
         self._new_leader: Vote | None = None  # the announcement of a leader that this server does not follow yet
         self._announced_ms: dict[int, int] = {}  # when each member that is not in sync last got the leader's vote
         self._abstention = Abstention(state.settings)

@@ -29,7 +29,7 @@ class Quorums(Protocol):
 
 @compiled
 @final
-@dataclass(slots=True, unsafe_hash=True)  # It is never modified.
+@dataclass(slots=True, unsafe_hash=True)  # Hashing is safe, because an instance is never modified.
 class Majority:
     """A quorum is more than half of the voters, all of equal weight."""
 

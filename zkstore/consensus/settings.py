@@ -17,14 +17,14 @@ SYNC_LIMIT_TICKS: Final = 5
 FOUNDING_TICKS: Final = 2
 """How long a quorum of new servers waits for the remaining servers before it founds an ensemble.
 
-The wait is long enough for servers that start together, and short enough to bear if only two of three start.
+The wait is long enough for servers that start together. If only two of three start, it delays them only briefly.
 """
 
 LATE_DISK_MS: Final = 20
 """While a write takes this long, a server applies what the others have committed without waiting for its own disk."""
 
 SLOW_DISK_MS: Final = 200
-"""While a write takes this long, a server had better not lead."""
+"""While a write takes this long, a server prefers that another one leads."""
 
 STALLED_DISK_MS: Final = 600
 """How long a disk that stands still may hold up clients before its server gives up its role."""

@@ -1,6 +1,6 @@
 """Replaces a silent leader after about a tick, instead of `sync_ms`, if clients stay connected during elections.
 
-A learner that hears nothing keeps its link, and only tells the other voters so, with a vote for nobody. It leaves once
+A learner that hears nothing keeps its link, and only reports the silence, with a vote for nobody. It leaves once
 a quorum of voters has no leader, or once a newer leader exists. So one bad link unseats nobody.
 
 Leaving so early is a bet that the leader is dead. If the leader is soon back, the servers are merely slow, and more
@@ -129,8 +129,8 @@ class Suspicion:
         if newest is not None and newest.adopted_epoch > role.epoch > 0:
             away_ms = core.running_ms - core.evidence.led_ms + core.evidence.paused_ms
             if isinstance(role, Leader) and away_ms < core.settings.sync_ms:
-                # This leader was replaced although it was only slow, so it becomes patient. The new leader may not know
-                # that yet, and would then not tell this server to be patient when it joins.
+                # This leader was replaced although it was only slow, so it becomes patient. A patient leader tells each
+                # server that joins to be patient too, but the new leader may not be patient yet.
                 self._be_patient()
             core.leave(Reason.LATER_LEADER, newest.sender, newest.adopted_epoch)
         elif isinstance(role, Learner) and self.suspects(role):

@@ -157,7 +157,7 @@ def _write_sources(directory: Path) -> dict[Path, units.Unit | None]:
     _write(directory / _path_of(PRIMITIVES, ".pxd"), primitives.declarations)
     translated = {module: translation.translate(module) for module in translation.compiled_modules()}
     sources: dict[Path, units.Unit | None] = {}
-    homes: dict[str, int] = {}
+    homes: dict[str, int] = {}  # the index of each module's unit
     for index, unit in enumerate(units.join(translated)):
         path = directory / _path_of(unit.name, ".py")
         _write(path, unit.code)

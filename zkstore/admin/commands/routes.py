@@ -125,6 +125,7 @@ async def _health(view: ServerView, request: Request) -> Response:
 
     if not rights.may_run_commands:
         return access_denied("health", request, rights)
+    # With a probe, the leader first proposes an empty txn, because a hanging disk shows only during a write.
     probes = PROBE in request.query and rights.is_super
     found = await health_reports.gather(view, rights, with_figures=True, probes=probes)
     return command_response("health", {**judge_reports(found).fields(), "servers": found})

@@ -242,6 +242,7 @@ def _watches(view: ServerView, call: CommandCall) -> Fields:
 
 
 def _watches_by_path(view: ServerView, call: CommandCall) -> Fields:
+    """List the watchers of each path. A hidden path gets empty `Batches`, so the encoder omits its entry."""
     return {
         "path_to_session_ids": Entries(
             (path.decode("utf-8", "replace"), list(watchers) if call.visible([path]) else Batches(()))

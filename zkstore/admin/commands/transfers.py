@@ -161,10 +161,11 @@ class _Snapshots:
             await self._view.checkpoints.write_for_readers()
             try:
                 made = await _export(config.data_dir, config.data_log_dir, temp_path)
-                stale = made["stale"]
+                stale = made["stale"]  # Why the snapshot may lack writes, if it may.
+                # STALE only says that this member may be behind its ensemble. Any other finding counts as damage.
                 if any(finding["kind"] != Kind.STALE for finding in made["findings"]):
                     logger.error("a snapshot requested over HTTP has found damage: %s", stale)
-                    self._view.warnings.scrubs.damage.suspect()
+                    self._view.warnings.scrubs.damage.suspect()  # This asks for a scrub of all files.
                     stale = _DAMAGED
                 if stale and request.query.get("allow_stale", "false").lower() != "true":
                     logger.error("a snapshot requested over HTTP was refused: %s", stale)
@@ -198,6 +199,7 @@ class _Snapshots:
             async with file:
                 while chunk := await file.read(_CHUNK_BYTES):
                     await send(chunk)
+            # A snapshot that may lack writes is not recorded as a backup.
             if stale:
                 return
             try:
@@ -411,6 +413,7 @@ def _read(temp_path: Path) -> dict[bytes, bytes]:
     check_memory(2 * memory.estimate_bytes(temp_path.stat().st_size, len(tree.nodes)))  # for the records and the plan
 
     conversion.clean_up(tree, 0)
+    # From the root to the root, no path changes. The call only leaves out ephemerals and /zookeeper.
     wanted, _ = subtrees.relocated(conversion.records(tree, lambda _: None), ROOT, ROOT)
     for path in wanted:
         if fault := invalid_reason(path):

@@ -111,7 +111,7 @@ class GossipState(Generic[Connection]):
         self._beat_s = sync_limit_s / _BEATS_PER_SYNC_LIMIT
         self._next_beat_s = 0.0
         self._health: dict[Connection, _Health] = {}
-        self._backoffs: dict[int, Backoff] = {}  # of all members
+        self._backoffs: dict[int, Backoff] = {}  # Every other member has an entry.
         self._dial_at_s: dict[int, float] = {}
         self._votes: dict[int, Vote] = {}
 

@@ -59,7 +59,7 @@ class Destination:
         self._demoted = [*(each for each in self._demoted if each != target), target][-_DEMOTED_MAX:]
 
     def targets(self, hosts: HostCache, *, awaits_lookups: bool) -> list[Target]:
-        """Return where to try, the most promising first."""
+        """Return where to try, the most promising first. `awaits_lookups` omits the hosts that are being looked up."""
         found = []
         for host, port in self.addresses:
             entry = hosts[host]
@@ -92,7 +92,7 @@ class Race:
         self._deadline_s = now_s + timeout_s
         self._lookups_due_s = now_s + _LOOKUP_WAIT_S
         self._next_attempt_s = now_s
-        self._errors: dict[Target, str] = {}  # "" while the attempt runs
+        self._errors: dict[Target, str] = {}  # The error of each attempt, or "" while that attempt runs.
 
     def step(self, now_s: float) -> Target | None:
         """Return the target to connect to now, if any."""

@@ -56,7 +56,7 @@ class Broadcast:
         self._core = core
         self._epoch = 0
         self.in_flight: deque[Segment] = deque()
-        self._unwritten: deque[Segment] = deque()
+        self._unwritten: deque[Segment] = deque()  # the applied segments that the leader's disk still lacks
         self._by_prev_zxid: dict[int, Segment] = {}
 
     def __len__(self) -> int:

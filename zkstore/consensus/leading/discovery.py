@@ -53,6 +53,8 @@ ADOPTING: Final = 3
 class Discovery:
     """The leader's state during discovery.
 
+    `handles` has the leader's state for each learner, by link.
+
     Attributes:
         epoch: The new epoch, or 0 until it is chosen.
         phase: One of the phases above.
@@ -69,7 +71,7 @@ class Discovery:
         self._ensemble_id = b""
         self._needed: set[int] = set()
         self._acks: set[int] = set()
-        self._took_part: dict[int, int] = {}
+        self._took_part: dict[int, int] = {}  # the enrolment state of each voter that has joined, even if it has left
 
     def gather(self) -> None:
         """Choose the epoch if a quorum has joined. Call this whenever a learner joins."""

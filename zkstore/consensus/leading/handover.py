@@ -36,6 +36,7 @@ class Handover:
     def __init__(self, core: Core, broadcast: Broadcast, handles: dict[int, LearnerHandler]) -> None:
         self.is_in_progress = False
         self._until_ms = 0
+        # The servers that may accept an `offer`. None after `begin`, where any follower may take over.
         self._offered_to: Set[int] | None = None
         self._is_for_slow_disk = False
         self._core = core

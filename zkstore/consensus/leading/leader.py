@@ -194,7 +194,7 @@ class Leader:
     @compiled
     def _heard(self, handle: LearnerHandler) -> None:
         self.core.evidence.link_heard_ms[handle.link] = self.core.running_ms
-        # A learner replies only to what has reached it, so here even a Pong shows that the history is flowing.
+        # A learner replies only to what has reached it. So while it is sent the history, even a Pong is progress.
         if self.phase == SYNCING and handle.has_vote and handle.stage >= PLACED and not handle.has_adopted:
             self.watchdog.note_progress()
 
@@ -286,7 +286,8 @@ class Leader:
             if self._is_behind(other):
                 core.effects.append(ProposeNoop())
         elif peer.fork == forks.Fork(forks.ForkKind.FORCED, is_here=False):
-            # The other side has forced new members. Both sides have counted their writes once these fields are set.
+            # The other side has forced new members, and needs proof of our quorum until it stops serving.
+            # `ours` and `theirs` count the writes that only one side has. Each is None until it is counted.
             if peer.ours and peer.theirs and peer.lineage and not peer.lineage.is_waiting:
                 core.effects.append(ProposeNoop())
         elif peer.fork.kind is forks.ForkKind.FORCED and peer.theirs == forks.NO_WRITES and not other.has_leader:

@@ -271,6 +271,8 @@ class Synchronisation:
 
         The next segment may be corrupt rather than purged. The newest checkpoint could then be older than the learner's
         log, so the snapshot is required to be later than `zxid`.
+
+        A release that `takes_lineages` also understands the field with the snapshot's size.
         """
         handle.stage = SNAPSHOT
         core = self._core

@@ -156,11 +156,12 @@ class Learner:
         self._dials = 0
         self._acked_epoch = -1  # The adopted epoch to report in EpochAck. -1 keeps the promise from counting.
         self._leader_lineage: Lineage | None = None
-        self._arriving = BEGINNING
+        self._arriving = BEGINNING  # the position of the snapshot that is being received
         self._serve_from_zxid = 0
         self._leader_acked_zxid = 0
         self._joins_ahead = not core.is_disk_idle
         self._joined_zxid = core.end.zxid if self._joins_ahead else 0
+        # When the disk's backlog last had room, when the last Pong was sent, and when progress was last logged.
         self._had_room_ms = self._ponged_ms = self._reported_ms = core.running_ms
         self._probe = 0  # the number of the last Ping, which each Pong echoes
         self.meter = CatchUpMeter(Received(core.end.zxid, core.running_ms), is_snapshot=False)
@@ -274,7 +275,7 @@ class Learner:
         """
         core, lineage = self.core, vote.lineage
         if vote.sender != self.leader or lineage is None or not 0 < self.epoch <= lineage.adopted_epoch:
-            return  # Only a vote from after the leader has adopted this epoch says anything about it.
+            return  # Only a vote from after the leader has adopted this epoch says anything about the epoch.
         if vote.state != LEADING or lineage.adopted_epoch > self.epoch:
             if self._deposed_ms is None:
                 # A learner that does not serve yet backdates the time, so that it leaves without the wait.
@@ -297,7 +298,10 @@ class Learner:
             core.last_stall = LastStall(StallKind.LAG, core.running_ms - core.settings.silence_ms)
 
     def _report_progress(self) -> None:
-        """Repeat the last Pong while Pings wait behind other data, and log how a long catch-up is going."""
+        """Repeat the last Pong while Pings wait behind other data, and log how a long catch-up is going.
+
+        A leader whose release is too old to take lineages gets no repeats.
+        """
         core, heard_ms = self.core, self.core.evidence.leader_heard_ms
         is_due = heard_ms > self._ponged_ms and core.running_ms - self._ponged_ms >= core.settings.tick_ms
         if is_due and self.stage >= SYNCING and core.takes_lineages(self.leader):
@@ -381,7 +385,7 @@ class Learner:
                 core.effects.append(Relay(link=self.link or 0, server_id=self.leader, message=message))
                 return None
             case Touch() if self.stage == SERVING:
-                return None  # The leader repeats it.
+                return None  # This server does not serve yet. The leader repeats the Touch.
             case HandOver() if self.stage == SERVING:
                 # The old leader is about to stop or has lost its vote, so the election does not wait for it.
                 core.leave(Reason.SUCCESSOR_NAMED, self.leader, message.designated, first_choice=message.designated)

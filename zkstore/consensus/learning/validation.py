@@ -23,7 +23,8 @@ def check_new_epoch(core: Core, leader: int, message: NewEpoch) -> str | None:
         return f"the histories of servers {core.server_id} and {leader} have forked"
     if message.epoch < core.last_promise:
         return f"server {leader} wants epoch {message.epoch}, but this server has promised epoch {core.last_promise}"
-    # With an empty log there is no data to mix up. The stored id came from a leader that never established itself.
+    # A server without a history may take another ensemble id, because it has no data to mix up. Its stored id came from
+    # a leader that never established itself. A LOST server has set its damaged data aside, and keeps its ensemble.
     has_history = (core.adopted_epoch > 0 and core.end != BEGINNING) or core.enrolment == LOST
     if core.ensemble_id is not None and core.ensemble_id != message.ensemble_id and has_history:
         return (

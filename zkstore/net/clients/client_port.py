@@ -12,7 +12,11 @@ code than the CPU's innermost caches hold, so batching is faster than serving on
 
 A *turn* is one pass of the port's loop, and `replica.flow.loop` defines the order of the work within it. The port
 spreads its own heavy work over several turns: long replies, events for thousands of sockets, and TLS handshakes. The
-number of sockets that a turn serves depends on how fast the last turn was.
+number of sockets that a turn serves depends on how fast the last turn was. `Turns.charge` adds the time since its last
+call to `work_ns`, and the time for the current work is used up once `work_ns` reaches `end_ns`.
+
+A *source* is a descriptor that belongs to no client, such as the disk's or the peer port's. The lists named `reports`
+hold the callbacks of the sources that a turn will serve.
 """
 
 from __future__ import annotations
@@ -77,7 +81,7 @@ EVENTS_MIN: Final = 64  # With fewer, the fixed cost of a turn lowers the throug
 _BATCH_MAX: Final = 32  # connections per batch
 _BATCH_MIN: Final = 4
 _LONG_OUTPUT_BYTES: Final = 128 << 10  # Longer output may have to wait for a later turn.
-_SENDS_AT_ONCE: Final = 500
+_SENDS_AT_ONCE: Final = 500  # If more connections have output, those that have only watch events are flushed later.
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
 _SLEEPS_MAX: Final = 255  # the most blocking waits between two attempts at busy polling
@@ -258,6 +262,7 @@ class ClientPort:
             reports.append(only_source)
         else:
             self._receive(events, reports)
+        # No source was ready, no write waits for a segment, and no write is in flight.
         self._had_only_reads = not (reports or self._replica.role.unsealed_count or self._replica.window.count)
         self._loop.finish(reports)
         return True
@@ -680,7 +685,8 @@ class ClientPort:
         self._acceptor.tick(now_ms)
         self._admission.tick(now_ms)
         sweep = self._timeouts.sweep(list(self.clients.values()))
-        is_done = next(sweep, True)  # The first slice runs at once, and is usually the only one.
+        # The first slice runs at once, and is usually the only one. The sweep yields None if it has more to do.
+        is_done = next(sweep, True)
         if not is_done:
             self._turns.start(sweep)
 

@@ -29,6 +29,7 @@ _JOINED_BYTES_MAX: Final = 256 << 10  # `send_some` joins a client's frames if t
 _EXTRA_READ_BYTES_MAX: Final = 1 << 20  # One batch may read this much more, to finish requests that exceed one read.
 _FRAMES_AT_ONCE: Final = 1024  # the most buffers that one sendmsg call accepts
 _LAST_RECEIVES_MAX: Final = 64  # enough to empty a socket's buffer; a client that sends even more is reset
+# In these states, a client waits for the reply to its ConnectRequest or to its four-letter word.
 _BEFORE_REPLY: Final = (ConnectionState.CONNECTING, ConnectionState.REPORTING)
 _ENDED: Final = ConnectionState.ENDED
 _SERVING: Final = ConnectionState.SERVING
@@ -151,7 +152,7 @@ def receive_all(
     """Receive from the clients that are readable.
 
     Return three lists: the input that needs the port's attention (TLS, the end of file, or an errno), the plaintext
-    requests, and the other events.
+    requests, and the other events. In the first list, b"" is the end of file, and an int is an errno.
     """
     readable = []
     sockets = []

@@ -36,16 +36,16 @@ class HandshakeQueue:
     def admits(self, client: ClientSocket, data: bytes) -> bool:
         """Return whether the current turn has time for the next step of a client's handshake.
 
-        If it has not, the step is queued, and the caller should stop reading from that client.
+        If the turn has no time left, the step is queued, and the caller should stop reading from that client.
         """
         turns = self._replica.turns
         if client.postponed_input is None:
-            turns.charge(None)  # This brings `work_ns` up to date.
+            turns.charge(None)  # This updates `work_ns`, the work so far. At `end_ns`, the time is used up.
             if turns.work_ns < turns.end_ns:
                 client.has_begun_handshake = True
                 return True
-            # A handshake that has begun goes first. Otherwise, if many clients connect at once, none would finish its
-            # handshake before all have begun theirs.
+            # A handshake that has begun claims to take no time, so that it goes first. Otherwise, if many clients
+            # connect at once, none would finish its handshake before all have begun theirs.
             first_ns = 0 if client.has_begun_handshake else SLICE_NS
             turns.start(self._step_later(client, self._replica.now_ms), first_ns=first_ns)
             self._traffic.queued_handshakes += 1

@@ -157,6 +157,7 @@ class HttpConnection:
             raise HttpError(error.error_status_hint, f"this is not a valid HTTP/1.1 request: {error}") from None
 
     async def _receive(self) -> bool:
+        """Read once, and return False if the client has closed its side."""
         data = bytes(await self._stream.receive_some(_RECEIVE_BYTES))
         self._http.receive_data(data)
         return bool(data)

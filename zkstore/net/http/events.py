@@ -17,7 +17,7 @@ _KEEPALIVE_INTERVAL_S: Final = 10.0
 
 
 class ServerSentEvent(NamedTuple):
-    r"""One event. `data` arrives unchanged, except that line endings become \\n.
+    r"""One event. `data` arrives unchanged, except that line endings become \n.
 
     Scripts subscribe by `name`. A browser sends `id` back as `Last-Event-ID` when it reconnects.
     """

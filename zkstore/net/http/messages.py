@@ -39,7 +39,7 @@ class Request:
         port, own_port: the remote and the local port.
         is_secure: whether the request came over TLS.
         locality: whether the caller has proved that it is on this machine.
-        unknown_name: see `guard.unknown_name`.
+        unknown_name: the host name that a browser used, if it could be the result of DNS rebinding, or else "".
     """
 
     method: str

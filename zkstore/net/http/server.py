@@ -179,7 +179,11 @@ class HttpServer:
         return self._find(request).body_bytes_max
 
     async def _respond(self, slot: Slot, request: Request) -> Response:
-        """Handle a request within the concurrency limits of `slots`. Probes and local callers never queue."""
+        """Handle a request within the concurrency limits of `slots`. Probes and local callers never queue.
+
+        The routes of probes and metrics are marked `takes_any_host`. A route that `is_same_for_all` need not know
+        whether its caller is local.
+        """
         route = self._find(request)
         if not route.is_same_for_all:
             request = await self._with_caller(request)

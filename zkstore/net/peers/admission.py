@@ -195,7 +195,10 @@ class PeerAdmission:
         return self._refusal(hello)
 
     def check(self, reply: HelloReply, wanted: int, *, is_proved: bool = True) -> None:
-        """Check the other side's reply. Raises ProtocolError if it is the wrong server, or if either side refuses."""
+        """Check the other side's reply. Raises ProtocolError if it is the wrong server, or if either side refuses.
+
+        Without `is_proved`, the sender has not authenticated, so its ensemble id is not recorded.
+        """
         if reply.sender != wanted:
             raise ProtocolError(f"server {reply.sender} answers there; correct the line server.{wanted}, or its myid")
         if is_proved:

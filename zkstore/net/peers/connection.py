@@ -134,6 +134,7 @@ class PeerConnection:
         link: the number by which the owner knows this connection, if it is a link.
         where: the remote address, for the log.
         target: what was dialled, or None on an accepted connection.
+        may_be_plain: the first byte will show whether the caller uses TLS.
         deadline_s: when the connection is closed unless it makes progress, or None for no deadline.
         reason: why the connection has failed, or None.
         interest: the poller events that the socket is registered for.

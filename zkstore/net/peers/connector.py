@@ -1,4 +1,7 @@
-"""Sets up outgoing and incoming connections between servers, with TLS if it is configured."""
+"""Sets up outgoing and incoming connections between servers, with TLS if it is configured.
+
+A *link* connects a learner to its leader, and a *gossip* connection carries votes.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from zkstore.net.peers.tls import CertificateNames, PeerTls, address_of
 from zkstore.net.tls.certificates import Certificates
 
 logger = logging.getLogger(__name__)
-_CANDIDATES_MAX: Final = 64
+_CANDIDATES_MAX: Final = 64  # the most non-members whose DNS answers are remembered
 _LOOK_UP_AGAIN_S: Final = 30.0
 _LOOK_UP_TIMEOUT_S: Final = 2.0
 _OPT_OUT_ADVICE: Final = "or set ssl.quorum.clientHostnameVerification=false to accept any trusted certificate"

@@ -9,6 +9,8 @@ secret, each server then proves that it knows the secret (`authentication`). Vot
 are rejected. This is not Apache's protocol: the quorum port carries both kinds of connection, and the election port of
 a server.N line is unused.
 
+The *owner* is the part of the server that creates this port and handles its events.
+
 Like the client port, this is a loop over its own poller. Either it runs by itself (`run`), or the client port's loop
 calls `turn`. In the latter case a proposal is sent in the turn in which its request arrived, and no trio task has to
 wake up. Waking a task would cost more than all other handling of a small message.
@@ -401,7 +403,7 @@ class PeerLinks:
         """
         connection = self._gossip.state.dialled.get(server_id)
         now_s = trio.current_time()
-        runs = self.admission.dialled_runs
+        runs = self.admission.dialled_runs  # the random id of the process that has answered at each member's address
         if not self._gossip.is_member(server_id):
             del runs[server_id]
         elif connection is not None and now_s >= self._redial_at_s.get(server_id, now_s):
@@ -545,7 +547,7 @@ class PeerLinks:
         if link is None:
             ability = self.admission.abilities[connection.server_id]
             has_leases = ability.versions.most >= RELEASE_0_6
-            has_heartbeat = ability.takes_queries
+            has_heartbeat = ability.takes_queries  # A heartbeat is an empty query.
             connection.reader.message_bytes_max = (
                 limits.PEER_LEASE_BYTES_MAX if has_leases else limits.PEER_VOTE_BYTES_MAX
             )

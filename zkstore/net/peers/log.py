@@ -21,6 +21,7 @@ from zkstore.net.peers.frames import LINK
 
 _REPEAT_INTERVAL_S: Final = 30.0
 _ENTRIES_MAX: Final = 256
+# If a server's connection is replaced this often within the window, two servers may share its id.
 _REPLACEMENTS: Final = 3
 _REPLACEMENT_WINDOW_S: Final = 60.0
 _GRACE_S: Final = 2.0

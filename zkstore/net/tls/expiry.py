@@ -49,6 +49,7 @@ def is_self_signed(certificate: Block) -> bool:
 
 
 def _summaries(blocks: Iterable[Block]) -> Iterator[CertificateSummary]:
+    """Yield the names and dates of each certificate. One that cannot be parsed is skipped."""
     for block in blocks:
         with suppress(ProtocolError, ValueError):  # A certificate that OpenSSL accepts must not prevent the start.
             yield summary_of(block.der)

@@ -1,6 +1,6 @@
 r"""Normalises PEM text so that OpenSSL accepts it, and exposes it as a file.
 
-Users' PEM files are often concatenated without a newline, taken from variables with `\\n` escapes or no newlines,
+Users' PEM files are often concatenated without a newline, taken from variables with `\n` escapes or no newlines,
 indented as in YAML, or saved as UTF-16. The base64 between BEGIN and END survives all of these.
 """
 

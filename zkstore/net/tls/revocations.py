@@ -1,6 +1,6 @@
 """Checks whole certificate chains against revocation lists, in handshakes and on open connections.
 
-OpenSSL checks only the first certificate of a chain here. Its check of whole chains demands a list from every
+OpenSSL is told to check only the first certificate of a chain. Its check of whole chains demands a list from every
 authority. If the operator had no list from the root authority, that check would lock out all clients.
 """
 
