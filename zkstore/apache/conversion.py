@@ -35,7 +35,7 @@ also shows whether an Apache server runs on an export, or on its own data from b
 # What follows a znode's data in a snapshot: the key of its ACL, and a Stat that is all zeros except for aversion.
 _CONFIG_KEY_AND_STAT: Final = Struct(">q40xi16x")
 _PROGRESS_ZNODES: Final = 100_000
-_SLICE: Final = 1_000
+_BATCH_PATHS: Final = 1_000
 
 _PASSWORD_SEED: Final = 0xB3415C00  # Apache's `superSecret`
 # java.util.Random keeps 48 bits of state. Each step multiplies by this factor, adds 0xB, and yields the top 32 bits.
@@ -137,11 +137,11 @@ def convert(tree: ApacheTree) -> Converted:
     """
     paths = sorted(tree.nodes)
     paths[0] = ROOT  # Apache's path for the root is b"", which sorts first.
-    families = ChildIndexBuilder()
-    for at in range(0, len(paths), _SLICE):
-        families.add(paths[at : at + _SLICE])
-    families.finish()
-    children = families.children
+    child_index = ChildIndexBuilder()
+    for at in range(0, len(paths), _BATCH_PATHS):
+        child_index.add(paths[at : at + _BATCH_PATHS])
+    child_index.finish()
+    children = child_index.children
 
     missing = next((parent for parent in children if parent != ROOT and parent not in tree.nodes), None)
     if missing is not None:

@@ -11,7 +11,7 @@ from zkstore.common.checksum import crc32
 from zkstore.model.tree import Tree
 from zkstore.protocol.messages import SNAPSHOT_BEGIN, SNAPSHOT_END, SnapshotBegin, SnapshotEnd
 
-_ROWS: Final = 2_000
+_BATCH_ZNODES: Final = 2_000
 
 
 class ConvertedSnapshot:
@@ -44,6 +44,6 @@ class ConvertedSnapshot:
     def slices(self) -> Iterator[Sequence[tuple[bytes, bytes]]]:
         """Yield all znodes as (path, record), in batches and in path order."""
         record_of = self.tree.records.__getitem__
-        for at in range(0, len(self._paths), _ROWS):
-            some = self._paths[at : at + _ROWS]
+        for at in range(0, len(self._paths), _BATCH_ZNODES):
+            some = self._paths[at : at + _BATCH_ZNODES]
             yield list(zip(some, map(record_of, some), strict=True))

@@ -141,7 +141,8 @@ class ForwardedRequests:
         """Return the packet that forwards a client's sync."""
         self._syncs.append(request.ticket)
         session_id = next(reversed(self._replica.by_session), 0)
-        return _request(Forward(0, 0, session_id, 0, Opcode.SYNC, _SYNC_ROOT, ()))
+        data = packets.request(session_id, cxid=0, opcode=Opcode.SYNC, body=_SYNC_ROOT)
+        return Packet(packets.REQUEST, -1, data, identities=())
 
     def synced(self, zxid: int) -> Synced:
         """Handle the reply to a sync, which follows all txns up to `zxid`. Raises ProtocolError if none is due."""

@@ -173,7 +173,6 @@ _RANGE_WRITE_AND_WAIT: Final = 7  # with _WAIT_BEFORE and _WAIT_AFTER
 _MS_SYNC: Final = 4
 _OVERLAYFS: Final = 0x794C7630  # linux/magic.h
 _IN_MEMORY: Final = (0x01021994, 0x858458F6)  # TMPFS_MAGIC and RAMFS_MAGIC
-_SHARED_MEMORY: Final = "/dev/shm"
 _DESCRIPTORS: Final = Path("/dev/fd")
 
 
@@ -301,7 +300,7 @@ def secret_file(content: bytes) -> Iterator[str]:
     """
     import tempfile  # Imported lazily, because most commands do not need it.
 
-    folder = _SHARED_MEMORY if os.access(_SHARED_MEMORY, os.W_OK) else None
+    folder = SHARED_MEMORY if os.access(SHARED_MEMORY, os.W_OK) else None
     is_named = not (OWN_PROCESS / "fd").is_dir()
     with ExitStack() as opened:
         if is_named:

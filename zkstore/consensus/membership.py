@@ -34,6 +34,7 @@ A session id holds only the last byte of its server's id.
 WEIGHT_MAX: Final = 1 << 31
 """Far above any realistic weight, and low enough for sums to fit the 64 bits that other servers use."""
 
+_GROUP_ID_MAX: Final = 1 << 31
 _ENSEMBLE_VERSION: Final = "# ensembleVersion="
 _ENSEMBLE_VERSION_MAX: Final = 1 << 31
 
@@ -316,7 +317,7 @@ class _Parser:
             self.version = _version(key, value, label)
             return
         kept: Mapping[str, Collection[int]] = {"server": self.members, "group": self.groups, "weight": self.weights}
-        index = _number(number, SERVER_ID_MAX if kind != "group" else WEIGHT_MAX, f"{label}: {key!r}")
+        index = _number(number, _GROUP_ID_MAX if kind == "group" else SERVER_ID_MAX, f"{label}: {key!r}")
         if index in kept[kind]:
             raise ConfigError(f"{label}: {kind}.{index} is given twice; remove one")
         if kind == "server":
@@ -406,9 +407,9 @@ def _claimed(member: ServerLine) -> Iterator[tuple[str, int]]:
     for address in member.addresses:
         yield address.host.lower(), address.peer_port
         yield address.host.lower(), address.election_port
-    is_here = any(is_loopback(address.host) for address in member.addresses)
+    has_loopback_address = any(is_loopback(address.host) for address in member.addresses)
     for client in (member.client, member.secure_client):
-        if client and client.host not in WILDCARDS and (is_here or not is_loopback(client.host)):
+        if client and client.host not in WILDCARDS and (has_loopback_address or not is_loopback(client.host)):
             yield client.host.lower(), client.port
 
 

@@ -160,10 +160,10 @@ class _Snapshots:
             temp_path = config.data_dir / boot.HTTP_SNAPSHOT
             await self._view.checkpoints.write_for_readers()
             try:
-                made = await _export(config.data_dir, config.data_log_dir, temp_path)
-                stale = made["stale"]  # Why the snapshot may lack writes, if it may.
+                report = await _export(config.data_dir, config.data_log_dir, temp_path)
+                stale = report["stale"]  # Why the snapshot may lack writes, if it may.
                 # STALE only says that this member may be behind its ensemble. Any other finding counts as damage.
-                if any(finding["kind"] != Kind.STALE for finding in made["findings"]):
+                if any(finding["kind"] != Kind.STALE for finding in report["findings"]):
                     logger.error("a snapshot requested over HTTP has found damage: %s", stale)
                     self._view.warnings.scrubs.damage.suspect()  # This asks for a scrub of all files.
                     stale = _DAMAGED
@@ -173,7 +173,7 @@ class _Snapshots:
                     advice = "Use another member, or add allow_stale=true to take what this one has"
                     return command_response("snapshot", {}, f"{stale}. {advice}", status=503)
 
-                path = Path(made["out"])
+                path = Path(report["out"])
                 # Check again, because an ACL may have been tightened before or after the export read it.
                 acls_now = (acl for _, acl in self._view.acls())
                 await _require_readable(rights, chain(snapshot_reader.acls(path), acls_now))
@@ -187,7 +187,7 @@ class _Snapshots:
             finally:
                 await trio.to_thread.run_sync(_remove, temp_path)
 
-        headers = {"last_zxid": made["zxid"], "snapshot_size": str(size)}
+        headers = {"last_zxid": report["zxid"], "snapshot_size": str(size)}
         if stale:
             headers["stale"] = stale
         if request.query.get("streaming", "true").lower() != "true":
@@ -223,8 +223,8 @@ async def _export(data_dir: Path, log_dir: Path | None, temp_path: Path) -> Mapp
         capture_stderr=True,
         env=child_python.environment(),
     )
-    made: Mapping[str, Any] = json.loads(done.stdout)
-    return made
+    report: Mapping[str, Any] = json.loads(done.stdout)
+    return report
 
 
 def _remove(temp_path: Path) -> None:
@@ -365,7 +365,7 @@ class RestoreCommand:
         logger.warning("%s is restoring a snapshot over HTTP: %d writes", request.address, len(plan.steps))
         peer = (request.acl_address, request.port or 1)
         identities = _restore_identities(rights)
-        dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, identities, request.address))
+        dial = dial_in_process(lambda server_end: self._view.port.adopt(server_end, peer, identities, request.address))
         async with connect(_SERVER, dial=dial) as client:
             outcome = await executor.execute(client, plan, bytes_max=self._view.config().frame_bytes_max, merges=True)
             return outcome, self._view.overview().zxid
@@ -426,7 +426,7 @@ def _plan(now: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> Plan:
     changes = []
     for path in sorted_in_steps(chain(now, (path for path in wanted if path not in now))):
         record = now.get(path)
-        then = wanted.get(path)
-        if record != then and not is_reserved(path):
-            changes.append(RecordChange(path, record, then))
+        wanted_record = wanted.get(path)
+        if record != wanted_record and not is_reserved(path):
+            changes.append(RecordChange(path, record, wanted_record))
     return planner.plan(changes, checks_versions=False)

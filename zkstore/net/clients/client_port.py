@@ -85,7 +85,7 @@ _SENDS_AT_ONCE: Final = 500  # If more connections have output, those that have 
 _TURN_BEFORE_TRIO_S: Final = 0.004  # the longest that other trio tasks wait while the port is busy
 _BUSY_POLL_S: Final = 0.00006
 _SLEEPS_MAX: Final = 255  # the most blocking waits between two attempts at busy polling
-_CLOSE_WINDOW_MS: Final = 10_000
+_LOG_INTERVAL_MS: Final = 10_000
 _SWEEP_MS: Final = 500
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)  # SO_LINGER on, for 0 seconds: `close` then resets the connection.
 _IGNORING_ERRORS: Final = contextlib.suppress(OSError)
@@ -526,7 +526,7 @@ class ClientPort:
             host, _, _ = host_with_zone.partition("%")
             fixed_bytes = limits.CONNECTION_BYTES if encryption is _PLAIN else limits.TLS_CONNECTION_BYTES
             if (refusal := self._refusal(host, fixed_bytes)) is not None:
-                if self._replica.client_log.admits(f"connections refused: {refusal}", host, _CLOSE_WINDOW_MS):
+                if self._replica.client_log.admits(f"connections refused: {refusal}", host, _LOG_INTERVAL_MS):
                     logger.warning("connection from %s:%d refused: %s", host, port, refusal)
                 with contextlib.suppress(OSError):
                     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -662,7 +662,7 @@ class ClientPort:
     def _log_end(self, connection: ClientConnection, reason: str) -> None:
         log = self._replica.client_log
         if connection.session_id:
-            is_logged = log.admits(f"connections closed: {reason}", connection.peer, _CLOSE_WINDOW_MS)
+            is_logged = log.admits(f"connections closed: {reason}", connection.peer, _LOG_INTERVAL_MS)
         else:  # Connections without a session that close for the same reason are logged in summary.
             is_logged = log.admits(f"connections without a session closed: {reason}", None, LINE_EVERY_MS)
         if is_logged:

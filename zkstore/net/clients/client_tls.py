@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ssl
-import sys
 from bisect import bisect_right
 from collections.abc import Callable
 from contextlib import suppress
@@ -12,6 +11,7 @@ from struct import Struct
 from typing import Final
 
 from zkstore.net.tls.channel import TlsChannel
+from zkstore.net.tls.revocations import verified_chain
 
 _LENGTH: Final = Struct(">I")
 _ENCRYPT_BYTES_MAX: Final = 32 << 10
@@ -52,10 +52,7 @@ class ClientTls(TlsChannel):
 
     def _intermediates(self) -> list[bytes]:
         """Return the verified chain in DER, without its ends: the client's certificate and the trusted authority."""
-        if sys.version_info >= (3, 13):
-            return self._tls.get_verified_chain()[1:-1]
-        chain = vars(self._tls)["_sslobj"].get_verified_chain() or []  # The method is not public yet.
-        return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain[1:-1]]
+        return verified_chain(self._tls)[1:-1]
 
     def queue_outgoing(self, out: list[bytes]) -> int:
         """Insert pending handshake messages and alerts before the plaintext frames in `out`, and return their size."""

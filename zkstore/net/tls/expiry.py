@@ -45,7 +45,8 @@ def authority_expiries(authorities: Iterable[Block]) -> list[Expiry]:
 
 def is_self_signed(certificate: Block) -> bool:
     """Return whether a certificate is its own authority."""
-    return any(each.subject == each.issuer for each in _summaries([certificate]))
+    summary = next(_summaries([certificate]), None)
+    return summary is not None and summary.subject == summary.issuer
 
 
 def _summaries(blocks: Iterable[Block]) -> Iterator[CertificateSummary]:
