@@ -41,6 +41,8 @@ class HistoryFacts(NamedTuple):
         first_zxid: the oldest zxid at which the tree can be read.
         log_zxid: events and segments are available after this zxid.
         first_time_ms, last_time_ms: the times of the log's first and last txn; None if it has none.
+        store_id, ensemble_id: the ids of the server's data directory and of its ensemble.
+        epochs: the server's accepted epoch and its current epoch.
         sees_all: whether this client is the superuser, the only one that sees everything.
     """
 

@@ -28,7 +28,7 @@ class AsyncOnly:
 
     __slots__ = ()
 
-    if not TYPE_CHECKING:  # A type checker should still find this mistake.
+    if not TYPE_CHECKING:  # A type checker that saw these methods would accept a plain `with`.
 
         def __enter__(self, *_):
             raise TypeError(f"{type(self).__name__} needs `async with`; without an event loop, use connect_blocking()")

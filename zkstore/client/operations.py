@@ -131,6 +131,7 @@ class Operations:
         return self._chroot.to_user(response.path or b"")
 
     async def _with_parents(self, create: Callable[[], Awaitable[T]], op: Op, acl: tuple[Acl, ...]) -> T:
+        """Call `create`, which sends `op`. While it fails with NoNode, create the parents and call it again."""
         without_chroot = Operations(self._sender, Chroot(""), self._watches)  # The chroot may be missing, too.
         for _ in range(_MAKE_PARENTS_TRIES_MAX):  # Another client may delete the parents again.
             with suppress(NoNodeError):
@@ -467,7 +468,7 @@ class Operations:
 
         if self._watches.is_abandoned(server_path, kind):
             # An error reply does not matter: it means that the watch has fired, or that the server is too old.
-            # Nor does a lost connection, because the client does not set this watch again when it reconnects.
+            # A lost connection also removes the watch: after a reconnect, only watches with open receivers are set.
             with suppress(ConnectionLossError):
                 body = RemoveWatchesRequest(server_path, kind).encode()
                 await self._sender.request(Opcode.REMOVE_WATCHES, body, forget)

@@ -1,7 +1,7 @@
 """Creates a znode's missing parents, and chooses their ACL.
 
-The parent's ACL alone decides who may create and delete its children. An open parent would let anybody replace a
-secret, and a private one would keep other teams from creating anything beside it.
+The parent's ACL alone decides who may create and delete its children. Below an open parent, anybody could delete a
+private znode and create another in its place. Below a private parent, other teams could create no znodes of their own.
 """
 
 from __future__ import annotations

@@ -64,7 +64,7 @@ def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
     arguments = {"servers": profile.server or profile.local_server, "auth": profile.auth, "dial": dial_tcp}
     if not profile.tls:
         return arguments
-    file = profile.ca
+    file = profile.ca  # the file that is being loaded, which an error names
     try:
         context = ssl.create_default_context(cafile=file)
         if file := profile.cert:

@@ -45,7 +45,8 @@ class SubtreeDeletion:
             return
         if code != NotEmptyError.code:
             raise self._error(code, self._top, Opcode.DELETE)
-        # An ACL has refused the atomic delete. Deleting in steps could remove part of the subtree before it fails too.
+        # If an ACL has refused the atomic delete, deleting in steps could remove part of the subtree and then fail too.
+        # So try a multi, which deletes all or nothing.
         if atomic_code == NoAuthError.code and await self._delete_together(version):
             return
         for _ in range(_ROUNDS_MAX):

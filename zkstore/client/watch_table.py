@@ -159,6 +159,7 @@ class WatchTable:
             watch.put(user_event)
 
     def _is_repeated(self, event: WatcherEvent) -> bool:
+        """Track deletions in `_gone`, and return whether this event reports one for the second time."""
         path = event.path or b""
         if event.type != EventType.NODE_DELETED:
             self._gone.discard(path)

@@ -5,6 +5,10 @@ them either. If the proxy has told a client a shorter session timeout, it enforc
 faults work with any server, and do not affect a test's direct connections. A lasting fault is one that takes at least a
 session timeout, such as an outage. A fault is healed once it is over, and each session that it cut off is back, has
 ended or has timed out.
+
+A relay is one client connection through the proxy. It withholds the reply to the request that has the fault, and once
+it `is_detached`, its client hears nothing more from the server. The `IDLE_FAULTS` strike just after the client has got
+that reply. So do an outage and a silence if the request `relies_on_session`, as the create of an ephemeral does.
 """
 
 from __future__ import annotations
@@ -219,5 +223,6 @@ class Injector:
 
 
 def _reply(relay: Relay) -> None:
+    """Give the client the withheld reply, and lose the request that it sends next."""
     relay.pass_withheld()
     relay.swallow_next_request(_NEXT_REQUEST_S)

@@ -339,7 +339,7 @@ class Proxy:
     def _on_session(self, upstream: Upstream, relay: Relay, granted: ConnectResponse) -> int:
         timeout_ms = granted.timeout_ms
         if self._shortens_sessions:
-            # A client that chooses a short timeout has fitted its other timers to it.
+            # Do not shorten a timeout that is short already, because the client has fitted its other timers to it.
             asked_ms = relay.asked.timeout_ms
             usual_ms = max(asked_ms, _SHORT_MS) if asked_ms <= _KEPT_MS_MAX else _SHORT_MS
             limit_ms = math.ceil((self.session_timeout_s or 0) * 1000)
@@ -380,6 +380,7 @@ class Proxy:
 
     def _assign_fault(self, relay: Relay, request: Request) -> None:
         """Count the request for each fault that it matches, and give it the first fault that is due."""
+        # A connection whose fault is not over yet gets no further fault.
         matching = [each for each in self._scheduled if each.matches(request) and relay not in self._injector.unhealed]
         for scheduled in matching:
             scheduled.matches_left -= 1

@@ -103,7 +103,9 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if isinstance(item, pytest.Function) and (marker := item.get_closest_marker(_SWEEP)):
-        if not _CAN_SWEEP:  # Failing here would skip the setup of other plugins, but not their teardown.
+        if not _CAN_SWEEP:
+            # Let the item's own setup fail. A failure in this hook would skip other plugins' setup, but not their
+            # teardown.
             refusal = f"{_SWEEP} needs pytest 8 or later, not {pytest.__version__}."
             vars(item).update(setup=partial(pytest.fail, refusal, pytrace=False), teardown=lambda: None)
             return

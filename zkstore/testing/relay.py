@@ -95,7 +95,7 @@ class Relay:
         self.is_broken = False
         self.is_detached = False
         self.heard_s = clock_s()
-        self.ports: tuple[int, int] = client.getpeername()[1], client.getsockname()[1]
+        self.ports: tuple[int, int] = client.getpeername()[1], client.getsockname()[1]  # the client's, the proxy's
         self._client = client
         self._server = server
         self._hooks = hooks
@@ -105,7 +105,7 @@ class Relay:
         self._is_opaque = False  # whether bytes are copied without being parsed
         self._has_server_left = False
         self._longest_silence_s = 0.0
-        self._withheld = b""
+        self._withheld = b""  # the reply to the request with the fault, which the client has not got
         self._outstanding: dict[bytes, deque[tuple[Request, Operations]]] = {}  # by xid, which auth requests share
         self._changed = threading.Condition()
         for each in (client, server):
@@ -238,7 +238,10 @@ class Relay:
         return False
 
     def close_session(self) -> bool:
-        """Close a detached client's session over this connection, which is logged in. Return whether that worked."""
+        """Close a detached client's session, and return whether that worked.
+
+        This uses the client's own connection to the server, so it works even if the server demands a login.
+        """
         close = Request(0, Opcode.CLOSE_SESSION, "close", (), "")
         if self.is_detached and not self.is_broken and not self._has_server_left:
             with suppress(OSError):

@@ -69,7 +69,9 @@ class Fault(StrEnum):
 
 
 IDLE_FAULTS: Final = (Fault.DISCONNECTED_IDLE, Fault.EXPIRED_IDLE)
+"""The faults that strike after the client has got its reply."""
 PROGRAM_FAULTS: Final = (Fault.CLIENT_KILLED, Fault.CLIENT_PAUSED)
+"""The faults that strike the client's process, and not its connection."""
 LASTING_FAULTS: Final = (Fault.OUTAGE, Fault.SILENCE, *PROGRAM_FAULTS)
 """The faults that last for at least a session timeout."""
 

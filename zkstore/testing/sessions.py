@@ -52,6 +52,7 @@ class Session:
 
     @property
     def is_overdue(self) -> bool:
+        """Whether the client was silent for longer than the server's timeout, so that the session may have expired."""
         return not self.has_ended and self.relay.longest_silence_s > self.granted.timeout_ms / 1000
 
     @property
@@ -107,7 +108,7 @@ class Sessions:
     def on_connect(self, upstream: Upstream, relay: Relay, granted: ConnectResponse, timeout_s: float) -> None:
         with self._lock:
             session = self._by_id.get(relay.asked.session_id)
-            if session is not None and granted.timeout_ms <= 0:
+            if session is not None and granted.timeout_ms <= 0:  # That is how a server reports an expired session.
                 self.has_expired = session.has_ended = session.is_cut_off = session.is_given_up = True
                 self.note(Note(session.client, "learns that its session has expired"))
             elif session is not None:

@@ -44,7 +44,7 @@ class AsyncioBody:
         self.cancel_called = False
         self._name = name
         self._grace_s = grace_s
-        self._is_handover = is_handover  # whether it keeps its lock while it stops, as when a partition is reassigned
+        self._is_handover = is_handover  # whether the lock stays held while the body stops, as for a moved partition
         self._sees_shields = True
         self._task: Task | None = None  # set while the block is open
         self._cancels_before = 0  # `task.cancelling()` when the block was entered
@@ -128,6 +128,7 @@ class AsyncioBody:
         return bodies[bodies.index(self) :]
 
     def _interrupt(self) -> None:
+        """Cancel the body's task, unless the body is already unwinding. If the task is shielded, try again later."""
         task = self._task
         if task is None or task.done():
             return
@@ -217,12 +218,14 @@ class AsyncioBody:
                 asyncio_tasks.call_before_next_step(task, partial(self._end_wait, task))
 
     def _end_wait(self, task: Task) -> None:
+        """Cancel a postponed task whose wait has just ended. It first takes a step if it needs the wait's outcome."""
         if asyncio_tasks.must_take_outcome(task):
             task.get_loop().call_soon(self._resume, task, self._cancel)
         else:
             self._resume(task, self._deliver)
 
     def _resume(self, task: Task, cancel: Callable[[Task], None]) -> None:
+        """Carry out a postponed cancellation by calling `cancel`, which may postpone it again."""
         if task in self._postponed:
             self._postponed.remove(task)
             cancel(task)
@@ -235,7 +238,11 @@ class AsyncioBody:
             self._cancels += 1
 
     def _leads_to_shield(self, task: Task) -> bool:
-        """Return whether cancelling this task would interrupt shielded code, or hand a partition over while it runs."""
+        """Return whether cancelling this task would interrupt shielded code, in it or in a task that it waits for.
+
+        In an overdue handover, a wait for a thread or for `asyncio.shield` counts as shielded too. That work would run
+        on after the cancellation, while the next member already has the partition.
+        """
         tasks = with_descendants([task])
         if self._is_handover and self._is_overdue:
             if any(map(asyncio_tasks.awaits_unstoppable_work, tasks)):

@@ -324,6 +324,7 @@ class _RoundMember:
                 names = [
                     name
                     for name, number in numbers.items()
+                    # `steps` is the distance between two sequence numbers, even if they have wrapped around.
                     if steps(first, number) <= steps(first, last) and _count_of(name) == self._count
                 ]
                 if len(names) < self._count:

@@ -136,10 +136,11 @@ class CommitMarker:
         return True
 
     async def discard(self, parent: str) -> None:
+        """Delete the marker. If an ACL forbids that, keep the marker for the session's next write below `parent`."""
         try:
             await delete_if_exists(self.ops, self.path)
         except NoAuthError:
-            if not self._version:  # Its next user expects version 0.
+            if not self._version:  # A write that reuses the marker expects it to have version 0.
                 _undeletable.setdefault(self.ops, {})[parent] = self.path
 
     async def commit(
@@ -212,7 +213,8 @@ class CommitMarker:
                 stat = await self.ops.set(self.path, self.kept_with or b"", version=version)
         except BadVersionError:
             stat = await self.ops.exists(self.path)
-        if stat is not None and self.czxid in (0, stat.czxid):  # Another czxid means that it is not our marker.
+        # A znode with another czxid is not our marker. `self.czxid` is 0 if the marker's czxid is unknown.
+        if stat is not None and self.czxid in (0, stat.czxid):
             is_committed = self.kept_with is not None and stat.version == self._version + 2
             self._version = stat.version
             return is_committed

@@ -7,6 +7,9 @@ A waiter whose predecessor is gone usually has to list the contenders again, bec
 instead of holding the lock. That makes a long queue quadratic. So a holder that waited in a long queue creates a marker
 znode as it releases, and its successor watches for it. The marker proves that nobody else was ahead. Without a marker,
 the successor lists the contenders.
+
+A contender of the kind "lease" uses a semaphore, and `leases` is how many holders that semaphore allows. A
+`SessionLease` is unrelated: it tells how long the session is certain to last.
 """
 
 from __future__ import annotations
@@ -96,8 +99,8 @@ class Claim:
         self._one_shots: dict[str, OneShotWatch] = {}  # by path; the watch on the lock's own path is a children watch
         self._czxids: dict[str, int] = {}
         self._proof: _TurnProof | None = None
-        self._mark: str | None = None
-        self._owes_mark = False
+        self._mark: str | None = None  # the path of the predecessor's marker, if this claim watches for one
+        self._owes_mark = False  # whether this claim must create a marker when it releases the lock
 
     def withdraw(self) -> None:
         """Release the lock, or stop waiting for it."""
@@ -176,6 +179,7 @@ class Claim:
 
     async def _check_turn(self) -> bool | None:
         """Return True if it is this claim's turn, False if it never will be, and None to wait or list again."""
+        # The first check can use the listing that was requested together with the create.
         names, self._znode.siblings = self._znode.siblings, None
         if names is None:
             names = await children_or_empty(self._ops, self._path)

@@ -90,7 +90,7 @@ async def read_contenders(ops: Operations, path: str) -> list[Contender]:
     """Read the holders of the lock at `path` and its waiters, in order."""
 
     async def catch_up() -> None:
-        with suppress(NotReadOnlyError):  # A read-only server cannot sync, and shows what it has.
+        with suppress(NotReadOnlyError):  # A read-only server cannot sync, so its list may be out of date.
             await ops.sync()
 
     await retry(catch_up)

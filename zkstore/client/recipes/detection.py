@@ -85,7 +85,7 @@ _SEQUENCE: Final = rf"(?={NUMBER}\Z)"
 _INSTANCE_NAME: Final = r"(?:member|instance)_|[0-9a-f]{8}-[0-9a-f]{4}-"
 # How the path of a contender or a lease ends: in a sequence number, or in a name of 32 hex digits.
 _PATH_END: Final = r"[_-][0-9]{9,10}\Z|/[0-9a-f]{32}\Z"
-_PATH_END_CHARS_MAX: Final = 33
+_PATH_END_CHARS_MAX: Final = 33  # the longest match of `_PATH_END`: a slash and 32 digits
 _PROBES: Final = 4  # `_probes_of` picks this many names from each end of a listing, and this many typical names.
 _SAMPLE: Final = 1000  # A quick first check of a long listing looks at no more than this many names at each end.
 DATA_BYTES_MAX: Final = 64 << 10
@@ -238,6 +238,7 @@ def detect_lock(path: str, source: VisibleZnodes) -> DetectedRecipe | None:
     if not line:
         return None
     places = [place for place, _ in line]
+    # Prefer a name that tells the exact recipe. For example, one reader shows that the lock is a read-write lock.
     shape = next((place.shape for place in places if place.shape.recipe != _LOCK_OR_ELECTION), places[0].shape)
     holders = holder_count(places)
     holds = "leads" if shape.recipe == _ELECTION else "holds"

@@ -2,7 +2,7 @@
 
 The transaction also creates a marker, an ephemeral znode beside the holder's. After a lost reply the holder tries to
 create that marker itself, with other data. Only one of the two creates can succeed, so the marker's data tells the
-outcome, and a request that is still in flight can no longer commit. Unlike a `CommitMarker`, this marker also tells the
+outcome, and a request that is still in flight can no longer commit. The czxid of a committed marker is the
 transaction's zxid. The holder uses that zxid to find the lost reply's results in the tree.
 """
 
@@ -57,7 +57,7 @@ class GuardedCommits:
                     continue
                 return [Result(Opcode.CHECK, 0, None), *await self._results_at(zxid, writes, paths)]
 
-            with suppress(ZkStoreError):  # `discard_markers` tries again.
+            with suppress(ZkStoreError):  # If this delete fails, `discard_markers` deletes the marker later.
                 if marked.opcode != Opcode.ERROR:
                     await self._ops.delete(marker)
                 self._markers.discard(marker)
@@ -77,7 +77,10 @@ class GuardedCommits:
         )
 
     async def discard_markers(self) -> None:
-        """Call this once the holder's znode is gone. Until then, a marker keeps a late request from committing."""
+        """Delete the remaining markers.
+
+        Call this only once the holder's znode is gone. Until then, a marker keeps a late request from committing.
+        """
         while self._markers:
             await delete_if_exists(self._ops, self._markers.pop())
 

@@ -42,14 +42,14 @@ class Held:
         self.znode = znode
         self.fence = fence
         self._lease = term
-        self._body = new_body(f"the former holder of {path}")
+        self._body = new_body(f"the former holder of {path}")  # the user's block, which a loss of the lock cancels
         self._over = anyio.Event()
         self._loss = ""  # why the lock was lost; empty until then
         self._is_loss_known = False  # Whether the loop has handled the loss. Any thread may set `_loss`.
         self._is_released = False
         self._uncommitted: dict[GuardedTransaction, None] = {}  # an ordered set
         self._commits = GuardedCommits(term.client, path, znode, acl)
-        self._commits_in_doubt = 0
+        self._commits_in_doubt = 0  # how many transactions were sent without a known outcome
 
     def __repr__(self) -> str:
         if self.is_lost:
@@ -64,7 +64,7 @@ class Held:
     def is_lost(self) -> bool:
         """Whether the lock was lost before you released it. It reads the clock, so it is correct even after a pause."""
         if not self._loss and not self._is_released and self._lease.is_over:
-            self._loss = why_gone(self._lease)  # This may run in any thread, so the loop does the cancelling.
+            self._loss = why_gone(self._lease)  # Any thread may get here, so only the event loop cancels the body.
         return bool(self._loss)
 
     @property

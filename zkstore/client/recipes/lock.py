@@ -97,8 +97,8 @@ class Lock(AsyncOnly, RecipeBase):
         self._data = _data_of(name)
         self._naming = naming
         self._cleanup = cleanup
-        self._blocks: list[_OpenTurn] = []
-        self._acquired: list[_OpenTurn] = []
+        self._blocks: list[_OpenTurn] = []  # the turns that `async with` began
+        self._acquired: list[_OpenTurn] = []  # the turns that `acquire` began
 
     async def contenders(self) -> list[Contender]:
         """List the holders and the waiters, in order.
@@ -269,7 +269,8 @@ class Lock(AsyncOnly, RecipeBase):
     async def _acquire(self, own: list[Lock], timeout_ms: float | None) -> tuple[Claim, Held]:
         """Contend until the lock is held, across sessions. `own` has the locks that this owner holds at the path."""
         tries_once = timeout_ms == 0
-        # A single try cannot hang. If it uses another `Lock` object, let it go ahead and find that the lock is taken.
+        # An owner that waits for its own lock would hang. A single try does not wait, so it is refused only if it uses
+        # the same `Lock` object again. With another object, it goes ahead and finds that the lock is taken.
         if self._waits_for_itself(own) and (self in own or not tries_once):
             raise self._reentry_error()
         # An owner's second read lock must not wait: a writer ahead of it may be waiting for the owner's first one.
@@ -413,6 +414,7 @@ def _current_task() -> Hashable:
 
 
 def is_loss_error(error: Exception) -> bool:
+    """Return whether the error, or every error in a group, reports a lost lock, session or connection."""
     if isinstance(error, ExceptionGroup):
         _, other_errors = error.split(_LOSS_ERRORS)
         return other_errors is None

@@ -1,6 +1,8 @@
 """The mirror recipe: a live copy of a subtree as a mapping, and iterators over its changes.
 
 `mirror_copy` holds the znodes. `mirror_sources` keeps them up to date, by the best means that each server offers.
+
+A reader is one such iterator: an instance of `Changes`.
 """
 
 from __future__ import annotations
@@ -81,8 +83,8 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         self._znodes = self._copy.znodes
         self._updater = mirror_sources.MirrorUpdater(session, chroot, self._copy, self._publish, self._is_held_back)
         self._readers: weakref.WeakSet[Changes] = weakref.WeakSet()
-        self._moved = mirror_sources.Notifier()
-        self._syncs = 0
+        self._moved = mirror_sources.Notifier()  # wakes the tasks that wait for an update of the copy, or for its end
+        self._syncs = 0  # how many calls wait for the copy to reach a zxid; the mirror must not pause meanwhile
         self._change_count = 0
         self._scope: anyio.CancelScope | None = None
         self._is_used = self._is_entered = self._is_closed = False
@@ -118,7 +120,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         """
         return self._entered().copy()
 
-    _now = snapshot
+    _now = snapshot  # `LiveMapping` builds its views and iterators from `_now`.
 
     @property
     def zxid(self) -> int:
@@ -245,6 +247,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         if self._is_used:
             raise RuntimeError("this mirror was used before; call client.mirror() again")
         self._is_used = True
+        # `while_worth_waiting` stops waiting, and returns False, if a client with `wait=False` reaches no server.
         await mirror_sources.while_worth_waiting(self._client, self._client.session_lease)
         self._client.in_background(self._run)
         try:

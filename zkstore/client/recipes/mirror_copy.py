@@ -126,7 +126,7 @@ class MirrorCopy:
         zxid: the zxid that the copy reflects; -1 before the first copy.
         ticket: the server's opaque token for resuming the stream after `zxid`; empty if the copy is not from a stream.
         is_exact: whether no change can have been missed so far.
-        edits: a seqlock. It grows before and after each update of `znodes`, so other threads can detect a torn read.
+        edits: grows by one before and after each update of `znodes`, so other threads can detect a torn read.
     """
 
     def __init__(self, top: str, chroot: Chroot) -> None:
@@ -179,11 +179,11 @@ class MirrorCopy:
                 changes.append(_change((_DELETED, path, znodes.pop(path), zxid, is_initial, is_exact, is_last)))
                 if path != self.top:
                     self._count_child(parent_of(path), -1, zxid)
-            elif kind == wire.COUNTED:
+            elif kind == wire.COUNTED:  # A child that the client may not read was created or deleted.
                 self._count_child(path, difference=entry[3], zxid=zxid)
             elif kind == wire.ACL_SET:
                 znodes[path] = Znode(znodes[path].data, znodes[path].stat._replace(aversion=entry[3]))
-            else:
+            else:  # REPLACED: `rows` is the whole subtree at `path`. `has_gap` says that changes were missed.
                 has_gap, rows = entry[3], entry[4]
                 changes += self._replace(path, rows, zxid, is_exact=not has_gap)
         return changes

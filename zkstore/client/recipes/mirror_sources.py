@@ -265,6 +265,7 @@ class _StreamSource(_Source):
                 marked_zxid = updater.wanted_zxid
                 if self._session.last_zxid < marked_zxid:  # `sync` went to another server, and this one may lag.
                     await self._sync()
+                # MARK asks for a frame with the server's zxid, even if the subtree has not changed.
                 await self._send_verb(MirrorRequest(Verb.MARK, self.number))
             else:
                 updater.is_current &= self._taken_bytes < wire.WINDOW_BYTES
@@ -272,11 +273,11 @@ class _StreamSource(_Source):
 
         if isinstance(self._end, Exception):
             raise self._end
-        if self._end is Status.CLOSED:
+        if self._end is Status.CLOSED:  # The client may not read the top znode.
             raise NoAuthError(copy.top)
         if self._end is Status.TOO_MANY:
             raise ClientError(f"a client may have {wire.MIRRORS_MAX} mirrors; mirror a parent of {copy.top} instead")
-        if self._end is Status.TOO_EARLY:
+        if self._end is Status.TOO_EARLY:  # The server has not reached the copy's zxid yet.
             await self._sync()
             await anyio.sleep(_POLL_INTERVAL_S)
 
@@ -320,7 +321,7 @@ class _StreamSource(_Source):
 
         self._taken_bytes += len(frame)
         updater.is_current = status == Status.CURRENT
-        if status != Status.PARTIAL:
+        if status != Status.PARTIAL:  # After PARTIAL, more entries of the same zxid follow.
             self._entries = []
             changes = copy.apply(entries)
             copy.zxid = zxid
@@ -343,8 +344,8 @@ class _WatchSource(_Source):
         self._is_persistent = False
         # The paths to read. True means that their children must be listed, too.
         self._due: dict[str, bool] = dict.fromkeys([updater.copy.top, *updater.copy.znodes], True)
-        self._found: dict[str, Znode | None] = {}
-        self._refused: set[str] = set()
+        self._found: dict[str, Znode | None] = {}  # the znodes that were read but not yet published (None: gone)
+        self._refused: set[str] = set()  # the paths that the client may not read
         self._children: dict[str, set[str]] = {path: set() for path in updater.copy.znodes}
         for path in updater.copy.znodes.keys() - {updater.copy.top}:
             self._children[parent_of(path)].add(path)
@@ -422,16 +423,20 @@ class _WatchSource(_Source):
         super().lose()
 
     def _note(self, kind: PathWatch, path: bytes, code: int) -> None:
+        """Enter a watch in the client's watch table, if the request that sets it has succeeded."""
         if not code and not self.closed:
             self._session.watches.add(kind, path, self)
             if kind is PathWatch.PERSISTENT_RECURSIVE:
+                # Apache before 3.9 silently replaces this watch if the client sets another on the znode's data. The
+                # watch table then calls `fail` on the receivers in `fragile`.
                 self._session.watches.fragile[self] = path
 
     def put(self, event: WatchEvent) -> None:
         """Called by the watch table with each event."""
         if self.closed:
             return
-        if event.type > EventType.NODE_CHILDREN_CHANGED:  # Another user of this client has removed the watch.
+        # The higher event types report a removed watch: other code has removed it through the same client.
+        if event.type > EventType.NODE_CHILDREN_CHANGED:
             self.lose()
             return
         path = event.path

@@ -42,7 +42,7 @@ Work = Callable[[Any, Held], Awaitable[object]]
 _MEMBER: Final = re.compile(f"[0-9a-f]{{32}}__[0-9a-f]{{16}}__(?P<number>{NUMBER})")
 _DIGEST: Final = slice(34, 50)  # where <digest> is in a member's name: after the GUID's 32 digits and "__"
 _PARTITIONS_MAX: Final = 50_000
-"""The plan must fit into one znode."""
+"""The plan has a number for each partition, and must fit into one znode."""
 HANDOVER_S = 10.0
 """The time for clean-up when a partition moves. It can be generous, because the member still has the lock."""
 
@@ -156,6 +156,8 @@ class Partitioner(RecipeBase):
                 raise failure
 
     def _start(self, tasks: TaskGroup, function: Work, partition: str | int) -> Body:
+        """Start a task that takes the partition's lock and calls `function`. Cancel the result to stop that task."""
+
         async def work(held: Held) -> None:
             await function(partition, held)
             held.check()  # The function may have caught its cancellation, and returned.

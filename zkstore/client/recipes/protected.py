@@ -242,7 +242,10 @@ class ProtectedZnode:
         return [name for name in names if name not in duplicates]
 
     async def delete(self) -> bool:
-        """Delete the znode, whose name is never reused. Returns False if it was certainly gone already."""
+        """Delete the znode and any duplicates. Returns False if the znode was certainly gone already.
+
+        A delete is safe to resend, because the znode's name is never reused.
+        """
         was_there = await self._delete(self.name) if self.name else False
         if self._lost_a_reply:
             for name in await retry(self._search):

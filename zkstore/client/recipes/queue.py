@@ -2,6 +2,9 @@
 
 `queue_layout` defines the znodes, and `queue_search` finds and claims an item. This module holds the claimed item, and
 then finishes or returns it.
+
+A claim is an ephemeral znode that reserves an item for one consumer. The body is the user's code in the block of
+`take`. A `CommitMarker` is a znode that a transaction deletes, so that it shows the outcome if the reply is lost.
 """
 
 from __future__ import annotations
@@ -446,7 +449,8 @@ class _TakeAttempt:
         item.check()
         self._body_over.set()
         # If somebody deletes the claim, another consumer may finish the item. So a missing item does not prove that our
-        # uncommitted writes were made, and the claim has to stay as evidence.
+        # uncommitted writes were made, and the claim has to stay as evidence. With `kept_with`, the transaction raises
+        # the claim's version instead of deleting the claim.
         kept_with = self._search.claim_data if item._uncommitted else None
         marker = CommitMarker(self._ops, item.znode, item.fence, kept_with=kept_with)
         path = child_of(self._queue_paths.items, item.id)
@@ -530,6 +534,7 @@ class _TakeAttempt:
                     transaction.delete(child_of(path, name))
             transaction.create(child_of(path, unseen), acl=acl)
         # Clear the shared index of free items (`Cursor`), so that consumers list the queue and find this item again.
+        # Skip that in a long queue, and at a full quota, where the claim has no data and has stored no index.
         if self._search.claim_data and (cursor is None or cursor.size <= _RELIST_NAMES_MAX):
             transaction.set(folders.waiting, b"")
         with suppress(NoNodeError):

@@ -29,7 +29,7 @@ from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first, steps
 from zkstore.model.stat import Stat, wrap32
 
 ITEM: Final = re.compile(f"item-(?P<number>{NUMBER})")
-DEAD_ITEM: Final = re.compile(f"{ITEM.pattern}(?:-{NUMBER})?")
+DEAD_ITEM: Final = re.compile(f"{ITEM.pattern}(?:-{NUMBER})?")  # A second number is added if the name is already taken.
 
 CURSOR_MS = 2000
 """How long a cursor is trusted. If a consumer dies, its item is free again, but an existing cursor omits it."""
@@ -146,7 +146,8 @@ class Cursor:
                 else:
                     free.append([number, number])
 
-        created = (stat.cversion + stat.num_children) // 2  # `cversion` counts creates and deletes.
+        # `cversion` is the creates plus the deletes, and `num_children` is the creates minus the deletes.
+        created = (stat.cversion + stat.num_children) // 2
         newest = next(reversed(numbers.values()), 0)
         # `created` is right only modulo 2^31, so count on from the newest item to get the next sequence number.
         following = wrap32(newest + steps(newest, created)) if len(free) <= _RANGES_MAX else None

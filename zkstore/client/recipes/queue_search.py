@@ -140,7 +140,7 @@ class ItemSearch:
         self._is_first = False
         self._direct_check_at_s = math.inf  # when to look for an item without waiting for our turn
         self._awaited = ""  # the path of the future item that is being watched
-        self._sends = 0
+        self._sends = 0  # how often the current transaction was sent
 
     async def run(self, *, waits: bool) -> int | None:
         """Claim an item, and return the claim's fence. Without `waits`, return None if no item is free."""
@@ -167,6 +167,7 @@ class ItemSearch:
             await anyio.sleep(STUCK_S)
 
     async def _run_in_line(self, *, waits: bool) -> int | None:
+        """Like `run`, with the help of the cursor and the waiters. Raises QuotaExceededError at a full quota."""
         consumer = self._consumer
         now_s = anyio.current_time()
         # Once half of the timeout has passed, look for an item without waiting for our turn. Otherwise other waiters or
@@ -241,11 +242,13 @@ class ItemSearch:
 
             self.cursor, stat, stored_by = await self._read_cursor(is_watching=waits)
             consumer.line_length = max(1, stat.num_children if stat else 0)
-            # A predecessor that stored the cursor was the first waiter, and has left. Then no listing is needed.
+            # Nobody is ahead if this is the only waiter, or if the cursor names our predecessor: only the first waiter
+            # puts its name there, and it leaves in the same txn. Otherwise list the waiters.
             ahead = [] if stored_by == predecessor or consumer.line_length == 1 else await waiter.ahead()
             if ahead == []:
                 self._is_first = True
                 return had_others or consumer.line_length > 1, None
+            # `ahead` is None if another consumer has removed our waiter znode.
             predecessor = await join() if ahead is None else ahead[-1]
             expects_others = True
 
@@ -562,7 +565,7 @@ class ItemSearch:
             except NodeExistsError as refusal:
                 if refusal.path == note:  # The error znode is left over from an earlier item.
                     await delete_if_exists(self._ops, note)
-                else:  # Sequence numbers restart if `items` is deleted.
+                else:  # An older dead item has this name, because sequence numbers restart if `items` is deleted.
                     name = f"{found.name}-{random.getrandbits(31):010d}"
                 continue
             except (NoNodeError, BadVersionError):

@@ -139,10 +139,10 @@ class Registration(AsyncOnly):
         self._watch: _WatchedPath | None = None
         self._writes = 0  # writes that lost their connection since the data was last changed or seen in the znode
         self._other_owner = 0  # the other session that holds the name
-        self._refusal: ZkStoreError | None = None
-        self._failure: Exception | None = None
+        self._refusal: ZkStoreError | None = None  # the error with which a server has rejected the last step
+        self._failure: Exception | None = None  # the error that has ended the background task
         self._is_used = self._is_entered = self._is_wanted = self._is_running = False
-        self._is_due = True
+        self._is_due = True  # whether the background task has to compare the znode with the desired state again
         self._is_logged_missing = False  # whether the znode has been logged as missing
         self._woken = Notifier()  # wakes the background task
         self._moved = Notifier()  # wakes the user's tasks
@@ -210,6 +210,7 @@ class Registration(AsyncOnly):
 
     async def _enter(self) -> None:
         if self._timeout_ms is None:
+            # `while_worth_waiting` stops waiting, and returns False, if a client with `wait=False` reaches no server.
             await while_worth_waiting(self._client, self._client.session_lease)
             self._start()
             if not await while_worth_waiting(self._client, self._until_decided) and not self.is_registered:

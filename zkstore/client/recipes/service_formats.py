@@ -198,7 +198,8 @@ def _write_curator(instance: Instance, service: str, now_ms: int) -> dict[str, A
         "serviceType": "DYNAMIC",
         "uriSpec": None,
     }
-    return entry if instance.is_alive else {**entry, "enabled": False}  # Old readers reject this field.
+    # Old releases of Curator reject the field `enabled`, so it is written only when it is needed.
+    return entry if instance.is_alive else {**entry, "enabled": False}
 
 
 def _write_spring(instance: Instance, service: str, now_ms: int) -> dict[str, Any]:

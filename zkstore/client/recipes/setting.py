@@ -68,6 +68,8 @@ class _Basis(NamedTuple):
 
 
 class _Text(NamedTuple):
+    """An encoded value, and whether it has one of pydantic's secrets in plain text."""
+
     data: bytes
     shows_secret: bool
 
@@ -125,7 +127,9 @@ class LiveSetting(AsyncOnly, Generic[T]):
             raise RuntimeError("this setting was used before; call client.setting() again")
         await self._mirror.__aenter__()
         try:
-            if self._mirror.zxid >= 0:  # Sync, so that a restarted program never sees an older value than before.
+            # Sync, so that a restarted program never sees an older value than before. The zxid is -1 if no server has
+            # answered a client with `wait=False`.
+            if self._mirror.zxid >= 0:
                 with suppress(NotReadOnlyError, ConnectionLossError):
                     await self._mirror.sync()
         except BaseException:
@@ -300,6 +304,7 @@ class LiveSetting(AsyncOnly, Generic[T]):
         return basis, update, old
 
     async def _end_update(self, basis: _Basis, update: Update, new: T) -> bool:
+        """Store `new`. Return False if another writer came first, so that the update has to begin again."""
         data, shows_secret = await _compute(len(self._stored(basis.znode)), partial(self._encode, new, update=update))
         if shows_secret:
             await self._warn_if_public()
@@ -335,7 +340,8 @@ class LiveSetting(AsyncOnly, Generic[T]):
         except NoNodeError:
             acl = self._acl
         except (NoAuthError, *_OUTCOME_UNKNOWN):
-            return  # The write deals with these, and the next write asks again.
+            return  # The write that follows handles such errors. The ACL is checked again before the next write.
+        # A client without any identity may read the znode.
         if allows(acl, READ, ()):
             self._has_warned_of_secret = True
             _log.warning(
@@ -380,7 +386,8 @@ class LiveSetting(AsyncOnly, Generic[T]):
             await self.sync()
             if basis.successor:
                 return False if _is_overtaken(basis.znode, basis.successor[0], data) else None
-            if basis.znode is None and not self._mirror.is_exact:  # It may have been created, and deleted again.
+            # A mirror that is not exact can miss a znode that our write has created and another client has deleted.
+            if basis.znode is None and not self._mirror.is_exact:
                 parent = await in_any_session(self._client, lambda ops: retry(lambda: ops.exists(parent_of(self.path))))
                 if parent is not None and parent.pzxid > max(basis.zxid, parent.czxid):
                     return None

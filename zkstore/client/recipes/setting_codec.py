@@ -1,7 +1,9 @@
 """Encodes a setting's value as text that people can edit, and decodes it. Scalars are bare, and the rest is JSON.
 
 Here, `kind` is the setting's type, `plain` is parsed JSON, and `read_back` is a value after encoding and decoding.
-pydantic cannot read all of its own dumps: it masks secrets with asterisks, for example. `Mend` says what to correct.
+pydantic cannot read all of its own dumps: it masks secrets with asterisks, for example. To mend a dump is to correct
+such parts. `Mend.ALIASES` replaces the keys that a model writes but does not read. `Mend.ALL` also restores masked
+secrets, infinities and NaN.
 """
 
 from __future__ import annotations
@@ -100,6 +102,7 @@ def round_trip(kind: Any, value: Any, *, prefers_aliases: bool = False) -> Encod
 
 
 def _if_read_back(kind: Any, value: Any, mend: Mend | None) -> Encoded | None:
+    """Return the encoding of `value` with this `mend`, or None unless it decodes to an equal value."""
     with suppress(Exception):  # A user's validator may raise anything.
         data = _encode(kind, value, mend)
         read_back = decode(kind, data)
@@ -310,6 +313,7 @@ def _at(key: int | str, kind: Any, plain: Any, is_exact: bool) -> Any:
 
 
 def _member(kind: type[Enum], plain: Any) -> Any:
+    """Return the enum member with this name or value. An exact match is preferred to one that ignores case."""
     names = [(plain_of(member), member) for member in kind]
     others = [*kind.__members__.items(), *((str(member.value), member) for member in kind)]
     for fold in (str, str.casefold):

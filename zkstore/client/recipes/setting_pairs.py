@@ -3,6 +3,8 @@
 `raw` is the JSON as it was stored. `dump` is what the type has read from it, turned back into JSON. A key of `raw` is
 unknown if the type does not declare it. Usually `raw` and `dump` have the same shape. But a type may know a key by an
 alias, convert a dict's keys, or reorder a list.
+
+A `Dump` is an object within `dump`. Its `kind` is the Python class from which it was dumped.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ def pairs(raw: Any, dump: Any) -> Iterator[Pair]:
         if issubclass(dump.kind, dict) and len(raw) == len(dump) and raw.keys() != dump.keys():
             # The type has converted the keys, for example to lower case.
             fields = dict(zip(dump, raw.values(), strict=True))
-        declared = layout_of(dump.kind).spellings
+        declared = layout_of(dump.kind).spellings  # For a pydantic class, this includes aliases and computed fields.
         yield Pair(raw, dump, {key: part for key, part in fields.items() if key not in dump and key not in declared})
         for key, part in dump.items():
             if isinstance(stored := fields.get(key_in(fields, key, dump)), dict | list):

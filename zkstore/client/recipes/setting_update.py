@@ -3,6 +3,9 @@
 A key is unknown if the setting's type does not declare it; a newer program may have written it. `unknown_keys` decides
 which object of the new value, the heir, gets each key. A key "undoes" the update if a validator reads it anyway, so
 that the stored JSON no longer decodes to the new value.
+
+`plain_of` turns a value into JSON. Each object in that JSON is a `Dump`, whose `source` is the Python object that it
+came from. `Mend` says which parts of pydantic's own output to correct, such as aliases and masked secrets.
 """
 
 from __future__ import annotations
@@ -32,8 +35,8 @@ class Update:
         self.dropped: set[str] = set()
         self.passed_on: set[str] = set()
         self._kind = kind
-        self._unknown: dict[int, dict[str, Any]] = {}
-        self._has_aliases = False
+        self._unknown: dict[int, dict[str, Any]] = {}  # the unknown keys of each old `Dump`, by its `id()`
+        self._has_aliases = False  # whether the stored JSON has a key that a model reads, but writes by another name
         raw = setting_codec.json_in(kind, stored)
         if not has_other_keys(raw, plain_of(value)):
             return

@@ -8,7 +8,8 @@
    Another warning names each key that is dropped, unless its object was removed without a replacement.
 
 All values here are JSON. `old` is the dump of what the type has read from the znode, and `new` is the dump of the
-update's result. Their objects are `Dump`s, which know their Python objects. An heir is a new object that inherits keys.
+update's result. Their objects are `Dump`s, which know their Python object (`source`) and its class (`kind`).
+An heir is a new object that inherits keys.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ def inherit(old: Any, new: Any, unknown: dict[int, dict[str, Any]]) -> Inheritan
             is_doubtful = _name_of(heir) != _name_of(origin) or lookalikes.get(id(heir), origin) is not origin
             if heir.source is not origin.source and is_doubtful:
                 result.passed_on.update(keys)
-    if len(origins.of) < len(news):
+    if len(origins.of) < len(news):  # A new object has no origin, so it may have been meant to replace an old one.
         result.dropped.update(key for each in olds if id(each) not in origins.taken for key in unknown[id(each)])
     return result
 
@@ -103,6 +104,7 @@ class _Origins:
                 self.find_by_place(replaced.get(id(item)), item)
 
     def _offer(self, old: Any, new: Dump) -> None:
+        """Record `old` as the origin of `new`, if both have the same class and neither is paired yet."""
         if isinstance(old, Dump) and old.kind is new.kind and id(old) not in self.taken and id(new) not in self.of:
             self.of[id(new)] = old
             self.taken.add(id(old))

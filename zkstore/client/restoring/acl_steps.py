@@ -7,7 +7,8 @@ nothing by that: it either creates the znode, or may change its ACL anyway.
 
 To "open" a znode is to give it that interim ACL, and to "close" it is to set its final one. This is unrelated to the
 "open ACL", which allows everything to everybody. In a `RecordChange`, `now` is the current record and `then` is the
-desired one. `counters` explains goals and unfinished queues.
+desired one. A goal is the value that a znode's sequence counter must reach. A new queue is unfinished until its counter
+has reached the goal, and until then its ACL withholds the CREATE permission from other clients; see `counters`.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ class AclSteps:
         self._inherited = InheritedAcls(client)
         self._has_login = False
         self.expects_refusal = False
-        """Whether an ACL forbids a step, and the server has not said otherwise."""
+        """Whether an ACL seems to forbid a step. It turns False once the server has allowed all such steps."""
         self.interim: set[str] = set()
         """The znodes that may have neither their old nor their new ACL."""
 
@@ -129,7 +130,7 @@ class AclSteps:
         except errors.NoNodeError:
             return  # The writes to this znode will report that it is missing.
 
-        old_acl = interim_acls.lasting(live_acl)
+        old_acl = interim_acls.lasting(live_acl)  # without the temporary entries of an interrupted run
         planned = self._final.get(path)
         if planned is None and not self._is_allowed(live_acl, acls.ADMIN):
             return  # This client cannot change the ACL, so the server allows or refuses the writes.

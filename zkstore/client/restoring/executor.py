@@ -9,6 +9,10 @@ If another client writes a znode first, that write stays. If nothing has been co
 run. Otherwise the run goes on and reports the znode, because half a subtree helps nobody.
 
 After an interrupted run, the planner finds the remaining writes, so running it again finishes the job.
+
+In a `RecordChange`, `now` is a znode's current record, and `then` is the desired one. A `Goal` is the value that a
+znode's sequence counter must reach, and its gap is how many numbers must be skipped for that. A queue is a znode with
+sequential children.
 """
 
 from __future__ import annotations
@@ -36,7 +40,7 @@ Progress: TypeAlias = Callable[[str], None]
 """A callback that is called often with a progress message."""
 
 RUN_AGAIN: Final = "Run it again to finish"
-"""A caller replaces this advice if the same command might plan other writes the next time."""
+"""The advice after an interrupted run. A caller replaces it if the same command might plan other writes next time."""
 NOT_EMPTY: Final = "it is not deleted, because a znode below it was created or changed meanwhile"
 
 _CONFLICTS: Final = (
@@ -211,6 +215,7 @@ class _Run:
 
         Otherwise a producer could be given the name of a restored child.
         """
+        # `by_name` is 0 unless the plan creates a child whose name has a sequence number.
         live = {path: goal for path, goal in self._goals.items() if goal.by_name and not goal.is_new}
         if live:
             for path, now, _ in self._plan.changes:
@@ -224,6 +229,7 @@ class _Run:
         await counters.advance(self._sender, reachable, self._progress)
 
     async def write(self, steps_max: int, *, merges: bool) -> None:
+        """Commit the steps in transactions of at most `steps_max`. See `execute` for `merges`."""
         total = sum(step.verb is not StepVerb.ADVANCE for step in self._steps)
         done = 0
         count_max = steps_max

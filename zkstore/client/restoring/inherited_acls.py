@@ -1,6 +1,7 @@
 """Removes interim ACL entries from the znodes that have inherited them.
 
 While a restore or undo (a "run") writes, znodes may have interim ACLs with temporary entries; see `interim_acls`.
+A znode's lasting ACL is the one that it keeps after the run.
 
 With zkstore.inheritAcl, a znode that another client creates during a run gets its parent's ACL of that moment. If the
 writer may read the parent only by its temporary entry, it has to list the children before it removes that entry.
@@ -87,6 +88,11 @@ class InheritedAcls:
         return path not in self._parents and path not in self._parents[parent_of(path)].own_children
 
     async def _visit(self, path: str) -> tuple[None, list[str]] | None:
+        """Clean one znode, and return None if the walk need not look below it.
+
+        Otherwise return the pair that `pipelining.subtrees` expects: a value, which is unused here, and the names of
+        the children.
+        """
         with suppress(errors.NoNodeError, errors.NoAuthError, errors.BadVersionError):
             if path in self._parents or await self._remove_entries(path):
                 return None, await self._children_of(path)
@@ -104,8 +110,9 @@ class InheritedAcls:
     async def _remove_entries(self, path: str) -> bool:
         """Remove the interim entries that a znode has inherited, and return whether it had any.
 
-        The znode's ACL does not count as inherited if it was set after the create. Nor does it if only one of the znode
-        and its parent withholds CREATE. So a queue that another run has yet to finish keeps its interim ACL.
+        An inherited ACL is a copy of the parent's interim ACL. So it was never set after the create, and it withholds
+        CREATE exactly if the parent's did. Any other ACL is left alone, because it may belong to another run. For
+        example, a run withholds CREATE on a new queue until it has restored the queue's sequence counter.
         """
         acl, stat = await self._client.get_acl(path)
         is_like_parent = interim_acls.withholds_create(acl) == self._parents[parent_of(path)].withholds_create

@@ -1,7 +1,8 @@
 """Compares ACLs, and builds those that a znode has only while a plan is being executed.
 
-Servers store permission bits that they do not know. An interim ACL is marked with such bits, so that a later run can
-finish what an interrupted run has left.
+A plan is the list of writes for a restore or an undo, and a run is one execution of it. Servers store permission bits
+that they do not know. An interim ACL is marked with such bits, so that a later run can recognise it, and finish what an
+interrupted run has left.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ def lasting(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
     )
     if entries == acl:
         return OPEN_ACL if acl == OPEN_ACL else acl  # Share an existing tuple instead of keeping an equal copy.
-    return entries or (NOBODY_ENTRY,)  # An empty ACL would allow everything.
+    return entries or (NOBODY_ENTRY,)  # A permission check treats an ACL without entries as open.
 
 
 def perms_by_identity(acl: tuple[Acl, ...]) -> defaultdict[Identity, int]:

@@ -1,6 +1,7 @@
 """Finds, before anything is written, the steps that an ACL forbids. A later refusal would leave the job half done.
 
-Settings such as skipACL may allow such a step anyway, so the server has the last word.
+A step is one write of a restore's or an undo's plan. Settings such as skipACL may allow a step although its ACL forbids
+it, so `ask_server` tests each step that `forbidden_steps` finds.
 """
 
 from __future__ import annotations

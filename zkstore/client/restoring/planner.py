@@ -178,8 +178,8 @@ def _without_ephemerals(changes: Iterable[RecordChange]) -> Plan:
 def _without_forgotten_values(draft: Plan) -> Plan:
     """Keep the plan from storing the placeholders that history has in place of forgotten values.
 
-    A placeholder is as long as the value that it replaces, so one of a single byte could also be a real value. Such
-    bytes are stored only if all of them go into new znodes, and the plan has no placeholder of several bytes.
+    A placeholder is as long as the value that it replaces. The placeholder for one byte is "(", which could also be a
+    real value. So "(" is stored if it goes only into new znodes, and the plan has no placeholder of several bytes.
     """
     suspects = list(filter(_would_store_placeholder, draft.changes))
     if all(map(_may_be_real_and_replaces_nothing, suspects)):
@@ -278,6 +278,7 @@ def with_content(record: bytes, data: bytes | None, acl: tuple[Acl, ...]) -> byt
 
 
 def _owner_of(record: bytes) -> int:
+    """Return the record's owner field, which marks an ephemeral, a container or a TTL znode. It is 0 for any other."""
     extras = records_.extras_of(record)
     return 0 if extras is None else extras.owner
 

@@ -1,4 +1,8 @@
-"""Says whom a plan affects besides its user, in the same sentences for the command line and for HTTP."""
+"""Says whom a plan affects besides its user, in the same sentences for the command line and for HTTP.
+
+A plan is the list of writes for a restore, an undo or a similar command. A znode's `own_acl` is its ACL without any
+temporary entries that an interrupted restore has left.
+"""
 
 from __future__ import annotations
 

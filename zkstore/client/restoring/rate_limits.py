@@ -35,7 +35,7 @@ async def with_cautions(client: Client, plan: Plan) -> Plan:
         return plan._replace(cautions=[unknown])
     cautions = []
     for limit in limits:
-        if limit.rate is None or limit.target.kind is Kind.SESSION:
+        if limit.rate is None or limit.target.kind is Kind.SESSION:  # Other clients do not share a session's limit.
             continue
         is_subtree = limit.target.kind is Kind.SUBTREE
         duration_s = _requests_below(client, plan, limit.target.text.encode() if is_subtree else b"/") / limit.rate

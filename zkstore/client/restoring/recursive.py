@@ -65,6 +65,7 @@ async def read_outline(
         return visits <= visits_max
 
     async def visit(path: str) -> tuple[None, list[str]]:
+        """Add a znode to `outline`. Return an unused value and the children to visit, for `pipelining.subtrees`."""
         to_visit: list[str] = []
         try:
             if path.encode() not in outline.records:
@@ -133,6 +134,7 @@ async def delete(
     merges: bool = False,
 ) -> Outcome:
     """Execute a plan of `plan_delete`. Raises NoAuthError, and deletes nothing, if an ACL forbids a part of it."""
+    # The plan's omissions are the znodes that the client may not read.
     refused = plan.omissions[0].path if plan.omissions else await _find_refused_delete(client, plan)
     if refused is not None:
         error = errors.NoAuthError(refused)

@@ -97,7 +97,7 @@ def _changed_error(path: str, why: str, advice: str) -> ChangedSinceError:
 
 
 def _keeping_newer_write(change: RecordChange) -> tuple[RecordChange, str]:
-    """Like `planner.merged`, for a znode that another client has changed or deleted."""
+    """Return the part of a change that overwrites no other client's write, and why the rest is left out, or ""."""
     if change.now is None:
         return change._replace(then=None), planner.DELETED_MEANWHILE
     if change.then is None:

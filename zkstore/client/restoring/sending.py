@@ -1,6 +1,7 @@
 """Sends steps as transactions that fit into the server's request limit.
 
-Here, one ADVANCE step skips one sequence number: it creates a child and deletes it again, so no client ever sees it.
+A step is one write of a restore or an undo (a "run"). An ADVANCE step skips one sequence number: it creates a child and
+deletes it in the same transaction, so no client can ever read that child.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _STEP_BYTES: Final = 40  # a write's overhead in a request, besides its path, da
 _SINGLE_REQUEST_BYTES: Final = {StepVerb.CREATE: 42, StepVerb.SET: 38, StepVerb.DELETE: 34, StepVerb.SET_ACL: 20}
 """The exact overhead of a request with a single write."""
 _TTL_BYTES: Final = 8
-_LOSSES_MAX: Final = 3
+_LOSSES_MAX: Final = 3  # A single write that loses its connection this often is taken to be too large.
 _FILLER_NAME: Final = "~zkstore"
 
 

@@ -200,7 +200,7 @@ class ServerConnection:
 
     async def close_session(self) -> None:
         """Close the connection's session, and ignore all other replies."""
-        xid = 0x7FFFFFFF  # Not 0, with which the close would look like an expiry in the server's log.
+        xid = 0x7FFFFFFF  # With the xid 0, the server would log the close as an expiry.
         with suppress(ConnectionLossError):
             await self.send(jute.buffer(RequestHeader(xid, Opcode.CLOSE_SESSION).encode()))
             while not any(frame.startswith(jute.int32(xid)) for frame in await self.receive()):
@@ -257,7 +257,7 @@ class Connection:
 
     def __init__(self, number: int, loop: Loop, unsupported: set[int], reconnect: Callable[[str], None]) -> None:
         self.sent: deque[Call] = deque()
-        self.sent_identities: list[Call] = []
+        self.sent_identities: list[Call] = []  # the auth requests in flight, which all have the same xid
         self.backlog: deque[Call] = deque()
         self.is_paced = False
         self._window = _WINDOW_MIN
@@ -265,7 +265,7 @@ class Connection:
         self.is_ping_due = False
         self.sent_s = self.received_s = loop.now()
         self.untried = _NEWER_OPCODES  # the newer opcodes that were not yet used on this connection
-        self.idle_sender: Latch | None = None
+        self.idle_sender: Latch | None = None  # what the sending task waits for while it has nothing to send
         self._unsupported = unsupported  # the opcodes that this server has refused, also on earlier connections
         self._number = number
         self._loop = loop
@@ -284,7 +284,7 @@ class Connection:
         """Return the frames that a new connection sends before any request: the client's identities and watches."""
         frames = []
         for scheme, credential in identities:
-            if scheme == sasl_login.SCHEME:
+            if scheme == sasl_login.SCHEME:  # SASL has an exchange of its own: `sasl_login.log_in_first`.
                 continue
             call = Call(XID_AUTH, Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), self._loop.latch())
             self.sent_identities.append(call)

@@ -74,6 +74,7 @@ class Deadline:
         self.reliers = 0  # how many users, such as held locks, rely on the session
         self._lock = Lock()  # The ping thread updates the deadline, too.
         self.written_s = sent_s  # when a write was last answered
+        # The send times of the newest request that was answered, that was confirmed, and that is presumed confirmed.
         self._heard_s = self._confirmed_s = self._presumed_s = sent_s
         self._unconfirmed: list[_Unconfirmed] = []  # oldest first
         self._update()

@@ -203,7 +203,7 @@ def open_session(
             # The zeros are the protocol version, the last zxid seen, and the session id, which asks for a new session.
             request = ConnectRequest(0, 0, timeout_ms, 0, bytes(PASSWORD_BYTES), accepts_read_only)
             response, frames = finish(shake_hands(connection, request))
-            if response.timeout_ms > 0:
+            if response.timeout_ms > 0:  # A server refuses a session by granting the timeout 0.
                 session = OneShotSession(connection, address, response.timeout_ms, frames)
                 finish(session.send_identities(identities))
                 stream = None

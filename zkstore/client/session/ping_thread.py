@@ -38,7 +38,10 @@ _POLL_INTERVAL_S: Final = 0.02
 
 
 class PingThread:
-    """The relay thread of one connection. It starts to keep the session alive once `Session` has set `life`."""
+    """The relay thread of one connection.
+
+    It starts to keep the session alive once `Session` has set `life`, which holds the session's deadline.
+    """
 
     def __init__(self) -> None:
         self.life: SessionLifetime | None = None

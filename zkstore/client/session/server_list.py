@@ -178,7 +178,7 @@ class ServerList:
 _PAUSE_S_MIN: Final = 0.1
 _PAUSE_S_MAX: Final = 60.0
 _ISRO_TIMEOUT_S: Final = 1.0
-_ISRO: Final = b"isro"
+_ISRO: Final = b"isro"  # the four-letter word that asks "is read-only?"
 _WRITABLE: Final = b"rw"
 
 

@@ -81,9 +81,9 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         self._arrival = ThreadNotifier()
         self._end: ClientError | None = None
         self._calls = CallbackQueue()  # `bind` replaces this with the client's queue.
-        self._calls.close()  # The thread of a closed queue ends when idle. Nothing else would end it.
+        self._calls.close()  # A closed queue still runs calls, but its thread ends whenever it is idle.
         self._loop: LoopThread | None = None
-        self._reference: KeepAlive | None = None
+        self._reference: KeepAlive | None = None  # keeps the client open while this watch is open
 
     @staticmethod
     def bind(watch: object, loop: LoopThread) -> None:
@@ -209,7 +209,7 @@ class BlockingIterator(BlockingFeed[T]):
             if job is not None and job.task is not None:
                 job.task.cancel()
                 await asyncio.wait([job.task])
-            if aclose := getattr(self._items, "aclose", None):  # A mirror may wait for an iterator that is left open.
+            if aclose := getattr(self._items, "aclose", None):  # Unread changes in an open iterator pause a mirror.
                 await aclose()
 
         if not self._loop.is_inherited:

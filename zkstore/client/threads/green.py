@@ -147,7 +147,7 @@ def current_hub() -> Hub | None:
         kind = _EventletHub
     else:
         return None
-    # The caller is the hub itself, as in a signal handler.
+    # The hub cannot wait in itself. It is the caller in a signal handler, for example.
     if _modules["greenlet"].getcurrent() is getattr(hub, "greenlet", hub):
         return None
     ours: Hub | None = getattr(hub, "_zkstore", None)

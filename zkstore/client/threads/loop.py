@@ -153,6 +153,7 @@ class LoopThread:
         return self._root is not None and self._root.is_leaving
 
     def reference(self) -> KeepAlive:
+        """Return the token that keeps the client open for as long as anything refers to the token."""
         if (reference := self._reference()) is None:
             reference = KeepAlive()
             self._reference = weakref.ref(reference, lambda _: self.soon(self._close_dropped))
@@ -289,10 +290,12 @@ class LoopThread:
             self.soon(self.begin_jobs)
 
     def _note_hub(self) -> None:
+        """If gevent or eventlet has patched threads, give the loop their scheduler (the hub), to run callbacks in."""
         assert self._loop is not None
         if self._loop.hub is None and green.is_patched("_thread") and (hub := green.current_hub()) is not None:
             self._loop.use_hub(hub)
-            # Otherwise gevent would think that a program which only waits for a callback is deadlocked.
+            # Keep one greenlet waiting until the loop ends. Otherwise gevent would think that a program which only
+            # waits for a callback is deadlocked.
             hub.spawn(partial(self._gone.wait, None))
 
     def check_process(self) -> None:

@@ -1,4 +1,9 @@
-"""`connect_blocking`, and the blocking wrapper for each class that a client returns."""
+"""`connect_blocking`, and the blocking wrapper for each class that a client returns.
+
+A wrapper's `_object` is its async object, and `_loop_thread` runs that object's event loop. The thread `is_inherited`
+in a forked child, where it does not run. `_inner` and `_loop` are the same two objects, but in a forked child they are
+first recreated. `_fallback` is what a mirror, group or setting shows until its first copy arrives from a server.
+"""
 
 from __future__ import annotations
 
@@ -587,7 +592,7 @@ class BlockingClient(BlockingWrapper[Client]):
     _connect: Callable[..., Client]
     _is_opened_by_fork = False
 
-    if not TYPE_CHECKING:  # A type checker should still find a wrong name.
+    if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would stop reporting misspelt attributes.
         __getattr__ = mistakes.missing_attribute
 
     @classmethod
@@ -604,7 +609,9 @@ class BlockingClient(BlockingWrapper[Client]):
         """
         if not (self._loop_thread.is_inherited or self._is_opened_by_fork):
             self._loop_thread.open(self._object, deadline_in(None))
-        elif self._inner._session.waits:  # For example, a hook calls `open` in each forked worker.
+        # In a forked child, such as a worker whose start-up hook calls `open`, the first use of `_inner` opens a new
+        # session. All that remains is to wait for its connection, unless the client has `wait=False`.
+        elif self._inner._session.waits:
             self._call(self._inner._session.wait_connected_in_time)
         return self
 

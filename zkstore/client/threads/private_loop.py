@@ -89,7 +89,7 @@ class PrivateLoop(asyncio.SelectorEventLoop):
                 logging.getLogger(name).addFilter(_log_in_hub)
 
     def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
-        """Run `func`, a name look-up, in a daemon thread instead of asyncio's pool.
+        """Run `func`, such as a name look-up, in a daemon thread instead of asyncio's pool.
 
         Python waits for that pool at exit, and shuts it down when the main thread ends, although other threads may
         still need to reconnect.

@@ -13,6 +13,9 @@ The wrapper of a recipe that is used with `async with` derives from `ContextWrap
 In a forked child, a wrapper recreates its async object on first use, by repeating the call that created it in the
 parent, such as `client.counter(path)`. That call uses another wrapper, which recreates its own object in the same way.
 The chain ends at the client, which opens a new session.
+
+A `LoopThread` runs the client's event loop, and `is_inherited` in a forked child. An `OpenBlock` is an `async with`
+block that the loop holds open for a thread. `deadline_in(None)` is the end of the caller's `time_limit`, if any.
 """
 
 from __future__ import annotations
@@ -50,8 +53,8 @@ class BlockingWrapper(Generic[A]):
     def __init__(self, loop: LoopThread, inner: A) -> None:
         self._loop_thread = loop
         self._object = inner
-        self._reference = loop.reference()
-        self._make: Callable[[], Self] | None = None
+        self._reference = loop.reference()  # keeps the client open while this wrapper exists
+        self._make: Callable[[], Self] | None = None  # repeats the call that created this wrapper
         self._recreate_locks: dict[int, Mutex] = {}  # by pid, because a fork may happen while one is held
 
     def __repr__(self) -> str:

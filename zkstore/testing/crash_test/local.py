@@ -131,7 +131,7 @@ class _ServerRun:
             with trio.CancelScope(shield=True):  # A process that waits for the disk outlives even this signal.
                 await disk.unless_it_hangs(server.wait, "a killed server")
 
-        if code is not None and not (server.is_armed and code == -signal.SIGKILL):
+        if code is not None and not (server.is_armed and code == -signal.SIGKILL):  # A failpoint crashes by SIGKILL.
             problem = f"the server ended by itself, with code {code}"
         problem = problem or self._refusal
         if problem:
@@ -194,6 +194,7 @@ class _ServerRun:
             findings.problems.append("\n".join([f"{problem}:", *said]))
 
     async def _use(self) -> None:
+        """Wait for the server to recover, check the ledger, and then write until cancelled."""
         ledger = self._ledger
         began_s = time.monotonic()
         while not self._server.is_ready:

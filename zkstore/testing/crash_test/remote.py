@@ -24,7 +24,7 @@ async def run(ledger: Ledger, connect: Callable[[], Client], duration_s: float, 
     """Write until there is a problem, or the time is up. Raises ZkStoreError if it cannot begin."""
     async with connect() as client:
         with trio.move_on_after(_FINISH_S_MAX) as creating:
-            creating.shield = True  # `finish` has to know whether there is something to remove.
+            creating.shield = True  # After a cancelled create, it would be unknown whether the path must be removed.
             await client.create(ledger.path)
             ledger.has_path = True
     tell(
@@ -40,7 +40,7 @@ async def _write_through_outages(ledger: Ledger, connect: Callable[[], Client], 
     is_down = False
     while not findings.problems:
         try:
-            # Always a new session: a server that has lost writes turns away a client that has seen them.
+            # Use a new client each time: a server that has lost writes refuses a client that has seen their zxids.
             async with connect() as client:
                 if is_down:
                     findings.recoveries.add_since(ledger.acknowledged_s)

@@ -251,7 +251,7 @@ class Server:
         action `crash` ends this server, and not your process.
         """
         # The server may still be finishing a commit whose reply the caller already has. That commit must not trigger
-        # the new failpoints. This call waits for the commit to end, so it has to come before they are armed.
+        # the new failpoints. `_holds` runs in the server's thread, and so waits for that commit. Arm them afterwards.
         self._holds(_reply_after_commit)
         return self._failpoints.arm(text)
 

@@ -2,6 +2,9 @@
 
 A sweep runs a test once for each case. A point, such as `set /visits #2`, names the request that gets a fault. Its
 pattern is the part before the number.
+
+Idle faults strike after the client has got its reply. Lasting faults, such as an outage, take at least a session
+timeout. Program faults kill or pause the client's process.
 """
 
 from __future__ import annotations
@@ -40,6 +43,7 @@ class Run(NamedTuple):
     """The result of a case. `failure` is one line, or "" if the run passed; `details` has the traceback and output.
 
     Attributes:
+        is_reached: whether the program has sent each request that the case names, so that all its faults have fired.
         cut_off: the ids of the sessions that were lost during the run.
         was_rushed: whether a client could not keep up with its shortened session timeout.
     """
@@ -171,7 +175,7 @@ def _applies(fault: Fault, request: Request, *, is_repeat: bool) -> bool:
     if request.fault is not None:
         return False
     if fault in IDLE_FAULTS:
-        return request.relies_on_session
+        return request.relies_on_session  # For example, it has created an ephemeral or set a watch.
     if fault in LASTING_FAULTS and fault is not Fault.CLIENT_KILLED:
         # These faults take seconds, so skip repeats. A request that is repeated in a loop would test the same code.
         return not is_repeat

@@ -130,6 +130,7 @@ def _check_service(program: _Program, check: str, proxy: Proxy, trial: Trial) ->
     held_s = None  # when the check first succeeded
     while not program.exit_code:
         # The request that triggers a fault may never come. Once the check has succeeded, wait only a limited time.
+        # `usual_s` is how long the run without a fault has taken.
         is_fault_due = held_s is None or time.monotonic() - held_s < _FAULT_WAIT_S + trial.usual_s
         is_done = proxy.has_fired if trial.has_faults else held_s is not None
         # The last check is the one that decides: if it succeeds and no fault fires meanwhile, the run has passed.

@@ -44,14 +44,14 @@ _ARGUMENTS: Final = (
     "faults", "depth", "window", "jobs", "timeout_s", "duration_s", "session_timeout_s", "allow_unreached"
 )  # fmt: skip
 _JOBS: Final = 6  # Several runs can overlap, because a run mostly waits for its client to reconnect.
-_ATTACH: Final = pytest.StashKey[Callable[[Proxy], None]]()
+_ATTACH: Final = pytest.StashKey[Callable[[Proxy], None]]()  # schedules a run's faults; set only where a case is run
 _PLAN: Final = pytest.StashKey[Plan]()
 _PORTS: Final = pytest.StashKey[list[int]]()
 _HAS_SHARED_FIXTURES: Final = pytest.StashKey[bool]()
 _RUNNERS: Final = ("_pytest.tmpdir", "_pytest.cacheprovider", "_pytest.fixtures", "anyio", "pytest_asyncio", "xdist")
 """The shared fixtures of these modules check nothing, so the test need not run again in this process for them."""
-_ENDING_S: Final = 1.0
-_DEPTH_MAX: Final = 8
+_ENDING_S: Final = 1.0  # how long a thread or process gets to end before it counts as left running
+_DEPTH_MAX: Final = 8  # how many references deep `_refers_to_port` searches
 _WORDING: Final = report.Wording(
     "--zk-fault",
     "zk_proxy.address",
@@ -320,6 +320,7 @@ class _Coverage:
         self._collector: Any = getattr(current, "_collector", None)
 
     def divert(self, trial: Trial) -> None:
+        """In a forked run, write the coverage data to a file of that run, for `merge` to read."""
         if (collector := self._collector) is None:
             return
         path = self._folder / trial.folder.name

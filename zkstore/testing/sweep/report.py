@@ -1,4 +1,8 @@
-"""The results of a sweep as text, and as JUnit XML."""
+"""The results of a sweep as text, and as JUnit XML.
+
+A sweep runs a program once without a fault, and then once for each case. A case lists faults, each at one request of
+the program. It is "not reached" if the program did not send that request. `Results.left` has the cases that never ran.
+"""
 
 from __future__ import annotations
 

@@ -35,16 +35,18 @@ from zkstore.testing.sweep.cases import Case, Plan, RandomNames, Run, lasts
 
 _STARTED: Final = "started"  # This file tells a run to begin. A pipe would not do, because gevent delays closing it.
 _FIRST_TIMEOUT_S: Final = 120.0
+# By default, a run with faults may take `_RECOVERY_S`, plus `_SLOWDOWN_MAX` times as long as a run without a fault.
 _RECOVERY_S: Final = 15.0
 _SLOWDOWN_MAX: Final = 5
 _REPORT_S_MAX: Final = 5.0
 _POLL_S: Final = 0.01
 _WATCH_S: Final = 0.1
 _OUTPUT_BYTES_MAX: Final = 4000
+# How many entries of the timeline a report shows before the first fault, and after the last.
 _BEFORE_FAULT: Final = 5
 _AFTER_FAULT: Final = 15
 _HEALING_S_MAX: Final = 120.0
-_PATIENT_SESSION_S: Final = 8.0
+_PATIENT_SESSION_S: Final = 8.0  # the session timeout for repeating a run that was too slow for the short one
 _OVERLAP_MAX: Final = 3  # At most `jobs` times this number of runs are active at once.
 
 
@@ -156,6 +158,7 @@ class Trial:
             self._report_and_exit()
 
     def _watch(self, thread: int, parent: int) -> None:
+        """End the run with a failure once its time is up or the sweep's process is gone. `thread` runs the test."""
         timeout_s = self._limits.timeout_s
         deadline_s = clock_s() + timeout_s
         while (now_s := clock_s()) < deadline_s and os.getppid() == parent:
@@ -264,7 +267,8 @@ class _Sweep:
 
     def add(self, run: Run, limits: _Limits) -> None:
         if run.failure and not run.is_reached and run.was_rushed and limits.session_timeout_s is None:
-            # The run has failed before its fault, so the shortened session timeout is to blame. Try a longer one.
+            # The run has failed before its fault, and a client was too slow for the session timeout, which the proxy
+            # had shortened. The user has not chosen that timeout, so try a longer one.
             self.waiting.append((run.case, limits._replace(session_timeout_s=_PATIENT_SESSION_S)))
             return
         if run.case:
@@ -289,6 +293,7 @@ class _Sweep:
             self.waiting.append(((), limits))  # Repeat the run, to see which znode names are random.
 
     def _follow(self, run: Run) -> None:
+        """Queue the cases that add one more fault to this run."""
         cases = self._plan.cases_after(run, self._names)
         self.cases += cases
         if self._plan.overlaps_waits:
