@@ -19,7 +19,7 @@ from zkstore.testing.requests import Fault, Request
 from zkstore.testing.servers import Ensemble, Server, ServerFailedError
 
 _WIDTH_MAX: Final = 100
-_FOR_THE_CLIENT: Final = "For the client:"
+_INTERNAL: Final = "Internal:"
 """A docstring with this prefix marks an internal method, which the reference omits."""
 _MARKUP: Final = re.compile(r"`[^`]*`|\[[^]]+\]\([\w-]+\.md|([*<\[])")
 
@@ -78,7 +78,7 @@ def _class(kind: type, public: list[type]) -> Iterator[str]:
         member, doc = members[name], inspect.getdoc(getattr(kind, name)) or ""
         if isinstance(member, property):
             yield from (f"### {kind.__name__}.{name}", *_paragraphs(doc))
-        elif inspect.isfunction(member) and not doc.startswith(_FOR_THE_CLIENT):
+        elif inspect.isfunction(member) and not doc.startswith(_INTERNAL):
             yield from (f"### {kind.__name__}.{name}", _signature(name, member), *_paragraphs(doc))
 
 

@@ -21,7 +21,7 @@ class Watch(Mailbox[WatchEvent]):
     """
 
     def put(self, event: WatchEvent) -> None:
-        """For the client: add an event."""
+        """Internal: add an event."""
         if len(self._items) < WATCH_EVENTS_MAX:
             self.send_nowait(event)
         else:
@@ -30,7 +30,7 @@ class Watch(Mailbox[WatchEvent]):
             )
 
     def fail(self, error: ClientError) -> None:
-        """For the client: end the watch with `error`."""
+        """Internal: end the watch with `error`."""
         if not self.closed:
             self._error = error
             self.close()

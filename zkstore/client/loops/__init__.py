@@ -190,7 +190,7 @@ class Mailbox(Generic[T]):
         raise sys.modules["trio"].WouldBlock if wants_trio() else anyio.WouldBlock
 
     def send_nowait(self, item: T) -> None:
-        """For the client: add an item."""
+        """Internal: add an item."""
         if not self.closed:
             self._items.append(item)
             self._wake()

@@ -90,7 +90,7 @@ _PROBES: Final = 4  # `_probes_of` picks this many names from each end of a list
 _SAMPLE: Final = 1000  # A quick first check of a long listing looks at no more than this many names at each end.
 DATA_BYTES_MAX: Final = 64 << 10
 """A znode with more data than this is not treated as a service instance."""
-_NAME_BYTES_MAX: Final = 200
+_SHOWN_LENGTH_MAX: Final = 200  # Names, statuses and details are cut to this length for display.
 
 
 def _pattern(shapes: Sequence[NamingScheme]) -> str:
@@ -178,7 +178,7 @@ class Participant(NamedTuple):
         shard = [] if instance.shard is None else [("shard", instance.shard)]
         pairs = (*instance.endpoints.items(), *shard, *instance.metadata.items())
         words = (f"{key}={'...' if isinstance(value, dict | list) else value}" for key, value in pairs)
-        return " ".join(words)[:_NAME_BYTES_MAX]
+        return " ".join(words)[:_SHOWN_LENGTH_MAX]
 
 
 class DetectedRecipe(NamedTuple):
@@ -252,7 +252,7 @@ def detect_lock(path: str, source: VisibleZnodes) -> DetectedRecipe | None:
 
 def _contender(path: str, state: str, znode: tuple[bytes | None, Stat] | None) -> Participant:
     data, stat = znode or (None, None)
-    return Participant(path, state, "", (data or b"")[:_NAME_BYTES_MAX].decode("utf-8", "replace"), stat)
+    return Participant(path, state, "", (data or b"")[:_SHOWN_LENGTH_MAX].decode("utf-8", "replace"), stat)
 
 
 def _contenders_at(path: str, source: VisibleZnodes) -> list[tuple[ContenderName, Participant]]:
@@ -329,6 +329,6 @@ def _instances(paths: Sequence[str], source: VisibleZnodes) -> list[Participant]
             instance = read_instance(path.rpartition("/")[2], data, is_expected=_is_ephemeral(stat))
         except ValueError:
             continue
-        state = instance.status[:_NAME_BYTES_MAX].lower()
+        state = instance.status[:_SHOWN_LENGTH_MAX].lower()
         found.append(Participant(path, state, "", str(instance.address), stat, instance))
     return found

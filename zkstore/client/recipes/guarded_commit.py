@@ -98,7 +98,7 @@ class GuardedCommits:
         except (NoAuthError, QuotaExceededError) as error:
             raise ConnectionLossError(
                 f"a transaction under the lock {self._path} got no reply, and may or may not have been committed; "
-                f"the znode that would tell is refused: {error}"
+                f"the server refuses the marker znode that would show the outcome: {error}"
             ) from error
         return None if data == _ABORTED else stat.czxid
 

@@ -184,7 +184,7 @@ class Lock(AsyncOnly, RecipeBase):
             raise TypeError(f"blocking is True or False, not {blocking!r}; give a time limit as timeout_ms=...")
         arguments.check_wait_ms(timeout_ms)
         if not blocking and timeout_ms:
-            raise ConfigError("blocking=False tries once; give it or timeout_ms, not both")
+            raise ConfigError("blocking=False tries once; give either blocking=False or timeout_ms, not both")
         if not blocking:
             return 0
         return self.timeout_ms if timeout_ms is None else timeout_ms

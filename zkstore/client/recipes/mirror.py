@@ -44,6 +44,7 @@ UNREAD_BYTES_MAX = 64 << 20
 
 _CHANGE_BYTES: Final = 400  # Python's memory overhead for one change, without its data
 _YIELD_EVERY: Final = 256
+_READY_CHANGES_MAX: Final = 256
 _PAUSE_S: Final = 0.05
 _TRANSIENT: Final = (ConnectionLossError, *SESSION_ERRORS)
 _OVERLOADED: Final = (SystemFailureError, ThrottledOpError)
@@ -378,7 +379,7 @@ class Changes:
 
     def _take_ready(self) -> list[Change]:
         """Return a batch of changes that have arrived. This saves a blocking caller a thread switch per change."""
-        return list(islice(self._batch, _YIELD_EVERY))
+        return list(islice(self._batch, _READY_CHANGES_MAX))
 
     async def aclose(self) -> None:
         """Stop reading, and discard unread changes."""

@@ -192,7 +192,7 @@ class Queue(QueueBase):
         _check_delay("retry_delay_ms_max", retry_delay_ms_max)
         if retry_delay_ms > retry_delay_ms_max:
             raise ConfigError(
-                f"retry_delay_ms={retry_delay_ms} is above retry_delay_ms_max={retry_delay_ms_max}; raise that, too"
+                f"retry_delay_ms={retry_delay_ms} is above retry_delay_ms_max={retry_delay_ms_max}; raise the maximum"
             )
         self.retry_delay_ms = retry_delay_ms
         self.retry_delay_ms_max = retry_delay_ms_max
@@ -456,7 +456,7 @@ class _TakeAttempt:
         path = child_of(self._queue_paths.items, item.id)
         item._commits_in_doubt += 1
         try:
-            await marker.commit(fill, path, lambda stat: stat is None)
+            await marker.commit(fill, witness=path, agrees=lambda stat: stat is None)
         except ConnectionLossError:
             if not marker.is_in_doubt:
                 raise

@@ -329,7 +329,7 @@ class Registration(AsyncOnly):
         if not self._is_wanted:
             return True
 
-        held, stat = found or (None, None)
+        stored, stat = found or (None, None)
         is_own = stat is not None and self._is_own(stat)
         if self._lease is not None and not is_own:
             self._log_missing("its znode was deleted")
@@ -357,7 +357,7 @@ class Registration(AsyncOnly):
             self._is_logged_missing = False
             _log.info("%s is registered now", self._path)
 
-        if held == data:
+        if stored == data:
             self._written = data
             self._writes = 0
             return True
@@ -384,7 +384,7 @@ class Registration(AsyncOnly):
             raise error from None
 
     def _is_own(self, stat: Stat) -> bool:
-        return stat.ephemeral_owner == self._owner != 0 and self._czxid in (0, stat.czxid)
+        return self._owner != 0 and stat.ephemeral_owner == self._owner and self._czxid in (0, stat.czxid)
 
     async def _read_and_watch(self, lease: SessionLease) -> tuple[bytes | None, Stat] | None:
         """Read the znode, and watch it."""

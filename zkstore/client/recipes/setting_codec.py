@@ -213,7 +213,9 @@ def _encode(kind: Any, value: Any, mend: Mend | None) -> bytes:
             raise ValueError(f"expected bytes, got {reprlib.repr(value)}")
         return bytes(value)
     if kind is str and isinstance(value, str):  # `decode` drops one BOM and one newline, so double those.
-        return (_BOM * value.startswith(_BOM) + value + "\n" * value.endswith("\n")).encode()
+        extra_bom = _BOM if value.startswith(_BOM) else ""
+        extra_newline = "\n" if value.endswith("\n") else ""
+        return (extra_bom + value + extra_newline).encode()
     if kind is str:
         raise _unexpected(str, value)
     plain = plain_of(value, mend)
@@ -278,7 +280,8 @@ def _typed(kind: Any, plain: Any, is_exact: bool = False) -> Any:
     if origin in (Union, UnionType):
         # The first round accepts only a member of the union that uses every key. The second round, which `is_exact`
         # omits, lets a member ignore keys. In each round, the JSON value's own type is tried first.
-        for is_exact_now in dict.fromkeys((True, is_exact)):
+        rounds = [True] if is_exact else [True, False]
+        for is_exact_now in rounds:
             reasons = []
             for part in sorted(parts, key=lambda part: part is not type(plain)):
                 try:

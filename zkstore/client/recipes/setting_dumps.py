@@ -217,7 +217,9 @@ def parts_of(value: Any) -> dict[Any, Any]:
         return {name: part for name, part in vars(value).items() if name in fields} | (value.model_extra or {})
     if is_dataclass(type(value)):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value) if field.compare}
-    return value if isinstance(value, dict) else dict(enumerate(value)) if isinstance(value, list | tuple) else {}
+    if isinstance(value, dict):
+        return value
+    return dict(enumerate(value)) if isinstance(value, list | tuple) else {}
 
 
 def is_model(kind: Any) -> bool:

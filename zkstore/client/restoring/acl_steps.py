@@ -86,7 +86,7 @@ class AclSteps:
         for name, now, _ in self._plan.changes:
             # An interrupted run may have left an interim ACL on this znode.
             if now is not None and name.decode() in self._final:
-                self._inherited.on_opened(name.decode(), acl_of(now), None)
+                self._inherited.track_if_interim(name.decode(), acl_of(now), None)
 
         existing = []
         for change in guarded:
@@ -154,8 +154,8 @@ class AclSteps:
             self.interim.add(path)
 
         # The znode itself may have inherited an interim entry during this run.
-        self._inherited.on_opened(path, live_acl, None)
-        self._inherited.on_opened(path, acl, children_created(stat.cversion, stat.num_children))
+        self._inherited.track_if_interim(path, live_acl, None)
+        self._inherited.track_if_interim(path, acl, children_created(stat.cversion, stat.num_children))
         version = stat.aversion
         if acl != live_acl:
             version += 1
@@ -173,7 +173,7 @@ class AclSteps:
         self._final[path] = _AclWrite(new_acl, version)
         if acl == new_acl:
             del self._final[path]
-            self._inherited.on_closed(path, stat)
+            self._inherited.on_lasting_acl_set(path, stat)
 
     async def adjust(self, transaction: list[SubtreeWrite]) -> list[SubtreeWrite]:
         """Return the transaction with interim ACLs for the new znodes that need one."""
@@ -195,7 +195,7 @@ class AclSteps:
         for step, adjusted in zip(planned, sent, strict=False):
             if adjusted is not step:
                 self._final[step.path] = _AclWrite(step.acl, 0)
-                self._inherited.on_opened(step.path, adjusted.acl, 0)
+                self._inherited.track_if_interim(step.path, adjusted.acl, 0)
             if step.verb is StepVerb.CREATE:
                 self._inherited.on_created(step.path)
 
@@ -258,7 +258,7 @@ class AclSteps:
             await self._inherited.list_once_more(path)
         try:
             stat = await self._client.set_acl(path, write.acl, version=-1 if write.version is None else write.version)
-            self._inherited.on_closed(path, stat)
+            self._inherited.on_lasting_acl_set(path, stat)
         except errors.NoNodeError:  # The plan has deleted it, or it was a container or a TTL znode.
             pass
         except errors.BadVersionError:

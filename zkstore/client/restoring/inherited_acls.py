@@ -49,7 +49,7 @@ class InheritedAcls:
         self.unsearched: list[str] = []
         """The parents with children that `clean_up` could not find."""
 
-    def on_opened(self, path: str, acl: tuple[Acl, ...], children_before: int | None) -> None:
+    def track_if_interim(self, path: str, acl: tuple[Acl, ...], children_before: int | None) -> None:
         """Start tracking a znode if `acl` is an interim ACL.
 
         `children_before` is how many children had ever been created below it at that time, or None if that is unknown.
@@ -69,7 +69,7 @@ class InheritedAcls:
                 parent.last_listing, stat = await self._client.children_and_stat(path)
                 parent.children_at_listing = children_created(stat.cversion, stat.num_children)
 
-    def on_closed(self, path: str, stat: Stat) -> None:
+    def on_lasting_acl_set(self, path: str, stat: Stat) -> None:
         """Note that a znode has its lasting ACL again."""
         parent = self._parents.get(path)
         if parent is None or not stat.num_children:
@@ -118,7 +118,7 @@ class InheritedAcls:
         is_like_parent = interim_acls.withholds_create(acl) == self._parents[parent_of(path)].withholds_create
         if stat.aversion or acl == interim_acls.lasting(acl) or not is_like_parent:
             return False
-        self.on_opened(path, acl, None)
+        self.track_if_interim(path, acl, None)
         await self.list_once_more(path)
         self.has_changed_acls = True
         stat = await self._client.set_acl(path, interim_acls.lasting(acl), version=0)

@@ -74,6 +74,6 @@ async def resume_login(client: Client, wanted: Iterable[bytes]) -> None:
 
     An interrupted run may have left znodes that only its own login can read.
     """
-    closed = [record for record in wanted if acl_of(record) != acls.OPEN_ACL]
-    if closed:
-        await ensure_login(client, closed)
+    protected = [record for record in wanted if acl_of(record) != acls.OPEN_ACL]
+    if protected:
+        await ensure_login(client, protected)

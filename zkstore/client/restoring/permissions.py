@@ -66,8 +66,8 @@ async def forbidden_steps(client: Client, plan: Plan, rights: Rights) -> list[Su
         for (path, perm), step in examples.items():
             acl = in_plan[path] if path in in_plan else outside[path]
             if acl is not None and not rights.allow(acl, perm):
-                can_open = path in in_plan and rights.allow(acl, acls.ADMIN)
-                if not can_open:
+                can_add_itself = path in in_plan and rights.allow(acl, acls.ADMIN)
+                if not can_add_itself:
                     found[acl, perm] = step
         doubtful = [step for (path, _), step in examples.items() if path in unreadable]
         return [*found.values(), *doubtful]

@@ -95,7 +95,7 @@ async def _note_children(client: Client, path: str, outline: Outline) -> list[st
         return await client.children(path)
     others = []
     for name, stat in zip(listing.children, listing.stats, strict=True):
-        outline.records[path.encode().rstrip(ROOT) + ROOT + name] = record.make(None, stat)
+        outline.records[path.encode().rstrip(b"/") + b"/" + name] = record.make(None, stat)
         if stat.num_children:
             others.append(name.decode())
     return others

@@ -114,8 +114,7 @@ def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
     if stat.czxid != expected.czxid:
         return f"is another one: created at {zxids.text(stat.czxid)}, not {zxids.text(expected.czxid)}"
     versions = [("version", stat.version, expected.version), ("ACL", stat.aversion, expected.aversion)]
-    # Unlike in a `RecordChange`, `now` here is the version on the server, and `then` is the expected version.
-    changed = "; ".join(f"{name} {now}, not {then}" for name, now, then in versions if now != then)
+    changed = "; ".join(f"{name} {found}, not {planned}" for name, found, planned in versions if found != planned)
     return f"was changed: {changed}" if changed else None
 
 

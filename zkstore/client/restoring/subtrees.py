@@ -16,7 +16,7 @@ from zkstore.client.restoring.planner import RecordChange, is_ephemeral, with_co
 from zkstore.errors import NoNodeError
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
-from zkstore.model.paths import ROOT, is_reserved
+from zkstore.model.paths import is_reserved
 from zkstore.model.record import acl_of
 
 
@@ -30,8 +30,8 @@ def relocated(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) 
         if is_ephemeral(each):
             ephemerals += 1
         else:
-            below_top = path[len(top.rstrip(ROOT)) :]  # It starts with a slash, even if `top` is the root.
-            by_path[target if path == top else target.rstrip(ROOT) + below_top] = each
+            below_top = path[len(top.rstrip(b"/")) :]  # It starts with a slash, even if `top` is the root.
+            by_path[target if path == top else target.rstrip(b"/") + below_top] = each
     return by_path, ephemerals
 
 

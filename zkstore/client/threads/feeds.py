@@ -87,7 +87,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
 
     @staticmethod
     def bind(watch: object, loop: LoopThread) -> None:
-        """For the client: validate the argument `watch`, and attach it to the loop that delivers its events."""
+        """Internal: validate the argument `watch`, and attach it to the loop that delivers its events."""
         if not isinstance(watch, BlockingWatch):
             raise TypeError(f"a blocking client's watch is a BlockingWatch() or BlockingWatch(callback), not {watch!r}")
         # Start afresh in a forked child, because a thread of the parent may have been in the callback at the fork.
@@ -121,7 +121,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
         self._arrival.notify()
 
     def put(self, event: WatchEvent) -> None:
-        """For the client: add an event."""
+        """Internal: add an event."""
         if self.closed:
             return
         if len(self._events) >= WATCH_EVENTS_MAX:
@@ -133,7 +133,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
             self._calls.add(callback, lambda: call_back(callback, self._events.popleft()))
 
     def fail(self, error: ClientError) -> None:
-        """For the client: end the watch with `error`."""
+        """Internal: end the watch with `error`."""
         if not self.closed:
             self._end = error
             self.close()

@@ -74,7 +74,7 @@ async def _crash_until(ledger: Ledger, folder: Path, duration_s: float, progress
     began_s = time.monotonic()
     if (free_bytes := disk.free_bytes(folder)) < disk.NEEDED_BYTES:
         findings.disk_problem = (
-            f"{disk.FULL}: {free_bytes >> 20} MiB are free, of {disk.NEEDED_BYTES >> 20} that it needs"
+            f"{disk.FULL}: {free_bytes >> 20} MiB are free, and the test needs {disk.NEEDED_BYTES >> 20} MiB"
         )
         return
     await disk.unless_it_hangs(partial(disk.time_syncs, folder, findings.syncs), "a sync")

@@ -29,7 +29,7 @@ async def run(ledger: Ledger, connect: Callable[[], Client], duration_s: float, 
             ledger.has_path = True
     tell(
         f"writing below {ledger.path}; this uses up any quota or rate limit there. If you can spare the server, cut its"
-        " power and start it again. Ctrl-C ends"
+        " power and start it again. Ctrl-C ends the test"
     )
     with trio.move_on_after(duration_s):
         await _write_through_outages(ledger, connect, tell)

@@ -30,8 +30,10 @@ _USUAL_SERVERS: Final = ("ZKSTORE_PROFILE", "ZKSTORE_CA", "ZKSTORE_CERT", "ZKSTO
 """The variables that the program does not inherit: they are for the user's usual servers, and the proxy has no TLS."""
 
 _POLL_S: Final = 0.01
+_SLOW_POLL_S: Final = 0.05
 _QUIET_S: Final = 0.5
 _QUIET_WAIT_S_MAX: Final = 2.0
+_PAUSE_S_MIN: Final = 0.1  # The pause between two checks grows with each check that fails.
 _PAUSE_S_MAX: Final = 1.0
 _FAULT_WAIT_S: Final = 2.0
 _STOP_S_MAX: Final = 1.0
@@ -93,7 +95,7 @@ class _Program:
         give_up_s = time.monotonic() + _STOP_S_MAX
         processes.signal(signal.SIGTERM)
         while processes.find() and time.monotonic() < give_up_s:
-            time.sleep(5 * _POLL_S)
+            time.sleep(_SLOW_POLL_S)
 
     def _processes(self) -> Descendants:
         return Descendants(spared=self._check_pid)
@@ -126,13 +128,13 @@ def _check_service(program: _Program, check: str, proxy: Proxy, trial: Trial) ->
     runs before a fault, because the service may send its requests only in response to the check.
     """
     output = trial.folder / "check"
-    pause_s = 10 * _POLL_S
-    held_s = None  # when the check first succeeded
+    pause_s = _PAUSE_S_MIN
+    passed_s = None  # when the check first succeeded
     while not program.exit_code:
         # The request that triggers a fault may never come. Once the check has succeeded, wait only a limited time.
         # `usual_s` is how long the run without a fault has taken.
-        is_fault_due = held_s is None or time.monotonic() - held_s < _FAULT_WAIT_S + trial.usual_s
-        is_done = proxy.has_fired if trial.has_faults else held_s is not None
+        is_fault_due = passed_s is None or time.monotonic() - passed_s < _FAULT_WAIT_S + trial.usual_s
+        is_done = proxy.has_fired if trial.has_faults else passed_s is not None
         # The last check is the one that decides: if it succeeds and no fault fires meanwhile, the run has passed.
         is_last = is_done or not is_fault_due
         if is_last:
@@ -153,7 +155,7 @@ def _check_service(program: _Program, check: str, proxy: Proxy, trial: Trial) ->
         elif is_last and has_fired == proxy.has_fired and proxy.is_healed:
             return
         else:
-            held_s = held_s or time.monotonic()
+            passed_s = passed_s or time.monotonic()
             trial.overdue = None
         time.sleep(pause_s)
 
@@ -167,7 +169,7 @@ def _wait_for_quiet(proxy: Proxy) -> None:
         if new_count != count:
             count = new_count
             changed_s = now_s
-        time.sleep(5 * _POLL_S)
+        time.sleep(_SLOW_POLL_S)
 
 
 def _environ(address: str, direct: str) -> dict[str, str]:

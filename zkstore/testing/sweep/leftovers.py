@@ -40,11 +40,13 @@ def warnings_of(requests: Sequence[Request], cut_off: Collection[int], clean: Se
         left = []
         if len(held) > len(usual):
             left = [(request, znode) for request, znode in held if _parent_pattern(znode) in surplus]
-    return warnings + [
-        f"{request.client} left the ephemeral znode {znode.path} behind, where it holds or blocks a lock"
-        " until the session ends"
-        for request, znode in left[:1]
-    ]
+    if left:
+        request, znode = left[0]
+        warnings.append(
+            f"{request.client} left the ephemeral znode {znode.path} behind, where it holds or blocks a lock"
+            " until the session ends"
+        )
+    return warnings
 
 
 def _remaining(requests: Sequence[Request], cut_off: Collection[int]) -> _Remaining:

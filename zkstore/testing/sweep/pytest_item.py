@@ -197,7 +197,8 @@ def _plan_of(item: pytest.Function, marker: pytest.Mark) -> Plan:
         options["faults"] = parse_faults(options["faults"])
     only = item.config.getoption("zk_fault")
     plan = Plan(**options, only=None if only is None else parse_case(only))
-    if chosen := [each for each in (*plan.faults, *dict(plan.only or ())) if each in PROGRAM_FAULTS]:
+    faults_of_case = [fault for fault, _ in plan.only or ()]
+    if chosen := [each for each in (*plan.faults, *faults_of_case) if each in PROGRAM_FAULTS]:
         raise ConfigError(f"{chosen[0]} needs a program in a process of its own; use `zkstore sweep`")
     return plan
 

@@ -64,7 +64,7 @@ def why_void(results: Results, plan: Plan, wording: Wording) -> str:
     if results.missed_writes and not plan.allow_unreached and plan.only is None:
         return "\n".join(
             [
-                "no fault has hit these writes, because they came in the first run and then no more:",
+                "no fault has hit these writes, because the program sent them only in the run without a fault:",
                 *_limited([f"  {pattern}" for pattern in results.missed_writes]),
                 f"Make each run send the same requests, or accept the gap with {wording.allow_unreached}.",
             ]
@@ -72,11 +72,14 @@ def why_void(results: Results, plan: Plan, wording: Wording) -> str:
     if any(run.case and run.is_reached for run in results.runs):
         return ""
     if results.not_reached:
-        return "no fault has fired: the requests that were chosen did not come"
+        return "no fault has fired: the program did not send the requests at which the faults were scheduled"
     if results.left:
         return "no fault has fired before the sweep was stopped"
     if any(request.kind != "close" for run in results.runs for request in run.requests):
-        return "no fault has fired: the chosen ones apply only to writes, ephemerals or watches, and there was none"
+        return (
+            "no fault has fired: the chosen faults apply only to writes, ephemerals or watches, and the program used"
+            " none of these"
+        )
     return f"no request has come through the proxy; connect to {wording.address}, without TLS"
 
 
@@ -125,7 +128,10 @@ def _in_full(run: Run, wording: Wording) -> str:
         return f"it fails without a fault: {run.failure}\n{textwrap.indent(run.details, '  ')}".rstrip()
     lines = [f"{name_of(run.case)}: {run.failure}"]
     if run.timeline:
-        lines.append("  the requests around the fault:" if run.is_reached else "  it failed before the fault, after:")
+        if run.is_reached:
+            lines.append("  the requests around the fault:")
+        else:
+            lines.append("  the run failed before the fault; its last requests:")
     lines += [f"    {each.client:<2} {each}" for each in run.timeline]
     lines += [f"  warning: {text}" for text in run.warnings]
     last_fault, _ = run.case[-1]

@@ -40,6 +40,7 @@ _RECOVERY_S: Final = 15.0
 _SLOWDOWN_MAX: Final = 5
 _REPORT_S_MAX: Final = 5.0
 _POLL_S: Final = 0.01
+_START_POLL_S: Final = 0.001
 _WATCH_S: Final = 0.1
 _OUTPUT_BYTES_MAX: Final = 4000
 # How many entries of the timeline a report shows before the first fault, and after the last.
@@ -150,7 +151,7 @@ class Trial:
             faulthandler.enable(2, all_threads=False)
             threading.Thread(target=self._watch, args=(threading.get_ident(), parent), daemon=True).start()
             while not (self.folder / _STARTED).exists():
-                time.sleep(_POLL_S / 10)
+                time.sleep(_START_POLL_S)
             body(self)
         except BaseException as error:  # noqa: BLE001 - Nothing may unwind into the parent's code.
             self.fail(f"{type(error).__name__}: {error}", traceback.format_exc())
