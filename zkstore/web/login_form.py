@@ -50,7 +50,7 @@ def _demand(settings: ReplicaSettings, identities: Sequence[Identity]) -> str:
     if settings.is_authenticated(identities):
         return "the password is wrong, or the user is neither super nor named in the ACL of /"
     schemes = " or ".join(sorted(settings.required_schemes))
-    return f"the password or the login method is wrong: all users but super have to log in by {schemes}"
+    return f"the login method or the password is wrong: all users but super have to log in by {schemes}"
 
 
 def _refusal(note: str) -> AuthFailedError:
