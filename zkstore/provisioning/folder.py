@@ -42,6 +42,7 @@ def client_folder(name: str) -> str:
 def opened(path: Path, new: Inventory | None, lifetime: timedelta, *, recovers: bool = False) -> Iterator[Folder]:
     """Open and lock an ensemble's folder. With `new`, create the folder for that inventory.
 
+    With `recovers`, rebuild a lost folder from copies of the servers' files. New certificates last for `lifetime`.
     This function and all methods of `Folder` raise ZkStoreError or OSError.
     """
     if os.path.lexists(path) and not path.is_dir():
@@ -123,17 +124,21 @@ class Folder:
     # --- what the operator asks for ---------------------------------------------------------------
 
     def add_client(self, name: str, place: str) -> None:
-        """Add a new client, or add an earlier client again if its folder is gone or its certificate is revoked."""
+        """Add a new client, or add an earlier client again if its folder is gone or its certificate is revoked.
+
+        `place` is the path that the folder will have on the client's machine, or "" if the operator has given none.
+        """
         self.inventory.add_client(name, place)
         folder = client_folder(name)
         # A folder with a revoked certificate is used again. A missing or damaged certificate raises ValueError.
         with suppress(ValueError):
             if self._keys.is_revoked(self._files.read(f"{folder}/client.pem") or b""):
-                if name not in self.former.clients or place:  # Its settings are outdated, so `save` writes new ones.
+                if name not in self.former.clients or place:
+                    # The settings may name old servers or an old place. Delete them, and `save` writes new ones.
                     for file in client_files.templates("", Path(), None):
                         self._files.put(f"{folder}/{file}", None)
                 elif name != SUPER:
-                    self.inventory.clients[name] = self.former.clients[name]
+                    self.inventory.clients[name] = self.former.clients[name]  # Keep the earlier place.
                 return
         self._files.require_empty(folder, "Choose another name, or use --renew for a new certificate")
 
@@ -151,7 +156,7 @@ class Folder:
         self._servers.start_first.add(new)
         self._servers.joining.add(new)
         if old == new:
-            self._files.put(f"{server_folder(new)}/server.pem", None)
+            self._files.put(f"{server_folder(new)}/server.pem", None)  # `save` then makes a new key.
 
     def revoke(self, word: str) -> None:
         """Revoke the certificates that `word` names: a client, a host, a folder, or the file of a certificate.
@@ -178,7 +183,7 @@ class Folder:
             if folder == KUBERNETES or (self.inventory.namespace and folder.startswith("server-")):
                 raise ConfigError(f"--revoke {word}: all pods share one certificate, so all would be shut out at once")
             if not self._revoke(folder):
-                raise ConfigError(self.warnings[-1])
+                raise ConfigError(self.warnings[-1])  # `_revoke` has added the reason as a warning.
             if folder.startswith("server-"):
                 self._servers.start_first.add(folder.removeprefix("server-"))
             elif folder != client_folder(SUPER):

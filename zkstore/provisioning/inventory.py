@@ -36,6 +36,7 @@ class Inventory:
         clients: where each client's folder will be used, or "" for the place where it was written.
         aliases: further names in the certificates of all servers.
         namespace: the Kubernetes namespace, if the hosts are pods.
+        program: the path of the command `zkstore` on the hosts.
         former_hosts: for each host, the names of the hosts that it has replaced. Its certificate includes these names,
             so that servers which still run with the old server lines accept it.
         templates: the `server_files.checksum` of each unit and script as `zkstore init` wrote it. It shows whether the

@@ -140,8 +140,8 @@ class Keys:
             raise ConfigError(f"{file} has no certificate in PEM; name a client.pem or a server.pem") from None
         if serial is None:
             raise ConfigError(f"{file}: this ensemble's authority has not issued that certificate, so cannot revoke it")
-        # If it is revoked already, return no folder. Its holder may have a new certificate by now, which must stay
-        # valid.
+        # The caller revokes all certificates of the returned folders. If this certificate was revoked earlier, its
+        # folder may have a new one by now, which must stay valid.
         if serial in self.revoked:
             return []
         self._revoke({serial})

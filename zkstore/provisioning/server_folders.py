@@ -66,6 +66,10 @@ class ServerFolders:
             self._put_hosts()
 
     def _put_pods(self, namespace: str) -> None:
+        """Write the folder that all pods share, and its Kubernetes Secret.
+
+        If this run rotates the ensemble's secret, also write a Kubernetes Secret with both the new and the old value.
+        """
         files = self._files
         secret = f"{KUBERNETES}/secret"
         former = self._keys.secrets_in(secret) if keys.SECRET in files.pending and files.read(secret) else ()
@@ -148,6 +152,7 @@ class ServerFolders:
         files = self._files
         if self._keys.has_revoked and (lists := files.read(f"{folder}/{QUORUM_LIST}")):
             files.put_if_missing(f"{folder}/{_FORMER_LIST}", lists)
+        # A run that creates or recovers the folder also writes the authority. Such a run replaces no secret.
         if keys.SECRET in files.pending and keys.AUTHORITY not in files.pending:
             name = f"{folder}/{_FORMER_SECRETS}"
             with suppress(DirectoryUnusableError):  # Rotating the secret must also work if the old one is damaged.
@@ -186,6 +191,8 @@ class ServerFolders:
         Such a majority could found an empty ensemble, because releases up to 0.6.0 ignore zkstore.founders.
         """
         servers = self._inventory.servers
+        # The `late` hosts are the new ones that must wait until all old hosts are updated. A host with a new key counts
+        # as new.
         order, late = server_files.order_in(self._files.text(DEPLOYER, ""))
         old = [host for host in dict.fromkeys([*order, *self._former.servers]) if host in servers]
         old = [host for host in old if host not in self.start_first]
@@ -202,6 +209,7 @@ class ServerFolders:
         name = f"{folder}/zoo.cfg"
         text = files.text(name, server_files.zoo_cfg(inventory, digest_id(self._keys.credential.encode())))
         for host, number in inventory.servers.items():
+            # A new host with an existing id replaces another host.
             if host not in self._former.servers and number in self._former.servers.values():
                 text = server_files.with_host(text, number, host)
 

@@ -54,14 +54,18 @@ class Wheel(NamedTuple):
 
 
 def choose(folder: Path, supported: Iterable[Tag]) -> tuple[list[Wheel], list[Wheel]]:
-    """Return the best wheel of each package that has one for this Python, and a wheel of each other package."""
+    """Return the best wheel of each package that fits this Python, and one wheel of each package that does not.
+
+    `supported` has the tags that this Python accepts, best first.
+    """
+    # A better tag has a higher rank. A wheel of rank 0 does not fit.
     by_tag = {tag: rank for rank, tag in enumerate(reversed(list(supported)), 1)}
     ranks = {
         wheel: max(by_tag.get(tag, 0) for tag in wheel.tags) if _takes_this_python(folder / wheel.file_name) else 0
         for wheel in (Wheel.named(file.name) for file in sorted(folder.glob("[!.]*.whl")))
     }
     ranked = sorted(ranks, key=lambda each: (ranks[each] > 0, each.version, ranks[each], each.build))
-    best = sorted({each.package: each for each in ranked}.values())
+    best = sorted({each.package: each for each in ranked}.values())  # The dict keeps each package's last wheel.
     return [each for each in best if ranks[each]], [each for each in best if not ranks[each]]
 
 
@@ -84,7 +88,10 @@ def _takes_this_python(file: Path) -> bool:
 
 
 def _link_python(home: Path) -> None:
-    """Make `home` a virtual environment of this very Python. An upgrade of the system points python3 at another."""
+    """Make `home` a virtual environment of the running Python.
+
+    The link names the resolved file, because an upgrade of the system may point `python3` at another version.
+    """
     python, link, draft = Path(sys.executable).resolve(), home / "bin/python", home / "bin/python.part"
     if not link.is_symlink() or link.readlink() != python:
         link.parent.mkdir(parents=True, exist_ok=True)
@@ -95,12 +102,13 @@ def _link_python(home: Path) -> None:
 
 
 def _why_not_running(home: Path) -> str:
+    """Import the program in `home` as a trial. Return the last line of the error, or "" if the imports work."""
     trial = subprocess.run([home / "bin/python", "-I", "-c", _TRY], capture_output=True, text=True, check=False)
     return (trial.stderr.strip().rpartition("\n")[2] or "it crashes") if trial.returncode else ""
 
 
 def _install(files: list[Path], home: Path) -> None:
-    """A server may be running from `home`, so only a release that works replaces it."""
+    """Install the wheels beside `home`, and replace `home` only if they work, since a server may be running from it."""
     draft = home.with_name(f"{home.name}.part")
     shutil.rmtree(draft, ignore_errors=True)
     try:
@@ -109,7 +117,7 @@ def _install(files: list[Path], home: Path) -> None:
         for file in files:
             with _opened(file) as archive:
                 archive.extractall(libraries)
-        # The service cannot write bytecode. The trial run writes that of the libraries which it needs.
+        # The service cannot write bytecode. So compile zkstore now; the trial below compiles the libraries it imports.
         compileall.compile_dir(libraries / "zkstore", quiet=2)
         if why := _why_not_running(draft):
             raise SystemExit(f"the program does not run: {why}")

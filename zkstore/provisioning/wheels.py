@@ -164,8 +164,9 @@ def _pack_library(library: metadata.Distribution) -> tuple[str, bytes]:
     # A line such as "Tag: py3-none-any" has the Python, the ABI and the platform.
     tags = re.findall(r"^Tag: *([\w.]+)-([\w.]+)-([\w.]+)", library.read_text("WHEEL") or "", re.MULTILINE)
     listed = [row[0] for row in csv.reader((library.read_text("RECORD") or "").splitlines()) if row]
+    # A library from conda or a system package may need other packages' C libraries, so a copy of it might not run.
     if not tags or not listed or library.read_text("INSTALLER") in ("conda", "conda\n", "rpm\n"):
-        raise LookupError(f"{library.name} was not installed from a wheel")  # It may need other packages' C libraries.
+        raise LookupError(f"{library.name} was not installed from a wheel")
 
     places = {name: Path(str(library.locate_file(name))) for name in listed if not name.startswith(("..", "/"))}
     # A file name lists the Pythons, the ABIs and the platforms of all tags, as in py2.py3-none-any.

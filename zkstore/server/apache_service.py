@@ -50,6 +50,7 @@ class ApacheService(Service):
 
     def _make_peers(self, ensemble: EnsembleConfig) -> Peers:
         self.takeover = self.takeover or self._make_participant(ensemble)
+        # In Apache's ensemble, a session's password is derived from its id. A zkstore ensemble uses random passwords.
         derive_password = password_of if ensemble.is_apaches else None
         self.replica.settings = replace(self.replica.settings, derive_password=derive_password)
         if not ensemble.is_apaches:
@@ -98,6 +99,7 @@ class ApacheService(Service):
             nursery.start_soon(takeover.watch_old_servers)
 
     def _make_participant(self, ensemble: EnsembleConfig) -> TakeoverParticipant | None:
+        """Return this server's part in a takeover, or None if no takeover is configured or recorded."""
         if ensemble.successor is None and self._store.log.takeover_state is None:
             return None
         if ensemble.successor is not None:

@@ -150,6 +150,8 @@ def _attach_history(service: Service, config: Config, store: Store) -> None:
 
     replica.read_history = lambda lookup: history().begin(lookup)
     replica.mirrors.read_gap = lambda stream: mirrors().begin(stream)
+    # A mirror resumes with a ticket that is based on the log's CRCs. History shows those CRCs to clients, so the
+    # tickets must then be signed with a secret key.
     if config.history_enabled:
         replica.mirrors.key = secrets.token_bytes(16)
 

@@ -117,6 +117,7 @@ class HttpRights:
     @property
     def is_admin(self) -> bool:
         """Whether the caller is super, or has all permissions on `/` and is named there as an administrator."""
+        # Keep only the entries that do not apply to everyone.
         named = tuple(entry for entry in self._tree.acl(ROOT) if not acls.allows((entry,), acls.ALL, _ANYBODY))
         is_named = bool(named) and acls.allows(named, acls.ADMIN, self.identities)
         return self.is_super or (is_named and self.has_all_rights_on_root)

@@ -45,8 +45,8 @@ class Rebalancing:
         self._since_ms = 0
         self._until_ms = 0
         self._inner_count = 0  # the sessions of the server's own HTTP port
-        self._closed: set[int] = set()
-        self._returned: set[int] = set()
+        self._closed: set[int] = set()  # the sessions whose connections `close_surplus` has closed
+        self._returned: set[int] = set()  # the sessions that have asked to resume here since `set_share`
         self._new_sent_on_ms: dict[str, int] = {}  # by host
         self._sent_on_ms: dict[int, int] = {}  # when each session was first sent on
 

@@ -65,7 +65,7 @@ _TICK_S_MIN: Final = 0.005
 _WAKEUPS_PER_TICK: Final = 10  # Wake this often per ensemble tick (tickTime), which may be short.
 _LIMIT_CHECK_INTERVAL_MS: Final = 1_000
 _TRIM_INTERVAL_MS: Final = 500
-_PLENTY_DIVISOR: Final = 4
+_PLENTY_DIVISOR: Final = 4  # Memory is plentiful while the server uses less than 1/4 of the machine's.
 _PYTHON_SLOWDOWN: Final = 3  # Estimates of work assume the C extension. Pure Python is this many times slower.
 
 
@@ -336,6 +336,8 @@ class Service:
         if memory.is_scarce(used, limit.own_bytes):
             memory.enable_eager_release()
         allowance = self._budget.compute(replica.tree, used, limit.growth_bytes, limit.own_bytes)
+        # While memory `is_tight`, writes that grow the tree are refused. Before that begins, and now and then while it
+        # lasts, return free memory to the kernel and measure again.
         if allowance.is_tight and (not replica.is_memory_tight or replica.now_ms >= self._next_trim_ms):
             self._next_trim_ms = replica.now_ms + _TRIM_INTERVAL_MS
             memory.release_free_memory()

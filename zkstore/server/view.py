@@ -142,7 +142,7 @@ class ServerView:
     def acls(self) -> Iterable[tuple[bytes, tuple[Acl, ...]]]:
         """Return the path and ACL of each znode whose ACL might differ from the open ACL.
 
-        Any thread may iterate over the result.
+        The tree lists those znodes in `special`. Any thread may iterate over the result.
         """
         return ((path, extras.acl) for path, extras in self._replica.tree.special.copy().items())
 

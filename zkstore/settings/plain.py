@@ -127,7 +127,7 @@ def limit(text: str) -> int | Adjusted:
 
 
 def timeout(text: str) -> int | Adjusted:
-    """Parse a timeout. 0 or less means no timeout, as in Apache ZooKeeper."""
+    """Parse a timeout. 0 or less means no timeout, as in Apache ZooKeeper, and is returned as `INT_MAX`."""
     return limit(text) or INT_MAX
 
 

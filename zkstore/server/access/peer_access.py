@@ -19,8 +19,8 @@ def admits_non_members(config: EnsembleConfig, *, reconfig_enabled: bool) -> boo
     """Return whether servers outside this one's server lines may connect, to sync before they become members.
 
     If host names in certificates are all that identifies a member, non-members may connect only when reconfig is
-    enabled. In every other setup, refusing them would gain nothing. A non-member has then either proved that it knows
-    the secret, or could just as well claim a member's id.
+    enabled. In every other setup, refusing them would gain nothing. If the ensemble's secret is required, a non-member
+    has proved that it knows the secret. If neither a secret nor a host name is checked, it could claim a member's id.
     """
     has_proof = config.secret is not None and not config.secret.is_optional
     relies_on_names = config.encryption is Encryption.TLS and config.tls is not None and config.tls.checks_callers

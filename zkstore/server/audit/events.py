@@ -115,6 +115,7 @@ def _who(requester: ClientConnection) -> tuple[int, tuple[Identity, ...], str]:
 
 
 def _single(proposal: Proposal, requester: ClientConnection, *, has_failed: bool) -> AuditEvent:
+    """Return the only event of an ordinary write, or of any write that has failed."""
     opcode = proposal.opcode
     request = proposal.request
     txn: Any = proposal.txn

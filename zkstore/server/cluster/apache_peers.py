@@ -142,9 +142,9 @@ class ApachePeers:
         self._fresh_id = secrets.token_bytes(ENSEMBLE_ID_BYTES)
 
         self._interpreter: LeaderAdapter | None = None
-        self._link: int | None = None
+        self._link: int | None = None  # The member's number for the connection to the leader, once it has dialled.
         self._scope: trio.CancelScope | None = None
-        self._reason = ""
+        self._reason = ""  # Why the connection to the leader ends, for the log.
         self._leader = ""
         self._in_sync_since_s = math.inf
         self._has_outgoing = trio.Event()
@@ -422,6 +422,7 @@ class ApachePeers:
             self._has_outgoing.set()
 
     def _dial(self, effect: Dial) -> None:
+        """Give the member the existing connection to Apache's leader as its link, or report that there is none."""
         if self._interpreter is None:
             self._member.on_link_broken(effect.link)
             return
@@ -541,7 +542,8 @@ class ApachePeers:
 
     def _on_digest_mismatch(self, difference: Difference) -> None:
         zxid, txn = difference
-        # This is the first comparison since the leader's own snapshot arrived.
+        # At the first comparison after a repair, this server has just copied the leader's tree. Another repair would
+        # fetch the same tree again.
         if self._replica.stats.digests_compared == self._compared_at_snapshot + 1:
             logger.error("the digest that the leader sends with txn %#x does not match the leader's own tree", zxid)
             return

@@ -66,6 +66,7 @@ class DynamicConfigFiles:
             write(self._config_file, members, members.by_id[self._server_id])
         except (StorageError, ConfigError, OSError) as error:
             reason = error.__cause__ or error
+            # Warn only once, and only if the files now list the wrong members.
             if not (self._has_warned or members.has_same_members(self._named)):
                 logger.warning(
                     "%s does not list the committed membership, and cannot be updated (%s). This "

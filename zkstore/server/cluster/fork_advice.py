@@ -42,7 +42,11 @@ _TIME_MS_MAX: Final = 1 << 47  # A datetime ends with the year 9999.
 def warnings(
     state: PeerState, foreign_ids: Mapping[int, bytes], directory: DataDirectory, *, ran_alone: bool
 ) -> list[str]:
-    """Return a line for each fork. `foreign_ids` maps each member of another ensemble to that ensemble's id."""
+    """Return a line for each fork.
+
+    `foreign_ids` maps each member of another ensemble to that ensemble's id. `ran_alone` means that this server's
+    newest epoch is from a standalone start.
+    """
     return [". ".join(_sentences(state, side, directory, ran_alone)) for side in _sides(state, foreign_ids)]
 
 
@@ -73,6 +77,7 @@ def diff_source(state: PeerState, config: Config, directory: DataDirectory) -> t
 
 def _sides(state: PeerState, foreign_ids: Mapping[int, bytes]) -> list[dict[int, ForkedPeer]]:
     """Group the forked servers into sides. Each side is keyed by server id."""
+    # A member of another ensemble counts as forked even if it has sent no lineage.
     unheard = dict.fromkeys(foreign_ids, ForkedPeer(Fork(ForkKind.FOREIGN), None, state.running_ms))
     sides: dict[tuple[Fork, bytes | None], dict[int, ForkedPeer]] = defaultdict(dict)
     for server_id, forked in sorted({**unheard, **state.forked.by_id}.items()):
@@ -105,12 +110,14 @@ def _sentences(
     others = servers_text(side)
     is_looking = state.role == LOOKING
     yield f"the history of this server has forked from that of {others}, so they refuse each other"
+    # `is_here` means that this server's side is the one that was restored, copied or forced.
     if ran_alone and is_looking and not other.fork.is_here:
         yield _STANDALONE.format("this server")
     else:
         yield _CAUSES[other.fork.kind].format("this server" if other.fork.is_here else others)
     yield from _count(state, side)
 
+    # The other side has forced a change of members, and its log contains all of this server's log.
     is_prefix = other.fork == Fork(ForkKind.FORCED) and state.logged_zxid == other.shared_zxid
     if is_prefix and is_looking:
         yield "This server has no txn of its own, and follows the side that goes on"
@@ -151,6 +158,7 @@ def _diff(sources: dict[int, tuple[str, ...]]) -> Iterator[str]:
 
 
 def _serves(state: PeerState, other: ForkedPeer) -> bool:
+    """Return whether the forked peer has said lately that it has a leader, and does not wait because of a fork."""
     lineage = other.lineage
     is_heard = state.running_ms - other.heard_ms < MEMORY_MS
     return is_heard and lineage is not None and bool(lineage.has_leader) and not lineage.is_waiting
@@ -158,6 +166,9 @@ def _serves(state: PeerState, other: ForkedPeer) -> bool:
 
 def _is_left_out(state: PeerState, side: dict[int, ForkedPeer]) -> bool:
     """Return whether this server will stay unable to accept writes, so that the advice to reset it stays safe."""
+    # After a forced change of members, each side may have its own quorum. This server is then left out only if it waits
+    # for a peer of the other side. After any other fork, it is left out if the other side holds a quorum of this
+    # server's members.
     if any(other.fork.kind is ForkKind.FORCED for other in side.values()):
         return any(other.theirs and state.forked.waits_for(other) for other in side.values())
     return (state.local_members or state.config).has_quorum(set(side))

@@ -1,4 +1,7 @@
-"""Applies membership changes to a server's links: whom it dials, its handshake, and where it listens."""
+"""Applies membership changes to a server's links: whom it dials, its handshake, and where it listens.
+
+Here, the `Peer` is this server's own consensus state machine, and the *links* are its connections to the other servers.
+"""
 
 from __future__ import annotations
 
@@ -83,7 +86,8 @@ class PeerAddresses:
             return
         self._memberships = memberships
 
-        # Version 0 means that the membership comes from the settings, and has not been committed.
+        # Version 0 means that the membership comes from the settings, and has not been committed. `local_members` are
+        # this server's own server.N lines while those still apply, and its files must not be overwritten meanwhile.
         if state.config.version and state.local_members is None:
             self._on_members(self._for_own_files(state.config))
         self._links.set_members(self._with_dialable_hosts(state.addresses))

@@ -4,6 +4,9 @@ Only the super user and the server's owner may call them.
 
 A command only writes znodes (`model.client_limits`), so it may be sent to any server, and all servers act on those
 znodes.
+
+A limit is *in force* once this server's limiter has a `Bucket` for it, which counts the delayed requests or the refused
+connections.
 """
 
 from __future__ import annotations
@@ -177,6 +180,7 @@ class _Call(Call):
         replica = self._replica
         session_id = parse_long(limit.target.text)
         is_known = session_id in replica.tree.sessions or session_id in replica.local_sessions
+        # The command's own session is new, so the caller cannot have meant it.
         if session_id == client.session_id or not (is_known or replica.settings.local_sessions):
             raise CommandError(404, f"there is no {limit.target}; it may have ended already")
 
@@ -209,7 +213,7 @@ class _Call(Call):
                     await client.delete(_PARENT)
                     continue
                 tree = self._replica.tree
-                if client_limits.is_protected(tree):
+                if client_limits.is_protected(tree):  # The parent still has the ACL that admits only super.
                     if path in tree.records:
                         return client_limits.decode(path, tree.records[path])
                     # The znode is already gone, because the session that it targets has ended.

@@ -478,6 +478,7 @@ def _hint(prefix: str, name: str, value: str) -> str:
     """Return a "did you mean" suffix for a warning, or "". Raises ConfigError if `name` looks security-related."""
     import difflib  # Only unknown names need it.
 
+    # Suggest neither the bare prefix ZOO_CFG_, nor a ZOOKEEPER_* variable that has no effect.
     left_out = Kind.IGNORED if prefix == CONFLUENT else Kind.ANY_SETTING
     known = [row.name.removeprefix(prefix) for row in VARIABLES if row.name.startswith(prefix) and row.kind != left_out]
     close = difflib.get_close_matches(name.removeprefix(prefix), known, n=1, cutoff=0.8)

@@ -168,6 +168,7 @@ def _computed_options(scripts: Scripts, variables: Sequence[str]) -> list[str]:
 
 
 def _last_of_each_name(options: Sequence[Option]) -> list[Option]:
+    """Return the last option with each key. An empty value is skipped, unless the option is a protection."""
     last: dict[str, Option] = {}
     for option in options:
         if option.value or java_protections.is_protection(option.key):
@@ -182,8 +183,9 @@ def _why_ignored(option: Option) -> str:
     """
     if field_of(option.setting) is None:
         return ""
-    if protections.is_protection(option.key):
+    if protections.is_protection(option.key):  # It lacks the prefix `zookeeper.`, so it counts only in a zoo.cfg.
         return f"as by Apache ZooKeeper; write {option.key} into zoo.cfg"
-    # If the option is in an unconditional line of a script such as java.env, the value's parser refuses it instead.
+    # A value with an unknown part is ignored only if its line is conditional, or is outside scripts such as java.env.
+    # Any other such value is passed on, so that its parser refuses it.
     is_indirect = not option.place.is_sure or Path(option.place.source).name not in names(Kind.SCRIPT)
     return "because only a shell could compute its value" if UNKNOWN in option.value and is_indirect else ""

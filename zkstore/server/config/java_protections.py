@@ -103,11 +103,13 @@ def _client_variables(passages: Sequence[Passage], server_variables: Collection[
 def _is_taken(found: re.Match[str], passage: Passage, options: Sequence[Option]) -> bool:
     """Return whether the option that was `found` in a passage has been read into `options`."""
     namesakes = [each for each in options if each.key in (found["key"], PREFIX + found["key"])]
-    if not passage.variable:
+    if not passage.variable:  # The passage is no assignment, so the option must have been read from the same place.
         return any(str(each.place) == str(passage.place) for each in namesakes)
     # The variable may already have held an option of this name, so the value in the text must match too.
     literal = re.match(r"\w*", found.string[found.end() :])
     agreeing = [each for each in namesakes if literal and each.value.startswith(literal[0])]
+    # The assigned value must also have the option as a whole word, not inside another word or a command. That word is
+    # KEY=VALUE, or a bare KEY such as java.security.manager.
     words = {word.removeprefix("-D") for word in split_words(passage.value)}
     return any(f"{found['key']}={each.value}" in words or each.key in words for each in agreeing)
 
@@ -115,8 +117,10 @@ def _is_taken(found: re.Match[str], passage: Passage, options: Sequence[Option])
 def _names_protection(found: re.Match[str], *, computes_names: bool) -> bool:
     key = found["key"]
     if found["flag"]:
+        # A final dot shows that this is only the start of a name, as in -Dzookeeper.ssl.$NAME.
         return is_protection(key) and not key.endswith(".")
-    # A bare name counts too, because the script may add the "-D" or the prefix "zookeeper." elsewhere.
+    # A bare name counts too, because the script may add the "-D" or the prefix "zookeeper." elsewhere. But a bare
+    # name may be an ordinary word, so it counts only if a value follows it, or if the script computes options' names.
     setting = settings.find(key.removeprefix(PREFIX))
     is_key = is_protection(key) or (setting is not None and setting.key == key and protections.is_protection(key))
     return is_key and (computes_names or found["value"] is not None)

@@ -1,6 +1,8 @@
 """Builds a `Config` from flags, environment variables and a file.
 
 The file is a zoo.cfg, or TOML if its name ends in `.toml`. Both accept a setting by its zoo.cfg key or its field name.
+
+Several sources may set one field. `winners` maps each field to the setting from the highest-ranking source.
 """
 
 from __future__ import annotations

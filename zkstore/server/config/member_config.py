@@ -26,13 +26,17 @@ def with_ensemble(
     winners: Mapping[str, RawSetting],
     warnings: list[str],
 ) -> Config:
-    """Return `config` with its `ensemble` filled in. Raises ConfigError."""
+    """Return `config` with its `ensemble` filled in. Raises ConfigError.
+
+    `winners` has the line, variable or flag that set each field.
+    """
     membership, server_id, where, _, followed = place
     ensemble = ensemble_config.build(membership, server_id, settings)
     # `followed` are the Apache voters that this server follows until a takeover. If there are any, the server.N lines
     # describe the zkstore ensemble that will take over. The checks below apply to that zkstore ensemble.
     if followed:
         ensemble = replace(ensemble, is_apaches=False)
+    # `ensemble_proof` is quorum.auth.enableSasl, which demands that servers authenticate each other.
     if settings.ensemble_proof and not ensemble.authenticates_peers:
         raise ConfigError(
             f"{describe(winners['ensemble_proof'])}: zkstore servers use a secret or certificates, not SASL; give "

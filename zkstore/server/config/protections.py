@@ -128,6 +128,8 @@ def require_exact_names(lines: Sequence[RawSetting], below: Sequence[RawSetting]
         exact = [each for each in lines if each.label.endswith((f": {key}", f": {field}"))]
         if is_strictest(given) or any(each.value == given.value for each in exact):
             continue
+        # The misspelt line would override the strictest value that another line or source gives, or would switch off
+        # a check that is on by default.
         if field in demanded or (field in _CHECKS and loosens(given)):
             raise ConfigError(
                 f"{describe(given)}: Apache ZooKeeper ignores this name, but here it would switch a protection off;"

@@ -119,7 +119,9 @@ class Scripts:
             # A function may replace the value at any later line.
             self.sure_values[name] = COMPUTED if name in self._set_by_functions else sure_value
         elif former_words <= set(value.split()) and (former_words or is_taken):
-            self.sure_values.setdefault(name, "")  # The line only adds words, so the earlier words stay certain.
+            # The line only adds words, so the earlier words stay certain. But if a file that is only searched fills an
+            # empty variable, the value is recorded nowhere, so the next branch marks it as unknown.
+            self.sure_values.setdefault(name, "")
         else:
             self.sure_values[name] = COMPUTED
 
@@ -153,7 +155,10 @@ class Scripts:
             self.read(path, str(place), is_taken=False)
 
     def _report_missing(self, name: str, place: Place, *, is_optional: bool) -> None:
-        """Handle a sourced file that was not found. Raises ConfigError if a shell might find it."""
+        """Handle a sourced file that was not found. Raises ConfigError if a shell might find it.
+
+        `is_optional` means that the script itself tests whether the file exists.
+        """
         shown = name.replace(UNKNOWN, "")
         is_optional = is_optional or name.endswith("/zkEnv.sh")  # ZooKeeper's own script holds no protection.
         is_located = not name or name.startswith(("/", "~"))

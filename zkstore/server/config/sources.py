@@ -162,6 +162,7 @@ def from_properties(text: str, path: Path) -> Iterator[RawSetting]:
         given = _cleaned(RawSetting(key, value, f"{path}:{line}: {key}"), may_have_comment=True)
         setting = settings.find(key)
         is_path = setting is not None and setting.parse in (directory, file, store)
+        # A path with a lone backslash is refused, unless a data directory already exists under the name as it is read.
         if is_path and re.search(_LONE_BACKSLASH, lines[line - 1]) and existing_data_dir(value) is None:
             raise ConfigError(
                 f"{given.label}: a backslash is an escape here, so the value is {value}; give a path of this machine"

@@ -166,7 +166,7 @@ def _suggest(given: RawSetting) -> _Suggestion:
 
 
 def parse_values(winners: Mapping[str, RawSetting], warnings: list[str]) -> dict[str, Any]:
-    """Parse the values and return them by field. Raises ConfigError."""
+    """Parse the setting that applies to each field, and return the values by field. Raises ConfigError."""
     values: dict[str, Any] = {}
     for name, given in winners.items():
         setting = settings.BY_NAME[name]

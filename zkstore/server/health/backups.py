@@ -126,6 +126,7 @@ class BackupTracker:
         role = self._replica.role
         if not role.is_serving or role.is_read_only:
             return False
+        # `sync` needs a connection, so it gets a dummy that belongs to no client.
         nobody = ClientConnection(("127.0.0.1", 0), {}, lambda _: None, replica.now_ms, replica.memory, 0)
         pending = role.sync(nobody, 0, b"")  # The request goes out with the next tick, at the latest.
         if pending is None:

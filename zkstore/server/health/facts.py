@@ -79,7 +79,10 @@ class Voting(NamedTuple):
 
 
 class Learner(NamedTuple):
-    """What a leader knows of one follower or observer. `lag_ms` is how long a txn or a heartbeat has waited for it."""
+    """What a leader knows of one follower or observer. `lag_ms` is how long a txn or a heartbeat has waited for it.
+
+    A learner `is_in_step` once it has caught up. For `is_enrolled`, see `Facts`.
+    """
 
     server_id: int
     is_in_step: bool = True

@@ -223,6 +223,7 @@ class _Judge:
         self._best = best = max(
             facts.values(), key=lambda each: (not each.is_old, each.has_leader, each.epoch, each.mode == "leader")
         )
+        # If that server has no leader, a server of an old release may still say that it leads.
         old_leaders = (each.server_id for each in facts.values() if each.mode == "leader")
         self._leader_id = best.leader_id if best.has_leader else next(old_leaders, None)
         self._learners = {each.server_id: each for each in best.learners} if best.mode == "leader" else None
@@ -381,7 +382,7 @@ class _Judge:
         if facts.full_disk and not facts.disk_error:
             yield FaultKind.DISK, facts.full_disk, _FREE_SPACE
         if facts.memory:
-            is_heeded = facts.mode in ("standalone", "leader", "follower")
+            is_heeded = facts.mode in ("standalone", "leader", "follower")  # Only a voter's limit stops writes.
             effect = ", so writes that grow the tree are refused" if is_heeded else ""
             yield FaultKind.MEMORY, f"it is at its memory limit ({facts.memory}){effect}", _MORE_MEMORY
         if facts.watch_refusal:
@@ -495,6 +496,7 @@ def _of_progress(facts: Facts) -> _Finding | None:
 
 
 def _lacks_quorum(facts: Facts, without: Set[int] = frozenset()) -> bool:
+    """Return whether the members that a server can reach, less the servers in `without`, are too few for a quorum."""
     reached = {*facts.member_ids} - {*facts.unreachable} - without
     return any(voting.failures_tolerated(reached) < 0 for voting in facts.votings)
 

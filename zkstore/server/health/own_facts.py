@@ -16,7 +16,7 @@ from zkstore.server.config.config import Config
 from zkstore.server.health.facts import Facts, Learner, Voting
 from zkstore.server.health.warnings import Warnings
 
-_REFUSED_MAX: Final = 5
+_REFUSED_MAX: Final = 5  # The facts list at most this many targets of `zkstore refuse`.
 _RETRY_MS_MAX: Final = 30_000
 _REFUSAL_LASTS_MS: Final = 30_000  # A client whose watches are refused keeps retrying, which renews the fault.
 
@@ -125,6 +125,7 @@ class OwnFacts:
         return facts._replace(
             member_ids=sorted({server_id for each in configs for server_id in each.by_id}),
             members_crc=self._member.members.members_crc,
+            # `config` has the ensemble's members, and `local_members` those in the server.N lines, if these apply.
             omitted_ids=sorted(state.config.by_id.keys() - (state.local_members or state.config).by_id.keys()),
             heard_ids=sorted(state.heard_omitted_voters),
             votings=[Voting.of(each) for each in configs],

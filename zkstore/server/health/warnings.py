@@ -228,7 +228,8 @@ def expiry_warnings(by_port: Mapping[str, Certificates | None], now_ms: int, day
             continue
         trust = certificates.trust
         needed.update(trust.expiries)
-        # Trust stores often keep authorities that have expired long ago.
+        # `expiries` concern the certificates and lists that the port needs. Any other trusted authority gets a warning
+        # only until it expires, because trust stores often keep authorities that have expired long ago.
         for expiry in {*trust.expiries, *(each for each in trust.authorities if each.time_ms > now_ms)}:
             if expiry.time_ms - now_ms < days * _DAY_MS:
                 ports.setdefault(expiry, []).append(port)

@@ -89,6 +89,7 @@ class MirrorCatchUp:
             files.close()
 
     def _piece(self, gap: Gap) -> Piece | None:
+        """Return the gap's next piece, or None if the mirror cannot resume. This runs in the thread."""
         try:
             try:
                 return self._read(gap)

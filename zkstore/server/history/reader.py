@@ -153,6 +153,7 @@ class HistoryReader:
         }
 
     def _resolve(self, query: HistoryQuery) -> int:
+        """Return the zxid of the moment that the request's text names."""
         end = query.end_zxid
         return tree_at.zxid_of(query.request.text or "", end, lambda: self._store.source_up_to(end))
 
@@ -226,6 +227,7 @@ class HistoryReader:
         return found, True
 
     def _backed_up(self, query: HistoryQuery) -> None:
+        """Record that the caller has finished a backup. The caller must be allowed to copy the whole tree."""
         access = query.access
         if not access.is_super and not self._copy_check.may_copy_all(access, self._view(query), query.end_zxid):
             raise errors.NoAuthError(ROOT)  # Otherwise any client could suppress the warning of an old backup.

@@ -156,7 +156,7 @@ def _open_twice(config: Config) -> tuple[Store, Recovered]:
     """Open and recover the store. If it seems damaged, try once more, because a read error may be transient."""
     try:
         return _open_and_recover(config)
-    except MisplacedError:
+    except MisplacedError:  # The log is missing, or is another directory's. A second try would find the same.
         raise
     except DamageError as damage:
         logger.warning("%s. The server checks the data once more", damage)

@@ -72,7 +72,7 @@ _LOG_GROWTH_BYTES: Final = 8 << 20  # The least log growth that triggers a check
 _MANY_ZNODES: Final = 10_000  # A checkpoint of this many znodes allocates a few megabytes.
 _POLL_INTERVAL_S: Final = 0.25
 _RETRY_S: Final = 10.0
-_PURGE_STEPS: Final = 4
+_PURGE_STEPS: Final = 4  # A purge works in short steps, and each call in a thread does this many.
 _NONE_WRITTEN: Final = "skipped a checkpoint; the log still has every txn"
 _FAILURES: Final = {
     Step.REMOVE_DAMAGED_SNAPSHOTS: "could not remove a damaged snapshot",
@@ -294,6 +294,7 @@ class Checkpoints:
             if is_afresh:
                 await self._put_all_znodes()
             else:
+                # If the log starts at the old checkpoint, as after a leader's snapshot, history needs a copy of it.
                 await self._in_thread(self._store.snapshot_installed_tree)
         except _RECOVERABLE_ERRORS as error:
             self._on_failure(_NONE_WRITTEN, error)

@@ -247,4 +247,5 @@ class Writer:
             self._store.log.end.zxid,
             self._machine.set_data_aside(),
         )
+        # The recorded starts of epochs describe the old history.
         self._store.log.set_epoch_starts(())

@@ -95,6 +95,7 @@ class EnsembleHost:
             self._stored_starts = ()  # A snapshot may erase the stored starts, so store them again afterwards.
             return
 
+        # `local_members` becomes None when the configured server lines stop applying.
         if self._lines_crc is not None and peer.state.local_members is None:
             self._record(partial(log.set_overridden_members_crc, self._lines_crc))
             self._lines_crc = None

@@ -67,6 +67,7 @@ class RealMachine:
         commits follow each other closely, because each new segment then records the earlier commits.
         """
         write = partial(backup_markers.write_committed, self.data_dir)
+        # A pause takes 5 ms, so the file lags by up to 50 ms.
         return MarkerWriter(self.data_dir / backup_markers.COMMITTED, write, pauses_max=10)
 
     def take_snapshot(self, checks_source: bool) -> float:

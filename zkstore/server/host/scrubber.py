@@ -99,6 +99,7 @@ class Scrubber:
 
         status = self._status
         damage = self._store.damage
+        # A routine scrub continues an interrupted one. After a request or a sign of damage, all files are read again.
         if status.is_requested or damage.is_suspected:
             self._done = []
         status.begin()

@@ -61,6 +61,8 @@ def decide(damage: DamageError | None, server_id: int, lines: Membership, up: Se
     if damage is None:
         return Start.SERVE
     other_voters = lines.voters - {server_id}
+    # Without other voters, there is nobody to sync from. A misplaced log is missing, or is another directory's, which
+    # is most likely the result of a wrong setting.
     if not other_voters or isinstance(damage, MisplacedError):
         return Start.REFUSE
     if up is None or lines.has_quorum(set(up) - {server_id}):
@@ -134,7 +136,7 @@ def _epoch_starts(store: HostStore) -> lineage.EpochStarts:
     log = store.log
     after_zxid = 0
     if log.rewritten and log.takeover_state is not None:
-        _, after_zxid = log.rewritten
+        _, after_zxid = log.rewritten  # A takeover marks all txns before its own first one as rewritten.
     return lineage.recover(log.epoch_starts, store.catch_up_log(), after_zxid)
 
 

@@ -208,6 +208,7 @@ _OWN: Final = (
            lambda server: server.requests.old_servers),
     Metric("zkstore_learner_lag_txns", GAUGE, "txns that each learner is behind; only the leader reports it",
            _lags, label="server"),
+    # Prometheus stores floats, which hold integers of up to 53 bits exactly.
     Metric("zkstore_digest_zxid", GAUGE, "the low 53 bits of the zxid at which zkstore_digest was taken",
            lambda server: server.tree.zxid % 2**53),
     Metric("zkstore_digest", GAUGE, "48 bits of the tree's checksum; equal on servers at the same zxid",

@@ -2,6 +2,8 @@
 
 That server asks the other members at the peer port, where servers authenticate each other. A query names the caller's
 identities, and each member decides by its own rules what that caller may see. No password or token is passed on.
+
+`view.queries` sends the queries. It is None if this server is not in a zkstore ensemble, and so has nobody to ask.
 """
 
 from __future__ import annotations

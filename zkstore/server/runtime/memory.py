@@ -42,7 +42,7 @@ _STAT_FILE: Final = "memory.stat"
 # A bare number, as in memory.max, or the line "hierarchical_memory_limit 1234" of memory.stat.
 _LIMIT: Final = re.compile(r"^(?:hierarchical_memory_limit )?(\d+)$", re.MULTILINE)
 _KERNEL_FILE_BYTES_MAX: Final = 1 << 16
-_UNLIMITED_BYTES: Final = 1 << 60
+_UNLIMITED_BYTES: Final = 1 << 60  # A limit of this size or more stands for no limit.
 # The lines of memory.stat that count as used: "anon 1234" in cgroup v2, or "total_rss 1234" in v1.
 _CHARGED: Final = re.compile(r"^(?:anon|shmem|sock) (\d+)$", re.MULTILINE)
 _CHARGED_V1: Final = re.compile(r"^total_(?:rss|shmem) (\d+)$", re.MULTILINE)
@@ -183,6 +183,7 @@ def growth_bytes(tree: Tree) -> int:
     """
     # The shift rounds the number of slots up to a power of two.
     rebuilt = _SLOT_BYTES << (3 * min(len(tree.records), limits.DICT_PATHS_MAX)).bit_length()
+    # The second table can reuse the memory that the old table of records has just freed.
     return rebuilt + max(0, rebuilt - sys.getsizeof(tree.records))
 
 
@@ -255,7 +256,7 @@ def child_command() -> list[str]:
     return [sys.executable, "-c", _CHILD, str(left)]
 
 
-_settings: list[int] = []
+_settings: list[int] = []  # The limit of each open `limited_to` context. The lowest one applies.
 
 
 @contextmanager

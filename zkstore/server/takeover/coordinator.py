@@ -230,7 +230,8 @@ class Coordinator:
     def _abort(self, reason: str) -> None:
         if self.step is Step.CALLED_OFF:
             return
-        if self.step is Step.KILLING:  # A voter whose kill was already attempted is dead or running.
+        if self.step is Step.KILLING:
+            # Only a voter whose kill is still pending needs to be resumed. Any other is dead, or is running already.
             self._stopped.intersection_update(each.voter for each in self.actions if isinstance(each, KillVoter))
         self.step = Step.CALLED_OFF
         self.reason = reason

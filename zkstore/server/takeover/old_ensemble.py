@@ -41,7 +41,7 @@ _TO_FOLLOW_AGAIN: Final = "set this server's data aside with `zkstore reset`, an
 
 
 class Age(Enum):
-    """How an Apache server's data compares with this ensemble's."""
+    """How an Apache server's data compares with this ensemble's. `ADVICE` explains each value."""
 
     OLDER = "older"
     FORKED = "forked"
@@ -125,6 +125,7 @@ class OldEnsemble:
             age = age_of(answer.epoch, self._first_epoch)
             if age is Age.NEWER:
                 self._refuse_to_serve([place])
+            # If other zkstore voters run, this server only joins them, and begins no ensemble.
             if age is Age.FORKED and not await trio.to_thread.run_sync(boot.listening_voters, own):
                 raise ConfigError(
                     f"Apache ZooKeeper serves at {host_and_port(*place)}, but this server has taken over from it"

@@ -121,7 +121,7 @@ class TakeoverParticipant:
         self._is_super = is_super
         self._make_tls = make_tls
         self._is_recorded = record is not None
-        self._to_arm: tuple[str, int] | None = None
+        self._to_arm: tuple[str, int] | None = None  # The name and `after_zxid` of an ARM that is not on disk yet.
         self._arm_error = ""
         self._interpreter: LeaderAdapter | None = None
         self._has_sent_barrier = False
@@ -206,6 +206,7 @@ class TakeoverParticipant:
         return {"unproved": self._rehearsal.request(old_voters), "settings": self._client_settings()}
 
     def _execute(self, verb: TakeoverVerb, message: Mapping[str, Any]) -> str:
+        """Carry out a request of the command. Return why it is rejected, or ""."""
         state = self.state
         now_ms = monotonic_ms()
         self._arm_error = ""
