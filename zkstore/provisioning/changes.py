@@ -55,8 +55,8 @@ class Changes:
         root = self.path / folder
         names = {str(file.relative_to(root)) for file in root.rglob("*") if file.is_file()}
         names |= {name.removeprefix(f"{folder}/") for name in self.pending if name.startswith(f"{folder}/")}
-        # Leave out the files whose deletion is pending.
-        kept = (name for name in names if self.pending.get(f"{folder}/{name}", b"") is not None)
+        deleted = {name for name, content in self.pending.items() if content is None}
+        kept = (name for name in names if f"{folder}/{name}" not in deleted)
         return sorted(name for name in kept if "/." not in f"/{name}" and not name.endswith("~"))
 
     def put(self, name: str, content: str | bytes | None) -> None:

@@ -256,7 +256,7 @@ class Folder:
     @property
     def enforces_revocations(self) -> bool:
         """After `save`, whether every server will read the lists of revoked certificates."""
-        return self._servers.take_lists
+        return self._servers.enforces_revocations
 
     def save(self, *, renews: bool) -> list[str]:
         """Bring the files in line with the inventory. Return the folders that have changed."""

@@ -45,7 +45,7 @@ class ServerFolders:
         new_units: the units and scripts of a new release, which replace those that were not edited.
         start_first: the hosts with a new key. They are deployed first, before the other servers refuse their old keys.
         joining: the hosts that join an existing ensemble with an empty disk.
-        take_lists: after `put`, whether all servers' settings name the lists of revoked certificates.
+        enforces_revocations: after `put`, whether all servers' settings name the lists of revoked certificates.
     """
 
     def __init__(self, files: Changes, own_keys: keys.Keys, inventory: Inventory, former: Inventory) -> None:
@@ -56,7 +56,7 @@ class ServerFolders:
         self.new_units: Mapping[str, str] = {}
         self.start_first: set[str] = set()
         self.joining: set[str] = set()
-        self.take_lists = True
+        self.enforces_revocations = True
 
     def put(self) -> None:
         """Add the files of all servers to the pending changes. Raises ZkStoreError and OSError."""
@@ -299,7 +299,7 @@ class ServerFolders:
                     empty_list = self._keys.authority.revocation_list(())
                     files.put(f"{folder}/{EMPTY_LIST}", certificates.with_list(lists, empty_list))
             files.put(name, lists)
-            self.take_lists = self.take_lists and present == path
+            self.enforces_revocations = self.enforces_revocations and present == path
 
             names_another_file = present not in (None, path)
             if names_another_file:

@@ -35,7 +35,7 @@ from packaging.version import Version
 
 _DOES_NOT_FIT: Final = 3
 _MAIN: Final = "from zkstore.cli.main import main\n\nraise SystemExit(main())\n"
-_TRY: Final = "import cryptography.x509, lmdb, zkstore.admin.side_services, zkstore.cli.serve.program"
+_TRIAL_IMPORTS: Final = "import cryptography.x509, lmdb, zkstore.admin.side_services, zkstore.cli.serve.program"
 
 
 class Wheel(NamedTuple):
@@ -103,7 +103,9 @@ def _link_python(home: Path) -> None:
 
 def _why_not_running(home: Path) -> str:
     """Import the program in `home` as a trial. Return the last line of the error, or "" if the imports work."""
-    trial = subprocess.run([home / "bin/python", "-I", "-c", _TRY], capture_output=True, text=True, check=False)
+    trial = subprocess.run(
+        [home / "bin/python", "-I", "-c", _TRIAL_IMPORTS], capture_output=True, text=True, check=False
+    )
     return (trial.stderr.strip().rpartition("\n")[2] or "it crashes") if trial.returncode else ""
 
 

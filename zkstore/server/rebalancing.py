@@ -44,7 +44,7 @@ class Rebalancing:
         self._share = 0
         self._since_ms = 0
         self._until_ms = 0
-        self._inner_count = 0  # the sessions of the server's own HTTP port
+        self._http_session_count = 0  # the sessions of the server's own HTTP port
         self._closed: set[int] = set()  # the sessions whose connections `close_surplus` has closed
         self._returned: set[int] = set()  # the sessions that have asked to resume here since `set_share`
         self._new_sent_on_ms: dict[str, int] = {}  # by host
@@ -80,7 +80,7 @@ class Rebalancing:
         self._share = share
         self._since_ms = replica.now_ms
         self._until_ms = replica.now_ms + SHARE_MS
-        self._inner_count = len(replica.by_session) - self.count()
+        self._http_session_count = len(replica.by_session) - self.count()
         replica.sends_on = self._sends_on
 
     def close_surplus(self, count_max: int) -> int:
@@ -121,7 +121,7 @@ class Rebalancing:
             replica.sends_on = None
             return False
 
-        count = len(replica.by_session) + len(replica.pending_connections) - self._inner_count
+        count = len(replica.by_session) + len(replica.pending_connections) - self._http_session_count
         if not session_id:  # The client asks for a new session.
             is_early = replica.now_ms - self._since_ms < request.timeout_ms // _TIMEOUT_DIVISOR
             if count < self._share or connection.is_preauthenticated or not is_early:

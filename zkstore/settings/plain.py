@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 from zkstore.common import sizes
 from zkstore.protocol.keeper import Feature
 
+_INT_MIN: Final = -(2**31)
 INT_MAX: Final = 2**31 - 1
 """The upper bound for values that clients or Java store in 32 bits."""
 
@@ -77,7 +78,7 @@ def at_least(lowest: int, highest: int = INT_MAX) -> ValueParser:
         if not text:
             return Adjusted(UNSET, EMPTY)
         value = _number(text)
-        if value is not None and -INT_MAX - 1 <= value < lowest:
+        if value is not None and _INT_MIN <= value < lowest:
             return Adjusted(lowest, f"the minimum is {lowest}, so the server uses that")
         return int(number(text))
 
@@ -93,7 +94,7 @@ def frame_bytes(text: str) -> int | Adjusted:
         with suppress(ValueError):
             value = sizes.parse(text)
             text = str(value)
-    if value is not None and -INT_MAX - 1 <= value < FRAME_BYTES_MIN:
+    if value is not None and _INT_MIN <= value < FRAME_BYTES_MIN:
         return Adjusted(UNSET, f"clients need at least {FRAME_BYTES_MIN} bytes, so the default applies")
     if value is not None and FRAME_BYTES_CEILING < value <= INT_MAX:
         return Adjusted(FRAME_BYTES_CEILING, f"the maximum is {FRAME_BYTES_CEILING}, so the server uses that")
@@ -121,7 +122,7 @@ def limit(text: str) -> int | Adjusted:
     if not text:
         return Adjusted(UNSET, EMPTY)
     value = _number(text)
-    if value is not None and -INT_MAX - 1 <= value < 0:
+    if value is not None and _INT_MIN <= value < 0:
         return 0
     return int(whole_number(0)(text))
 

@@ -196,7 +196,10 @@ def _lines(text: str, path: Path) -> Iterator[_User]:
                     password = value[:-1].rstrip()
             else:
                 logger.warning(
-                    "%s: the user is %s, %s included; to leave that out, write it without", here, name, _USER
+                    "%s: the user is %s, %s included; remove that prefix if it is not part of the name",
+                    here,
+                    name,
+                    _USER,
                 )
         elif not is_quoted and (value.endswith(";") or re.search(r"\s(?:#|//)", value)):
             logger.warning(

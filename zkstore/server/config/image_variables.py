@@ -83,7 +83,7 @@ PROTECTING_SWITCHES: Final = {
 }
 """The switches that ask for logins or for TLS, and the settings that do so in a zoo.cfg."""
 
-_DEMANDS: Final = ("require_sasl", "enforce_auth", "ensemble_proof", "quorum_tls", "secure_client_port")
+_LOGIN_OR_TLS_FIELDS: Final = ("require_sasl", "enforce_auth", "ensemble_proof", "quorum_tls", "secure_client_port")
 _YES: Final = ("yes", "true", "1")
 _NO: Final = (*OFF, "0", "off", "n", "f", "none", "disabled")
 
@@ -368,7 +368,9 @@ def _read_row(row: Variable, environ: Mapping[str, str]) -> Iterator[RawSetting]
         case Kind.SETTINGS if value:
             # The official image does not recognize comments, so it would apply a commented-out setting.
             if any("=" in comment for comment in re.findall(_COMMENT, value)):
-                raise ConfigError(f"{row.name}: a setting stands after a #, where the image would take it; remove both")
+                raise ConfigError(
+                    f"{row.name}: a setting stands after a #, where the image would take it; remove the whole comment"
+                )
             yield from _items(row.name, re.sub(_COMMENT, "", value))
 
 
@@ -392,9 +394,9 @@ def _is_on(switch: str, environ: Mapping[str, str]) -> bool:
     return value in _YES
 
 
-def is_demand(given: RawSetting) -> bool:
+def asks_for_login_or_tls(given: RawSetting) -> bool:
     """Whether `given` asks for logins or for TLS."""
-    return validation.field_of(given) in _DEMANDS and given.value.lower() not in _NO
+    return validation.field_of(given) in _LOGIN_OR_TLS_FIELDS and given.value.lower() not in _NO
 
 
 def _unquoted(text: str) -> str:

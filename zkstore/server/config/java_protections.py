@@ -132,7 +132,9 @@ def assigned_variables(passages: Iterable[Passage]) -> Iterator[Unapplied]:
     for name, last in last_assignments.items():
         given = [each for each in sources.from_environ({name: last.value}) if protections.is_protection(each.key)]
         if key := image_variables.PROTECTING_SWITCHES.get(name):
-            given += filter(image_variables.is_demand, [sources.variable(key, last.value, name)])
+            switch = sources.variable(key, last.value, name)
+            if image_variables.asks_for_login_or_tls(switch):
+                given.append(switch)
         for each in given:
             yield _unapplied(each.key, last.place, f"zkstore does not take {name} from a script")
 

@@ -50,12 +50,12 @@ def load(
     gathered = precedence.gather(config_path, flags, environ)
     default_dir = DEFAULT_DATA_DIR.absolute()
     warnings = [*gathered.notes, *precedence.use_image_data_dir(gathered, default_dir)]
-    place = server_lines.take_member_lines(gathered.sources, warnings, is_survivor)
+    position = server_lines.take_member_lines(gathered.sources, warnings, is_survivor)
 
-    winners = _winners(gathered, warnings, is_member=place is not None)
+    winners = _winners(gathered, warnings, is_member=position is not None)
     if "data_dir" not in winners:
         warnings.extend(precedence.data_dir_warnings(gathered, default_dir))
-    if place is None:  # A standalone server ignores initLimit and syncLimit, which its file may set to 0.
+    if position is None:  # A standalone server ignores initLimit and syncLimit, which its file may set to 0.
         winners = {name: given for name, given in winners.items() if name not in ("init_limit", "sync_limit")}
     else:
         demand = peer_auth_requirement(given for source in gathered.sources for given in source.given)
@@ -66,12 +66,12 @@ def load(
     of_ensemble = EnsembleSettings(**{name: values[name] for name in values.keys() & ENSEMBLE_FIELDS})
     config = _with_admin_tls(_build(values, winners), values, of_ensemble)
 
-    if place is not None:
+    if position is not None:
         from zkstore.server.config.member_config import with_ensemble
 
-        config = with_ensemble(config, place, of_ensemble, winners, warnings)
+        config = with_ensemble(config, position, of_ensemble, winners, warnings)
         path = gathered.path
-        is_zoo_cfg = path is not None and place.source == str(path) and path.suffix.lower() != ".toml"
+        is_zoo_cfg = path is not None and position.source == str(path) and path.suffix.lower() != ".toml"
         if config.reconfig_enabled and is_zoo_cfg and config.ensemble is not None:
             config = replace(config, ensemble=config.ensemble.with_config_file(path))
     elif of_ensemble.peer_type == "observer":

@@ -21,7 +21,7 @@ from zkstore.server.config.validation import (
 
 def with_ensemble(
     config: Config,
-    place: EnsemblePosition,
+    position: EnsemblePosition,
     settings: EnsembleSettings,
     winners: Mapping[str, RawSetting],
     warnings: list[str],
@@ -30,7 +30,7 @@ def with_ensemble(
 
     `winners` has the line, variable or flag that set each field.
     """
-    membership, server_id, where, _, followed = place
+    membership, server_id, where, _, followed = position
     ensemble = ensemble_config.build(membership, server_id, settings)
     # `followed` are the Apache voters that this server follows until a takeover. If there are any, the server.N lines
     # describe the zkstore ensemble that will take over. The checks below apply to that zkstore ensemble.

@@ -84,7 +84,9 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
     # A protection that was left out does no harm if another source sets the same field.
     # The first source holds Java's own options and the defaults, so it does not count.
     above_java = [given for source in ranked[1:] for given in source.given]
-    disabled = [_disabled(given, path) for given in all_zoo if given not in zoo and image_variables.is_demand(given)]
+    disabled = [
+        _disabled(given, path) for given in all_zoo if given not in zoo and image_variables.asks_for_login_or_tls(given)
+    ]
     unapplied = protections.not_overridden(java.unapplied, above_java)
     unapplied += protections.not_overridden(disabled, java.below_file + above_java)
     return GatheredSettings(ranked, path, notes + java.notes, unapplied)

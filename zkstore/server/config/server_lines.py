@@ -281,8 +281,8 @@ def _observer_position(
     where = winners["observe"].label
     if lines is not None:
         warnings.append(
-            f"{lines.where}: {where} names the ensemble to observe, so its server lines do not count. To have it take"
-            " their place one day, name the new servers there, and give it its number (myid)"
+            f"{lines.where}: {where} names the ensemble to observe, so its server lines do not count. To prepare a"
+            " takeover, name the new servers in the server.N lines, and give this server its number (myid)"
         )
     warnings += [f"{where}: {text}" for text in observed_ensemble.voter_warnings(values["observe"])]
     id_label = winners["my_id"].label if "my_id" in winners else ""

@@ -442,7 +442,7 @@ class _Judge:
         if leaving := {server_id for each in omitting for server_id in each.heard_ids}:
             yield (
                 f"the server.N lines of {servers_text(each.server_id for each in omitting)} omit"
-                f" {servers_text(leaving)}, but that change has not committed. Stop none of those until it has: see"
+                f" {servers_text(leaving)}, but that change has not committed. Stop no omitted server until it has: see"
                 " Add or remove servers in `zkstore manual ensemble`"
             )
 

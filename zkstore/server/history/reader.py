@@ -249,9 +249,9 @@ class HistoryReader:
 
 
 def _sessions_for(
-    access: HistoryAccess, sessions: Mapping[int, SessionRecord], live_tree: Mapping[int, SessionRecord]
+    access: HistoryAccess, sessions: Mapping[int, SessionRecord], live_sessions: Mapping[int, SessionRecord]
 ) -> dict[int, tuple[int, bytes]]:
     """Return the sessions of a historical tree. Only the super user sees passwords, or sessions that have ended."""
     if access.is_super:
         return {number: (each.timeout_ms, each.password) for number, each in sessions.items()}
-    return {number: (each.timeout_ms, b"") for number, each in sessions.items() if number in live_tree}
+    return {number: (each.timeout_ms, b"") for number, each in sessions.items() if number in live_sessions}

@@ -55,6 +55,7 @@ _CHEAP_CHECK_S: Final = 0.05  # A snapshot that uses at most this much CPU time 
 _ATTEMPTS: Final = 4  # The checkpoint, a snapshot and the log may each turn out to be damaged.
 _SLICE: Final = 250  # Znodes captured per loop iteration. This takes well under a millisecond.
 _SLICE_MAX: Final = 4_000  # The largest slice, which blocks clients for a few milliseconds.
+_REWRITE_SLICE: Final = 1_000  # Znodes per slice while a damaged checkpoint is written again in full.
 # The largest slice under a memory limit. A slice keeps its records alive, even overwritten ones.
 _SLICE_BYTES: Final = 4 << 20
 _SLICE_PER_CHANGE: Final = 2
@@ -399,7 +400,7 @@ class Checkpoints:
         """
         try:
             await self._in_thread(self._machine.begin_checkpoint_afresh)
-            for paths in batches(list(self._tree.records), _SLICE_MAX // 4):
+            for paths in batches(list(self._tree.records), _REWRITE_SLICE):
                 if self._is_paused or self._precise_s() >= self._machine.urgency.until_s:
                     raise GivenUpError("The server is stopping, or is replacing its tree")
                 await self._in_thread(self._store.put_checkpoint, self._tree.read_for_checkpoint(paths))

@@ -172,7 +172,9 @@ class Scrubber:
             is_missing = await trio.to_thread.run_sync(missing_files.any_missing, self._store)
             if is_missing and not await self._checkpoints.write():
                 return False
-            for place in filter(damage.__contains__, SMALL_FILES):
+            for place in SMALL_FILES:
+                if place not in damage:
+                    continue
                 from zkstore.storage import repair  # Few servers ever need it.
 
                 try:

@@ -46,7 +46,7 @@ _UNLIMITED_BYTES: Final = 1 << 60  # A limit of this size or more stands for no 
 # The lines of memory.stat that count as used: "anon 1234" in cgroup v2, or "total_rss 1234" in v1.
 _CHARGED: Final = re.compile(r"^(?:anon|shmem|sock) (\d+)$", re.MULTILINE)
 _CHARGED_V1: Final = re.compile(r"^total_(?:rss|shmem) (\d+)$", re.MULTILINE)
-_SHARE_OF_CGROUP: Final = 0.9
+_GROWTH_SHARE: Final = 0.9  # The tree stops growing at this share of a cgroup's limit, or of the machine's memory.
 
 _IN_FLIGHT_DIVISOR: Final = 64
 """Writes in flight may use 1/64 of the limit. Further writes wait in their sockets."""
@@ -57,6 +57,7 @@ _WORK_BYTES: Final = 24 << 20
 # The next two values are counted in parts. One part is 1/`_IN_FLIGHT_DIVISOR` of the limit.
 _WORK_PARTS_MAX: Final = 8
 _SLACK_PARTS: Final = 2
+_HYSTERESIS_BYTES_MAX: Final = 24 << 20  # At most this much headroom is needed before a full tree may grow again.
 _GUARD_DIVISOR: Final = 11  # Work that can be aborted leaves 1/11 of the limit to work that cannot.
 _ZNODE_BYTES: Final = 300
 """A znode's overhead, in addition to its path and data."""
@@ -70,6 +71,7 @@ _EAGER_MALLOC_OPTIONS: Final = (
     (-3, 128 << 10),  # M_MMAP_THRESHOLD: blocks of this size get their own mapping
     (-4, 30_000),  # M_MMAP_MAX: the most such mappings; Linux allows a process 65,530 in total
 )
+_CHILD_MARGIN_DIVISOR: Final = 64  # A child process leaves 1/64 of the limit free for the server.
 _CHILD_BYTES_MIN: Final = 16 << 20
 # The program for `child_command`. It makes itself the OOM killer's first choice, takes its memory limit from its first
 # argument, and then runs zkstore.
@@ -159,7 +161,7 @@ class MemoryBudget:
         headroom = threshold - used_bytes + min(self._tree_bytes_max - tree_bytes, credit_max)
 
         # Hysteresis keeps the result from flapping.
-        headroom_min = min(part // 2, _WORK_BYTES) if self._is_tight else 0
+        headroom_min = min(part // 2, _HYSTERESIS_BYTES_MAX) if self._is_tight else 0
         self._is_tight = headroom < headroom_min
         return Allowance(
             is_tight=self._is_tight,
@@ -252,7 +254,7 @@ def child_command() -> list[str]:
         return [sys.executable, "-m", "zkstore"]
     system = limit.own_bytes
     release_free_memory()
-    left = max(system - resident_bytes() - system // _IN_FLIGHT_DIVISOR, _CHILD_BYTES_MIN)
+    left = max(system - resident_bytes() - system // _CHILD_MARGIN_DIVISOR, _CHILD_BYTES_MIN)
     return [sys.executable, "-c", _CHILD, str(left)]
 
 
@@ -276,11 +278,11 @@ def current_limit() -> MemoryLimit:
     """Return this process's current limit. A container's limit can change while it runs."""
     machine = machine_bytes()
     cgroup_limit = default_limit_bytes()
-    growth = min([int(machine * _SHARE_OF_CGROUP), *_settings])
+    growth = min([int(machine * _GROWTH_SHARE), *_settings])
     total = own = min([machine, *_settings])
     if cgroup_limit:
         growth = min(growth, cgroup_limit)
-        total = min(total, int(cgroup_limit / _SHARE_OF_CGROUP))  # `cgroup_limit` is only that share of the real one.
+        total = min(total, int(cgroup_limit / _GROWTH_SHARE))  # `cgroup_limit` is only that share of the real one.
         own = min([total, *left_by_others_bytes()])
     return MemoryLimit(total, own, growth, is_unset=total == machine)
 
@@ -349,7 +351,7 @@ def resident_bytes() -> int:
 def default_limit_bytes(process: Path = _PROCESS) -> int | None:
     """Return nine tenths of the process's lowest cgroup limit, or None if there is no limit."""
     group_limits = [limit for file in _limit_files(process) if (limit := _limit(file)) < _UNLIMITED_BYTES]
-    return int(min(group_limits) * _SHARE_OF_CGROUP) if group_limits else None
+    return int(min(group_limits) * _GROWTH_SHARE) if group_limits else None
 
 
 def _read(file: Path | str) -> str:

@@ -46,8 +46,7 @@ from zkstore.replica import server_writes
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import Member
 from zkstore.server.config.ensemble_config import EnsembleConfig
-from zkstore.server.takeover import first_segment as foundings
-from zkstore.server.takeover import rpc
+from zkstore.server.takeover import first_segment, rpc
 from zkstore.server.takeover.apache_epochs import EpochReader
 from zkstore.server.takeover.client_settings import Values
 from zkstore.server.takeover.coordinator import TakeoverVerb
@@ -106,7 +105,7 @@ class TakeoverParticipant:
         client_settings: Callable[[], Values],
     ) -> None:
         """`make_tls` returns the TLS context for calling other new servers, or None. It may raise ConfigError."""
-        record = foundings.read_record(store)
+        record = first_segment.read_record(store)
         self.state = ParticipantState()
         if record is not None:
             self.state = ParticipantState(record.founding, has_succeeded=record.has_succeeded, order=record.order)
@@ -374,9 +373,9 @@ class TakeoverParticipant:
         tree = self._replica.tree
         crc = self._store.log.crc_at(founding.after_zxid)
         assert crc is not None, "each txn has had a segment of its own"
-        segment = foundings.begin(tree, crc, founding)
+        segment = first_segment.begin(tree, crc, founding)
         self._replica.replace(tree, segment.crc)
-        await trio.to_thread.run_sync(foundings.write, self._store, segment, founding)
+        await trio.to_thread.run_sync(first_segment.write, self._store, segment, founding)
         logger.warning(
             "this server has taken over from Apache ZooKeeper: the old history ends at %#x, and the new ensemble %s"
             " continues it",

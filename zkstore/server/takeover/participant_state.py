@@ -303,7 +303,7 @@ class ParticipantState:
     def tick(self, now_ms: int) -> None:
         """Abort on timeout. An ARMED server stays ARMED, because other servers may have seen the takeover succeed."""
         if self.stage in (TakeoverStage.PREPARED, TakeoverStage.PASSED) and now_ms >= self._hold_ends_ms:
-            self._begin(TakeoverStage.FOLLOWING, "it took too long")
+            self._begin(TakeoverStage.FOLLOWING, "the takeover took too long")
 
     def _begin(self, stage: TakeoverStage, reason: str = "") -> None:
         self.stage = stage
