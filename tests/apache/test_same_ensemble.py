@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.offline.backup.trees import loaded
+from tests.storage.histories import History, create, open_session
 from tools.harness.fake_apache.server import Server, copy_tree
 from zkstore.apache import conversion
 from zkstore.apache.adapter import ForeignEnsembleError, ReceivedSnapshot
-from zkstore.apache.same_ensemble import check_same_ensemble
+from zkstore.apache.same_ensemble import check_same_ensemble, has_user_znodes
 from zkstore.model.tree import Tree
 
 
@@ -53,3 +54,10 @@ def test_a_server_that_has_nothing_yet_takes_any() -> None:
     server = Server(1)
     server.run(40)
     check_same_ensemble(Tree.new(), ReceivedSnapshot(server.trees[40], 40))
+
+
+@pytest.mark.parametrize(("path", "is_users"), [(b"/zookeeper-operator", True), (b"/zookeeper/other", False)])
+def test_only_the_subtree_of_zookeeper_counts_as_built_in(path: bytes, is_users: bool) -> None:
+    history = History()
+    history.add(open_session(), create(path, b""))
+    assert has_user_znodes(history.tree) is is_users

@@ -8,15 +8,13 @@ from __future__ import annotations
 
 from zkstore.apache.adapter import ForeignEnsembleError, ReceivedSnapshot
 from zkstore.apache.tree import split
-from zkstore.model.paths import ROOT
+from zkstore.model.paths import ROOT, is_reserved
 from zkstore.model.tree import Tree
-
-_BUILT_IN_PREFIX = b"/zookeeper"
 
 
 def has_user_znodes(tree: Tree) -> bool:
     """Return whether the tree has any znodes besides the built-in ones."""
-    return any(not path.startswith(_BUILT_IN_PREFIX) for path in tree.records if path != ROOT)
+    return any(not is_reserved(path) for path in tree.records if path != ROOT)
 
 
 def check_same_ensemble(local: Tree, arriving: ReceivedSnapshot, *, is_known: bool = False) -> None:
