@@ -259,7 +259,7 @@ class LogRepairError(DiskFullError):
 
 
 class GivenUpError(StorageError):
-    """The operation was abandoned because the server is shutting down. It leaves nothing behind, and loses no data."""
+    """The operation was abandoned, for example at a shutdown. It leaves nothing behind, and loses no data."""
 
 
 class InvariantError(ZkStoreError):

@@ -115,3 +115,18 @@ def test_large_values_come_a_few_at_a_time(tmp_path: Path) -> None:
         sizes = [len(rows) for rows in opened(file).slices()]
     assert sum(sizes) == 20
     assert max(sizes) <= 5
+
+
+def test_pages_that_a_writer_has_reused_are_not_reported_as_damaged(tmp_path: Path) -> None:
+    keys = [b"%05d" % each for each in range(2000)]
+    write(tmp_path, dict.fromkeys(keys, b"x" * 50))
+    damage: list[DamageError] = []
+    with PageFile(tmp_path / "data.mdb") as file:
+        slices = opened(file).slices(damage=damage)
+        next(slices)
+        write(tmp_path, dict.fromkeys(keys))
+        for _ in range(4):
+            write(tmp_path, dict.fromkeys(keys[:20], b"z" * 9000))
+        with pytest.raises(MovedOnError):
+            next(slices)
+    assert damage == []

@@ -103,16 +103,12 @@ class Table:
         If `damage` is given, damaged pages are reported there and skipped; otherwise this raises DamageError. Raises
         MovedOnError.
         """
-        walk = _Walk(self._file, self.root, start, damage, self._flags_known)
+        walk = _Walk(self._file, self._meta.txnid, self.root, start, damage, self._flags_known)
         last = b""
         count = 1  # Start small, because many callers want only the first rows.
         is_done = False
         while not is_done:
-            try:
-                rows, is_done = walk.next_slice(count, stop)
-            except DamageError:
-                self._file.check_not_overwritten(self._meta.txnid)
-                raise
+            rows, is_done = walk.next_slice(count, stop)
             self._file.check_not_overwritten(self._meta.txnid)
             if rows and _first_key(rows) < start:
                 rows = [(key, value) for key, value in rows if key >= start]
@@ -197,9 +193,10 @@ class _Walk:
     """A depth-first walk over the leaves. It enters each page only once, so corrupt pointers cannot cause a cycle."""
 
     def __init__(
-        self, file: PageFile, root: Root, start: bytes, damage: list[DamageError] | None, flags_known: int
+        self, file: PageFile, txnid: int, root: Root, start: bytes, damage: list[DamageError] | None, flags_known: int
     ) -> None:
         self._file = file
+        self._txnid = txnid
         self._start = start
         self._damage = damage
         self._flags_known = flags_known
@@ -227,7 +224,7 @@ class _Walk:
         return rows, False
 
     def _next_leaf(self) -> Rows | None:
-        """Return the next leaf's rows, or None after the last leaf. Raises DamageError."""
+        """Return the next leaf's rows, or None after the last leaf. Raises DamageError or MovedOnError."""
         while self._stack:
             try:
                 if self._resume_at is not None:
@@ -238,6 +235,7 @@ class _Walk:
                     continue
                 rows = self._enter(number)
             except DamageError as error:
+                self._file.check_not_overwritten(self._txnid)  # A page that a writer has reused only looks damaged.
                 self._resume_at = None
                 if self._damage is None:
                     raise
