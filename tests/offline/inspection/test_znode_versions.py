@@ -145,3 +145,13 @@ def test_blame_names_the_last_change_of_each_aspect(made: Made) -> None:
         "children": 4,
     }
     assert gone.keys() == {"created", "data", "deleted"}
+
+
+def test_a_multi_of_one_operation_is_a_multi_for_the_znode_and_for_its_parent(tmp_path: Path) -> None:
+    history, store = History(), Store.open(tmp_path)
+    store.append([history.add(open_session(), MultiTxn(MULTI, SESSION, 1, 9, (create(b"/a", b""),)))])
+    store.close()
+    with open_source(tmp_path) as source:
+        for path in (b"/", b"/a"):
+            *_, last = znode_versions.versions(source, path, has_children=True)
+            assert (last.part, last.parts) == (1, 1)

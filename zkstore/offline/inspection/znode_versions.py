@@ -316,7 +316,7 @@ def _children(zxid: int, txn: Txn, path: bytes, znode: _ZnodeState | None) -> It
     if znode is None:
         return
     parts = parts_of(txn)
-    is_multi = len(parts) > 1
+    is_multi = isinstance(txn, MultiTxn)
     for number, part in enumerate(parts, 1):
         if isinstance(part, CreateTxn | DeleteTxn):
             paths: tuple[bytes, ...] = (part.path,)
