@@ -458,3 +458,12 @@ async def test_a_stranger_gets_no_load_and_no_closed_name_in_the_overview(tmp_pa
         assert found["warnings"][0]["path"] == "/large" and found["load"]["servers"][0]["mode"] == "standalone"
         found = await stranger.ask("overview")
         assert found["load"] is None and found["warnings"][0]["path"] is None and "/large" not in str(found)
+
+
+async def test_only_the_owner_sees_warnings_about_the_files(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        live.web_ui.app.warnings = lambda: ["/secret is damaged"]
+        owner = live.browser()
+        owner.locality = Locality.OWNER
+        assert (await owner.ask("about"))["warnings"] == ["/secret is damaged"]
+        assert (await live.browser().ask("about"))["warnings"] == []

@@ -100,7 +100,7 @@ class ReadApi:
             "release": version.VERSION,
             "is_live": app.live is not None,
             "zxid": zxids.text(app.trees.end_zxid) if app.live is None and request.is_from_owner else None,
-            "warnings": app.warnings(),
+            "warnings": app.warnings() if request.is_from_owner else [],  # They name files and znodes.
             "may_write": app.may_write(request),
             "sees_past": app.sees_history(request),
             "has_old_token": not request.is_from_owner and any(owner_link.presented_tokens(request)),
