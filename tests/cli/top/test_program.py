@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 import logging
 import os
@@ -17,7 +18,7 @@ import pytest
 from tests.waiting import wait_until
 from tools.harness.turns import SteppingClock
 from zkstore.cli.main import main as any_command
-from zkstore.cli.top.program import main
+from zkstore.cli.top.program import _server_words, main
 from zkstore.client import connect_blocking
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, digest_id
 from zkstore.replica.load import accounting
@@ -177,3 +178,9 @@ def test_the_live_view_follows_keys_and_gives_the_terminal_back(server: Server) 
             process.kill()
             os.close(ours)
             os.close(theirs)
+
+
+@pytest.mark.parametrize("flag", ["-client-configuration", "--client-configuration"])
+def test_a_suggested_command_keeps_the_tls_settings_and_drops_the_password(flag: str) -> None:
+    arguments = [flag, "tls.properties", "--auth", "digest:ann:secret"]
+    assert _server_words(arguments, argparse.Namespace(is_server_named=False)) == f"{flag} tls.properties"

@@ -93,7 +93,7 @@ def _server_words(arguments: list[str], options: argparse.Namespace) -> str:
     words = ["--server", options.server] if options.is_server_named else []
     for at, word in enumerate(arguments):
         name, equals, _ = word.partition("=")
-        is_access_option = name.startswith("--") and name.removeprefix("--") in _ACCESS_OPTIONS
+        is_access_option = name.startswith("-") and name.lstrip("-") in _ACCESS_OPTIONS
         if word == "--tls" or (is_access_option and equals):
             words.append(word)
         elif is_access_option:
