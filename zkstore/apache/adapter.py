@@ -151,7 +151,9 @@ class LeaderAdapter:
         self._uncommitted = CommitTracker()
         # The zxids of the pings that the learner has yet to answer. None is a ping that did not come from the leader.
         self._pings: deque[int | None] = deque()
-        self._send(packets.FOLLOWER_INFO if follows else packets.OBSERVER_INFO, 0, packets.learner_info(server_id))
+        self._send(
+            packets.FOLLOWER_INFO if follows else packets.OBSERVER_INFO, zxid=0, data=packets.learner_info(server_id)
+        )
 
     def _send(self, kind: int, zxid: int, data: bytes | None = None) -> None:
         self.to_leader.append(Packet(kind, zxid, data).encode())
@@ -183,7 +185,7 @@ class LeaderAdapter:
 
     def send_probe(self) -> None:
         """Send a probe: a no-op request by which `apache.lag` measures how far behind this server is."""
-        self._send(packets.REVALIDATE, -1, packets.revalidation(PROBE_SESSION, 0))
+        self._send(packets.REVALIDATE, zxid=-1, data=packets.revalidation(PROBE_SESSION, timeout_ms=0))
 
     # --- from the leader --------------------------------------------------------------------------
 
@@ -303,7 +305,7 @@ class LeaderAdapter:
         """
         if self._has_sent_new_leader:
             self._pings.append(zxid)
-            self.to_learner.append(messages.Ping(messages.PING, 0, 0))
+            self.to_learner.append(messages.Ping(messages.PING, probe=0, committed_zxid=0))
         elif self._held is not None:
             self._keep_learner_alive()
             self._send(packets.PING, zxid, b"")
@@ -311,7 +313,7 @@ class LeaderAdapter:
     def _keep_learner_alive(self) -> None:
         """Ping the learner, so that it does not time out while a snapshot is being received."""
         self._pings.append(None)
-        self.to_learner.append(messages.Ping(messages.PING, 0, 0))
+        self.to_learner.append(messages.Ping(messages.PING, probe=0, committed_zxid=0))
 
     def _send_new_epoch(self) -> None:
         if self.epoch and self._join is not None:

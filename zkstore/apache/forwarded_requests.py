@@ -56,7 +56,7 @@ _DECODERS: Final[dict[int, Callable[[Reader], object]]] = {
     Opcode.MULTI: MultiRequest.decode,
 }
 
-REJECTED_DELETE: Final = records.DeleteRequest(b"/", -1).encode()
+REJECTED_DELETE: Final = records.DeleteRequest(b"/", version=-1).encode()
 """A delete that every leader rejects. It is forwarded in place of a malformed request.
 
 The leader answers it with an error txn, which takes a zxid and arrives in order with the other replies.
@@ -140,9 +140,9 @@ class ForwardedRequests:
     def sync(self, request: SyncRequest) -> Packet:
         """Return the packet that forwards a client's sync."""
         self._syncs.append(request.ticket)
-        session_id = next(reversed(self._replica.by_session), 0)
+        session_id = next(reversed(self._replica.by_session), _NO_SESSION)
         data = packets.request(session_id, cxid=0, opcode=Opcode.SYNC, body=_SYNC_ROOT)
-        return Packet(packets.REQUEST, -1, data, identities=())
+        return Packet(packets.REQUEST, zxid=-1, data=data, identities=())
 
     def synced(self, zxid: int) -> Synced:
         """Handle the reply to a sync, which follows all txns up to `zxid`. Raises ProtocolError if none is due."""
@@ -155,14 +155,14 @@ class ForwardedRequests:
     def revalidate(self, request: Revalidate) -> Packet | Revalidated:
         """Return the packet that revalidates a session, or an immediate refusal if the password is wrong."""
         if request.session_id == PROBE_SESSION or request.password != password_of(request.session_id):
-            return Revalidated(REVALIDATED, request.ticket, 0)  # A timeout of 0 refuses the session.
+            return Revalidated(REVALIDATED, request.ticket, timeout_ms=0)  # A timeout of 0 refuses the session.
         self._revalidating.append(request)
-        return Packet(packets.REVALIDATE, -1, packets.revalidation(request.session_id, request.timeout_ms))
+        return Packet(packets.REVALIDATE, zxid=-1, data=packets.revalidation(request.session_id, request.timeout_ms))
 
     def barrier(self) -> Packet:
         """Return a no-op request. Its reply follows everything that the leader had queued for this server."""
         self._revalidating.append(None)
-        return Packet(packets.REVALIDATE, -1, packets.revalidation(_NO_SESSION, 0))
+        return Packet(packets.REVALIDATE, zxid=-1, data=packets.revalidation(_NO_SESSION, timeout_ms=0))
 
     @property
     def is_barrier_pending(self) -> bool:
@@ -182,7 +182,7 @@ class ForwardedRequests:
 
 def _request(forward: Forward) -> Packet:
     data = packets.request(forward.session_id, forward.xid, forward.opcode, forward.body)
-    return Packet(packets.REQUEST, -1, data, forward.identities)
+    return Packet(packets.REQUEST, zxid=-1, data=data, identities=forward.identities)
 
 
 def is_readable(opcode: int, body: bytes) -> bool:

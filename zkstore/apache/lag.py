@@ -49,7 +49,7 @@ class LagMeter:
         self._limit_ms = max(sync_ms, init_ms)
         self._refetched_znodes = refetched_znodes
         self._received_bytes = 0
-        self._unanswered = deque([_Moment(0, 0)])
+        self._unanswered = deque([_Moment(age_ms=0, received_bytes=0)])
         self._has_probed = False
         self._next_probe_ms = 0
         self._queue_ms = 0  # the lag if the arriving data shows a queue at the leader, or else 0

@@ -132,7 +132,7 @@ class ApacheTree:
         if path in self.odd:
             self.odd.remove(path)
         else:
-            self._count_plain(path, raw, -1)
+            self._count_plain(path, raw, sign=-1)
 
         owner = raw[-24:-16]
         owned = self._owned.get(owner)
@@ -145,7 +145,7 @@ class ApacheTree:
         """Add a znode to `odd`, and remove it from the plain totals."""
         if path not in self.odd:
             self.odd.add(path)
-            self._count_plain(path, self.nodes[path], -1)
+            self._count_plain(path, self.nodes[path], sign=-1)
 
     def _add(self, path: bytes, raw: bytes) -> None:
         count = len(self.nodes)
@@ -156,7 +156,7 @@ class ApacheTree:
 
         is_plain = raw[-32:-16] == _NO_COUNTERS and raw[-12:-8] == _NO_KEY
         if is_plain:
-            self._count_plain(path, raw, 1)
+            self._count_plain(path, raw, sign=1)
             return
         self.odd.add(path)
         owner = raw[-24:-16]

@@ -30,7 +30,7 @@ def complete(commands: Iterable[str], run: Callable[[str, list[str]], int]) -> i
     _, _, _, finished_words, _ = split_line(os.environ["COMP_LINE"], int(os.environ["COMP_POINT"]))
     words = finished_words[1:]  # without the program's name
     if not words:
-        _answer(Parser("", ""), 0, commands)
+        _answer(Parser("", ""), skipped_words=0, choices=commands)
     elif words[0] == "inspect" and len(words) == 2:  # After `inspect SOURCE` comes a subcommand.
         from zkstore.cli.inspect.program import COMMANDS
 

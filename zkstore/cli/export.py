@@ -155,7 +155,7 @@ def _write_sqlite(
 
 def _epochs(source: Source) -> Epochs:
     """Return the source's epochs. A single snapshot stores none, but its zxids imply them."""
-    return source.info.epochs or Epochs(0, 0)
+    return source.info.epochs or Epochs(accepted=0, current=0)
 
 
 def _as_text(value: dict[str, Any]) -> str:

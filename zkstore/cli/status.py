@@ -187,7 +187,9 @@ def _wait(named: Sequence[Address], options: argparse.Namespace) -> tuple[list[S
         if wanted is not None and len(surveys) == 1:
             verdict = ok_to_stop.verdict(surveys[0], wanted)
         elif wanted is not None:  # Try again, because a starting member briefly looks like an unrelated server.
-            verdict = Verdict(False, "servers of several ensembles run on this machine; name one of them as HOST:PORT")
+            verdict = Verdict(
+                is_ok=False, reason="servers of several ensembles run on this machine; name one of them as HOST:PORT"
+            )
             if left_s <= 0:
                 raise ConfigError(verdict.reason)
         objection = _objection(surveys, verdict)

@@ -121,7 +121,7 @@ async def _plan(options: argparse.Namespace, servers: NewServers) -> int:
     ensembles = await preflight.find_ensembles(servers)
     access = MachineAccess(options.run, options.listen, _locator(options))
     # `plan` suspends no old server, so pass 0 as the time limit for a suspension.
-    async with old_machines.open_all(ensembles.old, access, 0, terminal.print_text) as machines:
+    async with old_machines.open_all(ensembles.old, access, hold_ms=0, say=terminal.print_text) as machines:
         found = await preflight.run_checks(servers, ensembles, machines)
     terminal.print_text(_plan_text(ensembles, access.locator, options.hold_ms or plan.hold_ms(ensembles.new)))
     _show(found, options)

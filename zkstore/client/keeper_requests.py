@@ -26,7 +26,7 @@ _NO_LIMIT: Final = 0xFFFFFFFF  # The server's own limit still applies.
 async def has(sender: RequestSender, feature: Feature) -> bool:
     """Return whether the server has a feature."""
     if sender.features is None:
-        reply = await sender.request(Opcode.GET_DATA, PathWatchRequest(keeper.FEATURE_FLAGS, False).encode())
+        reply = await sender.request(Opcode.GET_DATA, PathWatchRequest(keeper.FEATURE_FLAGS, watch=False).encode())
         if reply.code == 0:
             data, stat = DataResponse.decode(reply.body)
             # A server's own flags have the czxid 0. Any other czxid shows that the znode was copied here with a

@@ -246,7 +246,7 @@ class Operations:
         """
         top = self._chroot.to_server(path)
         count = await keeper_requests.count_descendants(self._sender, top)
-        if count is not None and await keeper_requests.remove_recursive(self._sender, top, -1) == 0:
+        if count is not None and await keeper_requests.remove_recursive(self._sender, top, version=-1) == 0:
             return count + 1
         return None
 
@@ -256,7 +256,7 @@ class Operations:
         await client.set_acl("/settings", OPEN_ACL)
         """
         request = SetAclRequest(
-            self._chroot.to_server(path), arguments.acl_of(acl, ()), arguments.version_of(version, path)
+            self._chroot.to_server(path), arguments.acl_of(acl, default=()), arguments.version_of(version, path)
         )
         return (await self._request(Opcode.SET_ACL, request.encode(), path, StatResponse.decode)).stat
 
@@ -370,7 +370,7 @@ class Operations:
 
     async def _get_each(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | NoAuthError]:
         """Like `get` for many znodes, with pipelined requests. Missing znodes are left out."""
-        bodies = (PathWatchRequest(self._chroot.to_server(path), False).encode() for path in paths)
+        bodies = (PathWatchRequest(self._chroot.to_server(path), watch=False).encode() for path in paths)
         replies = await self._sender.request_all([PlannedRequest(Opcode.GET_DATA, body) for body in bodies])
         found: dict[str, tuple[bytes | None, Stat] | NoAuthError] = {}
         for path, reply in zip(paths, replies, strict=True):
@@ -485,7 +485,9 @@ class Operations:
         if scheme == sasl_login.SCHEME:
             await sasl_login.log_in_by(self._sender, credential)
             return
-        await self._request(Opcode.AUTH, AuthPacket(0, scheme, credential).encode(), None, ignore_body)
+        await self._request(
+            Opcode.AUTH, AuthPacket(type=0, scheme=scheme, credential=credential).encode(), None, ignore_body
+        )
 
     async def who_am_i(self) -> list[ClientInfo]:
         """Return the identities with which this connection is authenticated.

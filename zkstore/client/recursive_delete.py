@@ -61,7 +61,9 @@ class SubtreeDeletion:
         while listed < len(paths):
             batch = next(_in_batches(paths[listed : listed + _IN_FLIGHT_MAX]))
             listed += len(batch)
-            requests = [PlannedRequest(Opcode.GET_CHILDREN, PathWatchRequest(path, False).encode()) for path in batch]
+            requests = [
+                PlannedRequest(Opcode.GET_CHILDREN, PathWatchRequest(path, watch=False).encode()) for path in batch
+            ]
             for path, reply in zip(batch, await self._sender.request_all(requests), strict=True):
                 if reply.code == 0:
                     paths += (path + b"/" + name for name in ChildrenResponse.decode(reply.body).children)

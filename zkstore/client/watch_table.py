@@ -179,7 +179,7 @@ class WatchTable:
         for kind in _REMOVED[what]:
             removals |= {(watch, _REMOVAL_EVENT[kind]) for watch in self._pop(kind, path)}
         for watch, event_type in sorted(removals, key=lambda pair: pair[1]):
-            watch.put(WatchEvent(event_type, self._to_user(path), -1))
+            watch.put(WatchEvent(event_type, self._to_user(path), zxid=-1))
         return bool(removals)
 
     def is_abandoned(self, path: bytes, kind: WatchKind = WatchKind.DATA) -> bool:

@@ -199,7 +199,7 @@ def sync_all(descriptor: int) -> None:
 
 def begin_writeback(descriptor: int) -> None:
     """Start writing the file's dirty pages to disk, if the system supports that. Raises OSError."""
-    _sync_file_range(descriptor, 0, 0, _RANGE_WRITE)
+    _sync_file_range(descriptor, at=0, length=0, flags=_RANGE_WRITE)
 
 
 def write_back(descriptor: int, at: int, length: int) -> bool:

@@ -52,7 +52,7 @@ class Candidate(NamedTuple):
     leader: int
 
 
-NOBODY: Final = Candidate(-1, 0, 0)
+NOBODY: Final = Candidate(adopted_epoch=-1, last_zxid=0, leader=0)
 """The vote of a server that cannot be a candidate and knows of no other. A negative epoch identifies it."""
 
 
@@ -227,7 +227,7 @@ class FastLeaderElection:
         assert self.decision is not None, "a server that looks is not established"
         self._is_established = True
         # Receivers recognise the vote for an established leader by the zxid 0.
-        self._vote = Candidate(epoch, 0, self.decision.leader)
+        self._vote = Candidate(epoch, last_zxid=0, leader=self.decision.leader)
         self._send_vote(self._voters | self._observers)
 
     def repeat_vote(self, server_ids: Iterable[int]) -> None:

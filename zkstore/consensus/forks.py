@@ -46,7 +46,7 @@ EPOCH_GAP_MAX: Final = 1 << 24
 Years of failed elections could not cause a larger gap, and accepting such a promise could use up the ensemble's epochs.
 """
 
-NO_WRITES: Final = Writes(0, 0, 0)
+NO_WRITES: Final = Writes(found=0, unread=0, since_ms=0)
 
 
 class ForkKind(IntEnum):

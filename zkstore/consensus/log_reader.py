@@ -20,7 +20,7 @@ class LogPosition(NamedTuple):
     crc: int
 
 
-BEGINNING: Final = LogPosition(0, 0)
+BEGINNING: Final = LogPosition(zxid=0, crc=0)
 """The position before the first segment."""
 
 

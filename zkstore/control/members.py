@@ -110,7 +110,7 @@ def find_next_leader(client: AdminClient, wanted: str, names: Sequence[str]) -> 
     # The user has given only the client address of a remote server. For a local server, `port` would have a token.
     if not names and "://" not in wanted and not isinstance(port, str) and not port.token:
         with suppress(AdminError):  # Try a local member first, because the server's HTTP port may be closed.
-            ensemble = Ensemble(client, ports_of_one(client, ()))
+            ensemble = Ensemble(client, ports_of_one(client, names=()))
             if (member := ensemble.at_address(wanted)) is not None:
                 return ensemble, member.server_id
     others = [each for name in names for each in name.split(",") if each != wanted]

@@ -159,7 +159,7 @@ def _copied_settings(given: list[RawSetting], members: Sequence[ServerLine]) -> 
         if (
             _SHARED_SETTINGS.fullmatch(field)
             or (is_tls_only and _CLIENT_TLS_SETTINGS.fullmatch(field))
-            or (field in _HOSTS and _is_free(value, 0))
+            or (field in _HOSTS and _is_free(value, port=0))
         ):
             flags[field] = value
     return flags

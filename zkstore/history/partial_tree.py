@@ -88,7 +88,7 @@ class PartialTree:
     def prefetch(self, paths: Iterable[bytes]) -> None:
         """Look up these znodes in one batch, because they will be requested next."""
         if left := self._resolve_by_index(paths):
-            self._find_in_log(left, ())
+            self._find_in_log(left, opened=())
 
     def names(self, path: bytes) -> list[bytes]:
         """Return the sorted names of a znode's children."""
@@ -335,11 +335,11 @@ class ZnodeTracer:
                 self._record_txn(zxid, part)
         elif kind == txns.CLOSE_SESSION:
             for each in path:
-                self._record_child_change(zxid, each, -1)
+                self._record_child_change(zxid, each, difference=-1)
         elif kind == txns.CREATE:
             self._record_child_change(zxid, path, 1, fields)
         elif kind == txns.DELETE:
-            self._record_child_change(zxid, path, -1)
+            self._record_child_change(zxid, path, difference=-1)
         elif kind in {txns.SET_DATA, txns.SET_ACL}:
             incarnation = self._current.get(b"" if path == ROOT else path)
             if incarnation is None:

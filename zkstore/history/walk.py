@@ -39,7 +39,7 @@ EVENT_TYPES: Final[dict[type[txns.Txn], EventType]] = {
     txns.CloseSessionTxn: EventType.NODE_DELETED,
 }
 
-_DENY_ALL: Final = (Acl(0, "world", "anyone"),)  # Stands in for an unknown ACL, and grants nothing.
+_DENY_ALL: Final = (Acl(perms=0, scheme="world", id="anyone"),)  # Stands in for an unknown ACL, and grants nothing.
 _SCAN_BYTES_MAX: Final = 16 << 20  # Bounds how much log one request scans.
 _EVENT_BYTES: Final = 24  # The estimated size of an event, excluding its path.
 
@@ -194,7 +194,7 @@ class BackwardScan:
 
     def origins(self, session_ids: set[int]) -> OriginNotes:
         """Return where these sessions wrote from, using the origin records of the scanned and some older segments."""
-        return self._origins.find(self._source, self._passed, session_ids) if session_ids else OriginNotes(())
+        return self._origins.find(self._source, self._passed, session_ids) if session_ids else OriginNotes(wanted=())
 
 
 class BackwardEventFilter:

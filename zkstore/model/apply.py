@@ -142,7 +142,7 @@ def close_session(tree: Tree, zxid: int, txn: CloseSessionTxn) -> None:
 
 def reconfig(tree: Tree, zxid: int, txn: ReconfigTxn) -> bytes:
     """Store the new membership in /zookeeper/config. Its version becomes -1, as in ZooKeeper."""
-    changed = SetDataTxn(SET_DATA, txn.session_id, txn.cxid, txn.time_ms, CONFIG, txn.data, -1)
+    changed = SetDataTxn(SET_DATA, txn.session_id, txn.cxid, txn.time_ms, CONFIG, txn.data, version=-1)
     return set_data(tree, zxid, changed)
 
 

@@ -100,7 +100,7 @@ class SupersededVersions:
         """Record a znode's state before the first scanned txn."""
         data = records_.data_of(record)
         zxid = records_.stat_of(record).mzxid
-        self._newest[path] = _ChangeId(zxid, 0)
+        self._newest[path] = _ChangeId(zxid, part=0)
         if data and data != placeholder(data):
             self._live[path] = (zxid, hash(data))
 
@@ -156,7 +156,7 @@ class SupersededVersions:
         if isinstance(txn, txns.MultiTxn):
             changes = tuple(self._without(zxid, part, change) for part, change in enumerate(txn.changes))
             return txn if changes == txn.changes else txn._replace(changes=changes)
-        return self._without(zxid, 0, txn) if isinstance(txn, txns.CreateTxn | txns.SetDataTxn) else txn
+        return self._without(zxid, part=0, change=txn) if isinstance(txn, txns.CreateTxn | txns.SetDataTxn) else txn
 
     def forget_record(self, path: bytes, record: bytes) -> bytes:
         """Return a stored record with superseded data replaced, or the same object if it has none."""

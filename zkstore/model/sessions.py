@@ -61,7 +61,7 @@ def tombstone_of(session_id: int) -> SessionRecord:
     A tombstone is stored as a session of its own, so that logs, checkpoints and snapshots carry it. Its timeout is 0,
     so a release that knows no tombstones simply expires it.
     """
-    return SessionRecord(0, _TOMBSTONE_PREFIX + session_id.to_bytes(8, signed=True))
+    return SessionRecord(timeout_ms=0, password=_TOMBSTONE_PREFIX + session_id.to_bytes(8, signed=True))
 
 
 def closing_session_id(timeout_ms: int, password: bytes) -> int | None:

@@ -99,7 +99,7 @@ class Acceptor:
         if self._log_throttle.should_log(text, now_ms):
             logger.error("%s", text)
         self._resume_ms = now_ms + _PAUSE_MS
-        self._watch(0)
+        self._watch(events=0)
 
     def tick(self, now_ms: int) -> None:
         """Log the suppressed errors, and resume accepting once a pause is over."""

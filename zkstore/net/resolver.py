@@ -97,7 +97,7 @@ class Resolver:
         ips = []
         problem = ""
         try:
-            ips = [ip_of(each) for each in socket_addresses(host, 0)]
+            ips = [ip_of(each) for each in socket_addresses(host, port=0)]
         except OSError as error:
             problem = reason(error)
             if error.errno in (socket.EAI_AGAIN, socket.EAI_FAIL):

@@ -7,4 +7,4 @@ from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import CheckVersionRequest
 
 # It checks that the root exists, in any version (-1).
-PROBE_BODY: Final = MultiRequest((Op(Opcode.CHECK, CheckVersionRequest(b"/", -1)),)).encode()
+PROBE_BODY: Final = MultiRequest((Op(Opcode.CHECK, CheckVersionRequest(b"/", version=-1)),)).encode()

@@ -304,7 +304,7 @@ class Folder:
                     text = client_files.with_login(text, login)
                 files.put(f"{folder}/{name}", text)
             self._keys.put_trusted(folder)
-            self._keys.certify(f"{folder}/client.pem", client, ())
+            self._keys.certify(f"{folder}/client.pem", client, hosts=())
 
     def _put_prometheus(self) -> None:
         former = client_files.prometheus_targets(self.former.servers)

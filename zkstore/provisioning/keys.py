@@ -62,7 +62,7 @@ class Keys:
             self.authority = certificates.Authority(files.text(AUTHORITY).encode(), lifetime)
 
         self._issued = {folder: [_UNKNOWN] for folder in holders}
-        self.revocation_list = self.authority.revocation_list(())
+        self.revocation_list = self.authority.revocation_list(serials=())
         if files.read(_ISSUED) is not None:
             with files.parsing(_ISSUED):
                 self._issued = _parse_issued(files.text(_ISSUED))

@@ -296,7 +296,7 @@ class ServerFolders:
                 text = _with(text, key, path)
                 present = path
                 if name.endswith(QUORUM_LIST):
-                    empty_list = self._keys.authority.revocation_list(())
+                    empty_list = self._keys.authority.revocation_list(serials=())
                     files.put(f"{folder}/{EMPTY_LIST}", certificates.with_list(lists, empty_list))
             files.put(name, lists)
             self.enforces_revocations = self.enforces_revocations and present == path

@@ -144,4 +144,4 @@ class LimitEnforcer:
     def _delete(self, path: bytes) -> None:
         if self._replica.now_ms >= self._retry_ms.get(path, 0):
             self._retry_ms[path] = self._replica.now_ms + OWN_WRITE_RETRY_MS
-            server_writes.write(self._replica, Opcode.DELETE, DeleteRequest(path, -1).encode())
+            server_writes.write(self._replica, Opcode.DELETE, DeleteRequest(path, version=-1).encode())

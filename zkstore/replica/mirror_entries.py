@@ -329,7 +329,7 @@ class SubtreeSnapshot:
     def close(self) -> None:
         """Stop the walk, and release its list of children."""
         self._slices.close()
-        self._move_to(ChildList([], 0))
+        self._move_to(ChildList([], zxid=0))
 
     def _move_to(self, siblings: ChildList) -> None:
         self._siblings.readers -= 1
@@ -337,7 +337,7 @@ class SubtreeSnapshot:
         siblings.readers += 1
 
     def _walk(self) -> Generator[_Rows, None, None]:
-        yield from self._rows(self._siblings.paths, ())
+        yield from self._rows(self._siblings.paths, skipped=())
         while self._parents:
             parent = self._parents.popleft()
             self._move_to(self._children(parent))
@@ -345,7 +345,7 @@ class SubtreeSnapshot:
             deleted = self._deleted.pop(parent, {})
             yield from self._rows(self._siblings.paths, deleted)
             if deleted:
-                yield from self._rows(list(deleted), ())
+                yield from self._rows(list(deleted), skipped=())
 
     def _children(self, parent: bytes) -> ChildList:
         """Return a list that has every child that the znode had in the snapshot and still has."""

@@ -375,7 +375,7 @@ class Mirrors:
     def before_txn(self, zxid: int, txn: Sequence[Any]) -> list[tuple[MirrorStream, bytes]]:
         """Publish one txn that is about to be applied. Pass the result to `after_txn`."""
         found = mirror_entries.steps_by_top(zxid, (txn,), self._tops)
-        return [each for top, steps in found.items() for each in self._publish_steps(top, steps, 0, None)]
+        return [each for top, steps in found.items() for each in self._publish_steps(top, steps, zxid=0, crc=None)]
 
     def after_txn(self, opened: Iterable[tuple[MirrorStream, bytes]]) -> None:
         """Queue the subtrees that the applied txn has made readable."""

@@ -29,7 +29,7 @@ Claim = tuple[int, int, int, bytes]
 The ticket is the number that the learner has given the request.
 """
 
-UNKNOWN_TXN: Final = ErrorTxn(ERROR, 0, 0, 0, 0)
+UNKNOWN_TXN: Final = ErrorTxn(ERROR, session_id=0, cxid=0, time_ms=0, code=0)
 """A placeholder for a txn that the leader has not built yet."""
 
 

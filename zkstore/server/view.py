@@ -82,8 +82,10 @@ class ServerView:
         self._config = config
         self.member = member
         self._replica = replica = member.replica
-        self._history = DiskGauge(HistoryGauge(store).measure, HistoryExtent(0, 0, 0, None))
-        self._sizes = DiskGauge(partial(_directory_sizes, store), DirectorySizes(0, 0))
+        self._history = DiskGauge(
+            HistoryGauge(store).measure, HistoryExtent(used_bytes=0, budget_bytes=0, oldest_zxid=0, oldest_ms=None)
+        )
+        self._sizes = DiskGauge(partial(_directory_sizes, store), DirectorySizes(data_bytes=0, log_bytes=0))
         self._last_snapshot = DiskGauge(partial(_last_snapshot, store), None)
         self.port = port
         self.traffic = port.traffic

@@ -77,7 +77,7 @@ class Checkpoint:
         # tree holds nearly all of their records anyway.
         self._steps: list[Callable[[Environment], None]] = []
         self._committed_bytes = self._uncommitted_bytes = 0
-        self._cost = _BatchMemory(0)
+        self._cost = _BatchMemory(leaf_bytes=0)
         self._is_copy = False
 
     # --- reading ----------------------------------------------------------------------------------
@@ -131,7 +131,7 @@ class Checkpoint:
         make_directory(self.path)
         self._open(self._copy)
         self._is_copy = True
-        self._cost = _BatchMemory(0)
+        self._cost = _BatchMemory(leaf_bytes=0)
 
     def _open(self, path: Path) -> None:
         env = Environment(path, tree_image.DATABASES, map_bytes=self._map_bytes, syncs_batches=False)

@@ -310,17 +310,17 @@ def _write_request(store: Store, tree: Tree, request: ForgetRequest) -> str:
 
     def create(path: bytes, data: bytes) -> CreateTxn:
         # No client sends these txns, so their session id and cxid are 0.
-        return CreateTxn(CREATE, 0, 0, time_ms, path, data, SUPER_ACL, 0)
+        return CreateTxn(CREATE, session_id=0, cxid=0, time_ms=time_ms, path=path, data=data, acl=SUPER_ACL, owner=0)
 
     scratch = forget_requests.scratch_of(name)
     changes: list[Change] = [] if FORGOTTEN in tree.records else [create(FORGOTTEN, b"")]
     changes += [
         create(forget_requests.path_of(name), forget_requests.encode(request.wanted, request.who)),
         create(scratch, os.urandom(SCRATCH_BYTES)),
-        DeleteTxn(DELETE, 0, 0, time_ms, scratch),
+        DeleteTxn(DELETE, session_id=0, cxid=0, time_ms=time_ms, path=scratch),
     ]
-    _append(store, tree, MultiTxn(MULTI, 0, 0, time_ms, tuple(changes)))
-    _append(store, tree, ErrorTxn(ERROR, 0, 0, time_ms, 0))
+    _append(store, tree, MultiTxn(MULTI, session_id=0, cxid=0, time_ms=time_ms, changes=tuple(changes)))
+    _append(store, tree, ErrorTxn(ERROR, session_id=0, cxid=0, time_ms=time_ms, code=0))
     return name
 
 

@@ -45,7 +45,7 @@ class Generation(NamedTuple):
 
 def create(path: Path) -> None:
     """Create the file for a new log. Raises StorageError."""
-    first = Generation(0, is_closed=True, key=os.urandom(KEY_BYTES))
+    first = Generation(number=0, is_closed=True, key=os.urandom(KEY_BYTES))
     replace_file(path, content_of(first))
     failpoints.hit("log.generation.created")
 

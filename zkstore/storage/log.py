@@ -109,7 +109,7 @@ class Log(MetadataTable):
         self._generation_file: GenerationFile | None = None
         self._journal: Journal | None = None
         self._end_marker: EndMarker | None = None
-        self._marked_epochs = Epochs(0, 0)
+        self._marked_epochs = Epochs(accepted=0, current=0)
         self._journal_lock = RLock()
         self._must_end_generation = False
         self._syncs_s = deque([0.0], _TIMED_APPENDS)
@@ -165,7 +165,7 @@ class Log(MetadataTable):
                 system.sync_data(self._env.descriptor)
         if not self._metadata:
             # The enrolment says whether this server's vote counts. It is FRESH in a new log, and ENROLLED for a voter.
-            new = {b"epochs": Epochs(0, 0), b"start": SegmentEnd(0, 0), b"enrolment": FRESH}
+            new = {b"epochs": Epochs(accepted=0, current=0), b"start": SegmentEnd(0, 0), b"enrolment": FRESH}
             self._put({b"format_version": FORMAT_VERSION, **new})
         with suppress(DiskFullError):  # The next append retries it.
             self._end_generation()
@@ -295,7 +295,7 @@ class Log(MetadataTable):
             return self.end
         if zxid <= self.start.zxid:
             return self.start if zxid == self.start.zxid else None
-        if following := self.read_some(zxid, 0):
+        if following := self.read_some(zxid, bytes_max=0):
             holder = following[0]  # This segment holds the next zxid, so its predecessor ends at the boundary.
             return SegmentEnd(holder.prev_zxid, holder.prev_crc)
         raise DamageError(f"a damaged key hides the segment after {zxid:#x}", where=self.path, advice=ADVICE)
@@ -362,7 +362,7 @@ class Log(MetadataTable):
     def _mark_end(self) -> None:
         if self._end_marker is not None:
             # Only an ensemble member's epochs are promises to others, so only those are checked at the next start.
-            self._marked_epochs = Epochs(0, 0) if self.ensemble_id is None else self.epochs
+            self._marked_epochs = Epochs(accepted=0, current=0) if self.ensemble_id is None else self.epochs
             self._end_marker.write(self._marked_epochs, self.end)
 
     def rewrite(self, change: Callable[[Segment], Segment], metadata: Callable[[], dict[bytes, Any]]) -> None:
@@ -401,7 +401,7 @@ class Log(MetadataTable):
         Its servers have different segments before that zxid, so a learner with an older log gets a snapshot.
         """
         epoch = epoch_of(first_zxid)
-        renewed = RewrittenRange(0, first_zxid)
+        renewed = RewrittenRange(after_zxid=0, before_zxid=first_zxid)
         metadata = {b"epochs": Epochs(epoch, epoch), b"enrolment": ENROLLED, b"ensemble_id": ensemble_id}
         self._put({**metadata, b"renewed": renewed})
         self.rewritten = renewed

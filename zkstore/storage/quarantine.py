@@ -91,7 +91,7 @@ def record_loss(log: Log, accepted_epoch: int, ensemble_id: bytes | None) -> Non
 
     This withdraws the server's vote. Raises StorageError.
     """
-    log.set_epochs(Epochs(accepted_epoch, 0))
+    log.set_epochs(Epochs(accepted_epoch, current=0))
     if ensemble_id is not None:
         log.set_ensemble_id(ensemble_id)
     log.set_enrolment(LOST)

@@ -143,7 +143,9 @@ class Injector:
         end_s = clock_s() + length_s
         # In the second half of the outage, a client that reconnects is kept waiting, as if the server were loading its
         # data. More refusals would make the client's back-off long.
-        with self._blocked(_Blockade(0, end_s - length_s / 2), "", f"an outage of {length_s:g} s"):
+        with self._blocked(
+            _Blockade(session_id=0, refuses_until_s=end_s - length_s / 2), "", f"an outage of {length_s:g} s"
+        ):
             for other in self._relays.copy() - {relay}:
                 other.cut()
             if request.relies_on_session:

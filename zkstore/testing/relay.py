@@ -90,7 +90,9 @@ class Relay:
     """
 
     def __init__(self, client: socket.socket, server: socket.socket, hooks: Hooks) -> None:
-        self.asked = ConnectRequest(0, 0, 0, 0, None, None)
+        self.asked = ConnectRequest(
+            protocol_version=0, last_zxid_seen=0, timeout_ms=0, session_id=0, password=None, read_only=None
+        )
         self.session: ConnectResponse | None = None
         self.is_broken = False
         self.is_detached = False
@@ -288,6 +290,13 @@ def end_session(address: tuple[str, int], session: ConnectResponse) -> bool:
 
 
 def _resume(server: socket.socket, session: ConnectResponse) -> bool:
-    handshake = ConnectRequest(0, 0, session.timeout_ms, session.session_id, session.password, False)
+    handshake = ConnectRequest(
+        protocol_version=0,
+        last_zxid_seen=0,
+        timeout_ms=session.timeout_ms,
+        session_id=session.session_id,
+        password=session.password,
+        read_only=False,
+    )
     server.sendall(jute.buffer(handshake.encode()))
     return bool(ConnectResponse.decode(Reader(_Input(server).frame()[4:])).session_id)

@@ -193,7 +193,7 @@ def _first_rows(children: bytes | None) -> str:
     """
     if children is None:
         return ""
-    rows = [_row(_ROOT, 0), *(_row(child, 1) for child in json.loads(children)["rows"][:_ROWS_MAX])]
+    rows = [_row(_ROOT, depth=0), *(_row(child, depth=1) for child in json.loads(children)["rows"][:_ROWS_MAX])]
     return f'<div class="split"><aside><div class="tree">{"".join(rows)}</div></aside></div>'
 
 

@@ -136,7 +136,7 @@ class ReadApi:
         reader, path, at = self._reader_and_target(request)
         which = reading.ChildrenQuery(
             request.query.get("name", ""),
-            parameters.number(request, "first", 0),
+            parameters.number(request, "first", default=0),
             parameters.number(request, "count", _ROWS),
             request.query.get("around", "").encode(),
         )

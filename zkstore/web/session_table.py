@@ -63,7 +63,7 @@ async def table(view: ServerView, rights: HttpRights, request: Request) -> Field
     keys = _sort_keys(owned, visible_paths)
     key = keys[parameters.choice(query, "sort", keys, "work_ms")]
     is_descending = parameters.choice(query, "order", ("ascending", "descending"), "descending") == "descending"
-    first = parameters.number(request, "first", 0)
+    first = parameters.number(request, "first", default=0)
     count = min(parameters.number(request, "count", _ROWS_MAX), _ROWS_MAX)
     words = query.get("filter", "").lower().split()
     selected_id = _selected(query)

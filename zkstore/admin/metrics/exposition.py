@@ -67,7 +67,7 @@ def _is_apache_counter(reading: Reading) -> bool:
 @cache
 def _always_zero() -> bytes:
     """Render the metrics of ZooKeeper that never have a value here. Their text does not change."""
-    nothing = Distribution(0, 0, (nan,) * len(QUANTILES))
+    nothing = Distribution(times=0, sum=0, quantiles=(nan,) * len(QUANTILES))
     return _text_with_counter_aliases(
         [Reading(metric, {"": nothing if metric.kind == SUMMARY else 0}) for metric in ALWAYS_ZERO]
     )

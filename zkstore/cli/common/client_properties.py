@@ -75,7 +75,7 @@ def from_variables(environ: Mapping[str, str]) -> ClientProperties:
     options = [option for name in JAVA_OPTIONS for option in properties.from_options(environ.get(name, ""))]
     if dict(options).get("zookeeper.client.secure", "").lower() != "true":
         return ClientProperties()
-    last = {key: Property(key, value, 0) for key, value in options if key.startswith("zookeeper.")}
+    last = {key: Property(key, value, line=0) for key, value in options if key.startswith("zookeeper.")}
     return _interpret(_PropertyTable(list(last.values()), JAVA_OPTIONS[0]))
 
 

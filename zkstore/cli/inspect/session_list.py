@@ -79,7 +79,9 @@ def _ended(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     tracker = SessionTracker()
     limit = screen.limit(options.limit)
     count = 0
-    for zxid, txn in list_txns(source, 0, up_to_zxid, origins=origins, progress=screen.progress("txns")):
+    for zxid, txn in list_txns(
+        source, after_zxid=0, up_to_zxid=up_to_zxid, origins=origins, progress=screen.progress("txns")
+    ):
         life = tracker.follow(zxid, txn)  # None unless this txn ends a session
         if life is None or zxid <= last_zxid:
             continue

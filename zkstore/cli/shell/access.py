@@ -30,7 +30,7 @@ async def _get_acl(shell: Shell, line: CommandLine) -> CommandResult:
 async def _set_acl(shell: LiveShell, line: CommandLine) -> CommandResult:
     path = check_path(line.word(0))
     acl = parse_acl(line.word(1))
-    version = line.number("-v", -1)
+    version = line.number("-v", default=-1)
     if "-R" in line.flags:
         from zkstore.cli.shell import recursive_writes
 

@@ -202,7 +202,7 @@ def event_value(event: WatchEvent) -> dict[str, object]:
 
 def state_text(state: SessionState) -> str:
     """Format a session state change as a WATCHER block, or return "" if zkCli.sh has no event for it."""
-    return _block(_STATES[state], "None", "null", -1) if state in _STATES else ""
+    return _block(_STATES[state], "None", "null", zxid=-1) if state in _STATES else ""
 
 
 def state_name(state: SessionState) -> str:

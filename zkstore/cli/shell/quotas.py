@@ -123,7 +123,7 @@ def _one_limit(line: CommandLine) -> tuple[str, int]:
     if len(line.values) != 1:
         raise UsageError("setquota takes one of -n, -b, -N, -B with its value")
     (option,) = line.values
-    limit = line.number(option, 0, bits=64)
+    limit = line.number(option, default=0, bits=64)
     if limit <= 0:
         raise UsageError(f"the {'num' if option in ('-n', '-N') else 'bytes'} quota must be greater than zero")
     return option, limit

@@ -58,7 +58,7 @@ class CommandLine(NamedTuple):
         with suppress(ValueError):
             if (duration_ms := round(durations.parse(self.values[option]))) < 1 << 63:
                 return duration_ms
-        return self.number(option, -1, bits=64)
+        return self.number(option, default=-1, bits=64)
 
     def number(self, option: str, default: int, bits: int = 32) -> int:
         """Return an option's value as a signed integer that fits in `bits` bits. Raises UsageError."""

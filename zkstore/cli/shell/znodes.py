@@ -101,7 +101,7 @@ async def _set(shell: Shell, line: CommandLine) -> CommandResult:
             data = base64.b64decode(data if b"=" in data else data + b"=" * (-len(data) % 4), validate=True)
         except binascii.Error as error:
             raise UsageError(f"the data is not base64: {error}") from None
-    stat = await shell.client.set(check_path(line.word(0)), data, version=line.number("-v", -1))
+    stat = await shell.client.set(check_path(line.word(0)), data, version=line.number("-v", default=-1))
     return CommandResult(formatting.stat_block(stat) if "-s" in line.flags else None, formatting.stat_value(stat))
 
 
@@ -192,14 +192,14 @@ def _refusals(closed: list[str]) -> str:
 
 
 async def _delete(shell: Shell, line: CommandLine) -> CommandResult:
-    await shell.client.delete(check_path(line.word(0)), version=line.number("-v", -1))
+    await shell.client.delete(check_path(line.word(0)), version=line.number("-v", default=-1))
     return CommandResult()
 
 
 async def _deleteall(shell: LiveShell, line: CommandLine) -> CommandResult:
     from zkstore.cli.shell import recursive_writes
 
-    batch = line.number("-b", 0) if "-b" in line.values else None
+    batch = line.number("-b", default=0) if "-b" in line.values else None
     if batch is not None and batch < 1:
         raise UsageError("-b takes a number greater than zero")
     top = check_path(line.word(0))
@@ -246,7 +246,7 @@ async def _sync(shell: Shell, line: CommandLine) -> CommandResult:
         await shell.client.sync(check_path(line.word(0)))
     except RequestError as error:
         raise ClientError(f"Sync has failed. rc={error.code}") from error
-    return CommandResult("Sync is OK", True)
+    return CommandResult("Sync is OK", value=True)
 
 
 COMMANDS = (

@@ -129,7 +129,7 @@ class LiveView:
         if self._shows_help:
             lines = [Line(text) for text in KEYS.splitlines()][: height - 1]
         else:
-            lines = layout.lines(self._load, self._choices, width, height - 1, 0)
+            lines = layout.lines(self._load, self._choices, width, height - 1, rows_max=0)
         lines += [Line("")] * (height - 1 - len(lines))
         lines.append(Line(layout.fit(_FOOTER, width, keeps_end=False), ("dim",)))
         # Erase each line before writing it. Erasing afterwards would remove the last character of a full-width line.

@@ -149,7 +149,7 @@ class MirrorUpdater:
         session = self.session
         connections = []  # gets the number of the connection on which the reply arrives
         # Only a server that offers the stream says that this path exists.
-        probe = PathWatchRequest(wire.PROBE, False).encode()
+        probe = PathWatchRequest(wire.PROBE, watch=False).encode()
         reply = await session.request(Opcode.EXISTS, probe, lambda _: connections.append(session.connections))
         if reply.code not in (0, BadArgumentsError.code, *_ABSENT):
             check(reply, self.copy.top)
@@ -254,7 +254,9 @@ class _StreamSource(_Source):
                 return
 
         self.needs_undoing = True
-        await self._send_verb(MirrorRequest(Verb.OPEN, self.number, copy.zxid, 0, updater.top, copy.ticket))
+        await self._send_verb(
+            MirrorRequest(Verb.OPEN, self.number, copy.zxid, taken_bytes=0, path=updater.top, ticket=copy.ticket)
+        )
         while not self.closed:
             # The server pauses after one window of unacknowledged bytes. Send MORE to acknowledge each half window.
             is_due = self._taken_bytes >= wire.WINDOW_BYTES // 2
@@ -490,7 +492,7 @@ class _WatchSource(_Source):
             # `exists` sets its watch on a missing znode too, so NoNode counts as a success.
             self._note_read(PathWatch.EXIST, top, 0 if code == NoNodeError.code else code)
 
-        reply = await self._request(Opcode.EXISTS, PathWatchRequest(top, True).encode(), note)
+        reply = await self._request(Opcode.EXISTS, PathWatchRequest(top, watch=True).encode(), note)
         return {} if reply.code or self._copy.top in self._refused else {self._copy.top: True}
 
     def _take_read(self, path: str, listing: Reply | None, reply: Reply) -> dict[str, bool]:

@@ -49,7 +49,7 @@ class AclSteps:
         self._client = client
         self._plan = plan
         self._goals = goals
-        self._rights = logins.Rights(())
+        self._rights = logins.Rights(identities=())
         self._is_allowed = cache(lambda acl, perms: self._rights.allow(acl, perms))
         # The permissions that the run needs on each znode.
         self._needs: defaultdict[str, int] = defaultdict(int)
@@ -194,8 +194,8 @@ class AclSteps:
         """Note the znodes that were created with an interim ACL."""
         for step, adjusted in zip(planned, sent, strict=False):
             if adjusted is not step:
-                self._final[step.path] = _AclWrite(step.acl, 0)
-                self._inherited.track_if_interim(step.path, adjusted.acl, 0)
+                self._final[step.path] = _AclWrite(step.acl, version=0)
+                self._inherited.track_if_interim(step.path, adjusted.acl, children_before=0)
             if step.verb is StepVerb.CREATE:
                 self._inherited.on_created(step.path)
 

@@ -299,7 +299,7 @@ async def _list_and_set(
     server_path = client._chroot.to_server(path)
     listed, changed = await client._sender.request_all(
         [
-            PlannedRequest(Opcode.GET_CHILDREN2, PathWatchRequest(server_path, False).encode()),
+            PlannedRequest(Opcode.GET_CHILDREN2, PathWatchRequest(server_path, watch=False).encode()),
             PlannedRequest(Opcode.SET_ACL, SetAclRequest(server_path, acl, version).encode()),
         ]
     )

@@ -111,7 +111,10 @@ class OneShotSession:
                     self._end = error
                     return
                 continue
-            packet = RequestHeader(XID_AUTH, Opcode.AUTH).encode() + AuthPacket(0, scheme, credential).encode()
+            packet = (
+                RequestHeader(XID_AUTH, Opcode.AUTH).encode()
+                + AuthPacket(type=0, scheme=scheme, credential=credential).encode()
+            )
             await self._connection.send(jute.buffer(packet))
             self._identities_sent += 1
 
@@ -201,7 +204,14 @@ def open_session(
             stream = _dial(place, budget_s / len(servers))
             connection = SocketConnection(stream)
             # The zeros are the protocol version, the last zxid seen, and the session id, which asks for a new session.
-            request = ConnectRequest(0, 0, timeout_ms, 0, bytes(PASSWORD_BYTES), accepts_read_only)
+            request = ConnectRequest(
+                protocol_version=0,
+                last_zxid_seen=0,
+                timeout_ms=timeout_ms,
+                session_id=0,
+                password=bytes(PASSWORD_BYTES),
+                read_only=accepts_read_only,
+            )
             response, frames = finish(shake_hands(connection, request))
             if response.timeout_ms > 0:  # A server refuses a session by granting the timeout 0.
                 session = OneShotSession(connection, address, response.timeout_ms, frames)

@@ -29,7 +29,7 @@ from zkstore.protocol.records import PathWatchRequest, RequestHeader
 
 _XID: Final = 0x7FFFFFFF  # The session's own xids stay below this one.
 _OWN_REPLY_PREFIX: Final = jute.int32(_XID)
-_READ: Final = jute.buffer(RequestHeader(_XID, Opcode.EXISTS).encode() + PathWatchRequest(b"/", False).encode())
+_READ: Final = jute.buffer(RequestHeader(_XID, Opcode.EXISTS).encode() + PathWatchRequest(b"/", watch=False).encode())
 # A probe: a write that changes nothing. While a lock relies on the session (`reliers`), only a committed write extends
 # the deadline; see `deadline`.
 _WRITE: Final = jute.buffer(RequestHeader(_XID, Opcode.MULTI).encode() + PROBE_BODY)

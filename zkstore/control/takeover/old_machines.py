@@ -230,7 +230,7 @@ class ShellListener:
             for stream in await self._accept():
                 await stack.enter_async_context(stream)
                 # Which server has connected is known only from its first line, the secret.
-                placeholder = OldServer(0, "somebody", 0, 0, is_voter=False)
+                placeholder = OldServer(server_id=0, host="somebody", peer_port=0, election_port=0, is_voter=False)
                 with trio.move_on_after(_HANDSHAKE_TIMEOUT_S):
                     caller = OldMachine(placeholder, stream, stream)
                     with suppress(MachineError):

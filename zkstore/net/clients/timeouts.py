@@ -92,7 +92,7 @@ class Timeouts:
             tcp_state.fail_unless_acknowledged(client.socket, connection.timeout_ms)
         elif client.has_tcp_timeout and not connection.flow.is_paused:
             client.has_tcp_timeout = False
-            tcp_state.fail_unless_acknowledged(client.socket, 0)  # 0 restores the system's default.
+            tcp_state.fail_unless_acknowledged(client.socket, timeout_ms=0)  # 0 restores the system's default.
 
     def _touch_if_reading(self, client: ClientSocket) -> None:
         """Renew the session of a client that reads slowly.

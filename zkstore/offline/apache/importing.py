@@ -65,7 +65,7 @@ def import_directory(
         if files.homes is None or not before:
             raise _not_apaches(source)
         recovery = recover(files, progress, up_to_zxid=up_to_zxid, ignores_digests=ignores_digests)
-        epochs = layout.epochs_in(files.homes.snapshots) or Epochs(0, 0)
+        epochs = layout.epochs_in(files.homes.snapshots) or Epochs(accepted=0, current=0)
         if _fingerprint(layout.find(source, log_directory)) != before:
             advice = "Stop the server that uses this directory, or name a copy of it"
             raise StorageError("the files changed while they were read", where=source, advice=advice)
@@ -91,7 +91,7 @@ def import_snapshot(
     """Like `import_directory`, for a single snapshot without logs. Raises StorageError."""
     require_empty(target)
     tree, digest = snapshot_reader.read(file, progress)
-    past = PastTree(file.name, tree, 0, digest)
+    past = PastTree(file.name, tree, zxid=0, digest=digest)
     report = Report(file)
     # Without a log, the tree's zxid is that of the newest txn that has left a trace in the snapshot.
     past.zxid = past.held_zxid
@@ -104,7 +104,7 @@ def import_snapshot(
     )
     report.require()
     recovery = Recovery(past, [file], report, ["what the server has written since this snapshot is not in it"], [])
-    return _write_directory(recovery, Epochs(0, 0), target, progress, gives_up_later=True), recovery
+    return _write_directory(recovery, Epochs(accepted=0, current=0), target, progress, gives_up_later=True), recovery
 
 
 def recover(
@@ -250,7 +250,7 @@ def _load_snapshot(snapshots: dict[int, Path], limit_zxid: int, progress: Progre
         )
     if snapshots:
         raise StorageError(f"no snapshot is as old as {limit_zxid:#x}", advice="Give a higher zxid")
-    return PastTree("the empty tree", past_trees.first_tree(), 0), {}  # Apache 3.4 writes no initial snapshot.
+    return PastTree("the empty tree", past_trees.first_tree(), zxid=0), {}  # Apache 3.4 writes no initial snapshot.
 
 
 def _fingerprint(files: ApacheFiles) -> dict[Path, tuple[int, int]]:

@@ -212,7 +212,7 @@ class LogIndex:
 
     def last_zxid(self, up_to_zxid: int = LAST_ZXID) -> int:
         """Return the highest zxid in the index that is at most `up_to_zxid`, or 0."""
-        numbers = self.between(0, up_to_zxid)
+        numbers = self.between(after_zxid=0, up_to_zxid=up_to_zxid)
         return min(self.blocks[numbers[-1]].last_zxid, up_to_zxid) if numbers else 0
 
     def first_flaw(self, after_zxid: int, up_to_zxid: int = LAST_ZXID) -> int | None:

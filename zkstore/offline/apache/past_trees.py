@@ -31,7 +31,7 @@ TXN_ERRORS: Final = (DamageError, ProtocolError, StructError)
 
 _PROGRESS_TXNS: Final = 8192
 _ZNODES_PER_LEAF: Final = 16  # Callers give a slice's size in LMDB leaf pages, but a tree in memory has no pages.
-_UNKNOWN_ACL: Final = (Acl(0, "unknown", ""),)
+_UNKNOWN_ACL: Final = (Acl(perms=0, scheme="unknown", id=""),)
 _UNKNOWN_ZNODE: Final = b"\xff" * 12 + bytes(60)  # null data, the open ACL and a Stat of zeros
 
 
@@ -197,7 +197,7 @@ def is_whole_history(index: LogIndex) -> bool:
     write_zxid = next((zxid for zxid, part in readable_parts(index) if any(paths_of(part))), None)
     if epoch_of(first_zxid) <= 1 or write_zxid is None:
         return True
-    past = PastTree("", first_tree(), 0)
+    past = PastTree("", first_tree(), zxid=0)
     count = len(past.tree.nodes)
     past.replay(index, write_zxid, lambda _: None)
     created_in_log = len(past.tree.nodes) - count
@@ -258,7 +258,7 @@ class ConvertedImage:
             if owner := records_.stat_of(record).ephemeral_owner:
                 self.owners[path] = owner
         digest += sum(map(session_digest, self._sessions, self._sessions.values()))
-        self.mark = ImageMark(past.zxid, digest & DIGEST_MASK, 0)
+        self.mark = ImageMark(past.zxid, digest & DIGEST_MASK, crc=0)
         self.counts = TreeCounts(len(self._paths), data_bytes, len(self.owners))
 
     def sessions(self) -> dict[int, SessionRecord]:

@@ -156,7 +156,7 @@ def _require_apart(source: ApacheSource, out: Path) -> None:
 def _epochs(source: ApacheSource) -> Epochs:
     """Return the highest epochs that the files state, because a member must never return to a lower epoch."""
     if source.homes is None:
-        return Epochs(0, 0)
+        return Epochs(accepted=0, current=0)
     home = source.homes.snapshots
     accepted, current = (max(layout.number_in(home / name) or 0, 0) for name in layout.EPOCH_FILES)
     last_txn_epoch = source.info.end.zxid >> 32

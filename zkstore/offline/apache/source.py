@@ -199,7 +199,16 @@ class ApacheSource(Source):
         if self.homes is not None and not self._files.unopened:
             self._predict_startup(self.homes, maxbuffer_bytes)
         written = None if self.report.findings or info.last_time_ms is None else LastWrite(info.last_time_ms)
-        return CheckResult(0, len(info.snapshot_files), znodes, len(index.blocks), txns, 0, self.report, written)
+        return CheckResult(
+            files=0,
+            images=len(info.snapshot_files),
+            znodes=znodes,
+            segments=len(index.blocks),
+            txns=txns,
+            awaiting=0,
+            report=self.report,
+            last_write=written,
+        )
 
     def _predict_startup(self, homes: Homes, maxbuffer_bytes: int) -> None:
         try:
@@ -231,7 +240,7 @@ class ApacheSource(Source):
 
         first_zxid = index.blocks[0].first_zxid if index.blocks else 0
         if first_zxid in _FIRST_ZXIDS and all(base.zxid >= first_zxid for base in bases):
-            bases.append(_Base(0, None))
+            bases.append(_Base(zxid=0, file=None))
         info.has_whole_tree = bool(bases)
         if not bases and index.blocks:
             bases.append(_Base(first_zxid - 1, None))
@@ -243,7 +252,7 @@ class ApacheSource(Source):
         if named is not None and not is_alone:
             return _Base(named, file)
         self._loaded.clear()
-        past = past_trees.from_snapshot(file, 0, self._progress)
+        past = past_trees.from_snapshot(file, zxid=0, progress=self._progress)
         past.zxid = past.held_zxid if named is None or past.digest is not None else named
         if past.fails_digest and self._index.blocks:
             # The snapshot is fuzzy, and its name does not say when it began. So replay the whole log onto it: a txn
@@ -381,7 +390,7 @@ class ApacheSource(Source):
         """
         first_zxid = self._index.blocks[0].first_zxid
         if first_zxid in _FIRST_ZXIDS:
-            past = self._replayed(_Base(0, None), zxid)
+            past = self._replayed(_Base(zxid=0, file=None), zxid)
             if past.digest is not None and not past.fails_digest:
                 return past
         past = past_trees.from_log_alone(self._index, first_zxid - 1, self._progress)
@@ -412,7 +421,7 @@ class ApacheSource(Source):
             for lack in past.lacks:
                 self.report.add(Kind.REDUNDANT, lack)
         elif self.info.has_whole_tree:
-            past = PastTree("the empty tree", past_trees.first_tree(), 0)
+            past = PastTree("the empty tree", past_trees.first_tree(), zxid=0)
         else:
             past = past_trees.from_log_alone(self._index, base.zxid, self._progress)
         past.replay(self._index, zxid, self._progress)

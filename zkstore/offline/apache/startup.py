@@ -154,7 +154,7 @@ def _named(home: Path, prefix: str) -> list[ApacheFile]:
 
 def _read_state(file: Path) -> SnapshotState:
     try:
-        return SnapshotState.of(past_trees.from_snapshot(file, 0, lambda _: None))
+        return SnapshotState.of(past_trees.from_snapshot(file, zxid=0, progress=lambda _: None))
     except FormatTooNewError as error:
         return SnapshotState(error.problem)
 

@@ -42,7 +42,7 @@ class TranslatedLog:
     """A `SegmentLog` with one segment for each `log_index.Block`. The segments have no digests, and no CRC chain."""
 
     ensemble_id = None
-    epochs = Epochs(0, 0)
+    epochs = Epochs(accepted=0, current=0)
 
     def __init__(self, index: LogIndex, start_zxid: int, first_owners: Callable[[], dict[bytes, int]]) -> None:
         """`first_owners` returns the sessions of the ephemeral znodes in the oldest tree."""
@@ -152,7 +152,7 @@ def _translate_fast(body: bytes) -> Txn | None:
 
 def readable_parts(index: LogIndex) -> Iterator[tuple[int, Txn]]:
     """Yield (zxid, txn) for all txns that can be decoded, with each multi taken apart."""
-    for zxid, body in index.bodies(0, index.blocks[-1].last_zxid):
+    for zxid, body in index.bodies(after_zxid=0, up_to_zxid=index.blocks[-1].last_zxid):
         with suppress(ProtocolError):
             for part in parts_of(_translate_fast(body) or translate(body).txn):
                 yield zxid, part

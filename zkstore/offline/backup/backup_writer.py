@@ -111,7 +111,7 @@ def write(
     images.append(newest)
     if log is None and (time_ms := source.time_ms_at(view.zxid)) is not None:
         # This entry holds no txn. It only records the time of the last txn.
-        log = LogEntry((view.zxid, crc), (view.zxid, crc), None, time_ms, ())
+        log = LogEntry((view.zxid, crc), (view.zxid, crc), None, time_ms, blocks=())
 
     source.info.report.require()  # Fail before the index is written, so that output in a pipe cannot pass for a backup.
     index = _index(source.info, images, log)

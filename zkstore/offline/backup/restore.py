@@ -102,7 +102,7 @@ def _rescue(source: Source, root: Path, progress: Callable[[str], None]) -> Repa
     if rescued is None:
         return None
     znodes = sorted(rescued.records.items())
-    epochs = source.info.epochs or Epochs(0, 0)
+    epochs = source.info.epochs or Epochs(accepted=0, current=0)
     directory = new_directory.create_data_directory(
         root, znodes, rescued.sessions, rescued.zxid, epochs, progress, expected=len(znodes), gives_up_later=True
     )
@@ -110,7 +110,7 @@ def _rescue(source: Source, root: Path, progress: Callable[[str], None]) -> Repa
 
 
 def _write_directory(source: Source, view: View, root: Path, progress: Callable[[str], None]) -> NewDirectory:
-    epochs = source.info.epochs or Epochs(0, 0)
+    epochs = source.info.epochs or Epochs(accepted=0, current=0)
     return new_directory.create_data_directory(
         root,
         verified_znodes(view),

@@ -108,7 +108,7 @@ def _check_opened(root: Path, log_directory: Path | None, progress: Callable[[st
     except StorageError as error:
         report = Report(root)
         report.add(Kind.DAMAGED, error, root)
-        return CheckResult(0, 0, 0, 0, 0, 0, report)
+        return CheckResult(files=0, images=0, znodes=0, segments=0, txns=0, awaiting=0, report=report)
 
 
 def check(source: Source, progress: Callable[[str], None]) -> CheckResult:

@@ -76,7 +76,7 @@ class Overlay:
         self.is_done = True
         self.records: dict[bytes, bytes | None] = {}
         self.sessions: dict[int, SessionRecord] = image.sessions()
-        self.change = TreeCounts(0, 0, 0)
+        self.change = TreeCounts(znodes=0, data_bytes=0, ephemerals=0)
         self.damage: DamageError | None = None
         if log is not None and zxid > mark.zxid:
             self._apply(image, log, zxid, step_bytes)

@@ -191,8 +191,8 @@ class EmptyImage:
         tree = Tree.new()
         self._rows = sorted(tree.records.items())
         self._records = tree.records
-        self.mark = ImageMark(0, tree.digest, 0)
-        self.counts: TreeCounts | None = TreeCounts(len(tree.records), tree.data_bytes, 0)
+        self.mark = ImageMark(zxid=0, digest=tree.digest, crc=0)
+        self.counts: TreeCounts | None = TreeCounts(len(tree.records), tree.data_bytes, ephemerals=0)
 
     def sessions(self) -> dict[int, SessionRecord]:
         return {}

@@ -292,7 +292,7 @@ class StoredLog:
 class JournalAlone:
     """The `SegmentLog` to use if the LMDB table is unreadable: the journal's segments that continue `start`."""
 
-    epochs = Epochs(0, 0)
+    epochs = Epochs(accepted=0, current=0)
     ensemble_id = None
 
     def __init__(self, path: Path, start: SegmentEnd) -> None:

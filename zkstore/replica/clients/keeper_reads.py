@@ -161,7 +161,7 @@ class _KeeperRead(FrozenRead):
             raise NoAuthError(path)
         if isinstance(request, SubtreeRequest):
             subtree = yield from self._subtree(request._replace(path=path))
-            return _vector(subtree, 0)  # Offset 0 gives the full paths.
+            return _vector(subtree, field=0)  # Offset 0 gives the full paths.
 
         name_at = len(path.rstrip(b"/")) + 1
         parts: list[Iterable[bytes | int | None]]

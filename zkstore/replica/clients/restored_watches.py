@@ -60,7 +60,7 @@ class _SlicedRestore(FrozenRead):
         replica = self._replica
         connection = self._connection
         request = self._request
-        empty = SetWatches2(request.relative_zxid, (), (), (), (), ())
+        empty = SetWatches2(request.relative_zxid, data=(), exist=(), child=(), persistent=(), persistent_recursive=())
         # Persistent watches get no missed events, so they must be set as early as possible. They go first, and in
         # slices of the default size even if the settings ask for smaller slices.
         slice_size_by_field = {

@@ -226,7 +226,7 @@ def expire_local(replica: ReplicaState) -> None:
     """Expire a bounded number of local sessions that have timed out."""
     for session_id in replica.local_sessions.tracker.expired(replica.now_ms, _EXPIRIES_PER_TICK):
         replica.stats.sessions_expired += 1
-        replica.client_log.on_expired(session_id, ())
+        replica.client_log.on_expired(session_id, ephemerals=())
         replica.local_sessions.remove(session_id)
         connection = replica.by_session.get(session_id)
         if connection is not None:

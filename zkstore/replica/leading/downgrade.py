@@ -20,7 +20,7 @@ from zkstore.replica.leading.reconfig import Reconfiguration
 from zkstore.replica.state import ReplicaState
 
 WITHDRAW_DOWNGRADE: Final = MultiRequest(
-    tuple(Op(Opcode.DELETE, DeleteRequest(path, -1)) for path in (ORDER, DOWNGRADE))
+    tuple(Op(Opcode.DELETE, DeleteRequest(path, version=-1)) for path in (ORDER, DOWNGRADE))
 ).encode()
 """The multi that withdraws the request."""
 
@@ -58,4 +58,4 @@ class Downgrade:
         if (hindrances or is_done) and hindrances not in (order.hindrances, self._written):
             self._written = hindrances
             data = downgrade_request.encode(order._replace(hindrances=hindrances))
-            self._write(Opcode.SET_DATA, SetDataRequest(ORDER, data, -1).encode())
+            self._write(Opcode.SET_DATA, SetDataRequest(ORDER, data, version=-1).encode())

@@ -172,7 +172,7 @@ class Reconfiguration:
 
     def _own_change(self, members: Membership, time_ms: int) -> ReconfigTxn:
         """Build the txn of a membership change that the server itself initiates, and mark it as pending."""
-        txn = ReconfigTxn(RECONFIG, 0, 0, time_ms, members.format().encode())
+        txn = ReconfigTxn(RECONFIG, session_id=0, cxid=0, time_ms=time_ms, data=members.format().encode())
         self.pending = PendingReconfig(txn, members)
         return txn
 

@@ -337,7 +337,7 @@ class ApachePeers:
         for number in range(1, _VOTES_MAX):
             for voter in sorted(voters):
                 state = LEADING if voter == link.server_id else FOLLOWING
-                vote = Vote(VOTE, voter, state, number, link.server_id, epoch, 0, 0)
+                vote = Vote(VOTE, voter, state, number, link.server_id, epoch, last_zxid=0, config_version=0)
                 self._dispatch(partial(self._member.on_vote, vote))
             if self._link is not None:
                 return

@@ -167,8 +167,8 @@ class BackupTracker:
             server_writes.write(replica, Opcode.CREATE, request.encode())
             return
         if replica.tree.acl(LAST_BACKUP) != _ACL:
-            server_writes.write(replica, Opcode.SET_ACL, SetAclRequest(LAST_BACKUP, _ACL, -1).encode())
-        server_writes.write(replica, Opcode.SET_DATA, SetDataRequest(LAST_BACKUP, data, -1).encode())
+            server_writes.write(replica, Opcode.SET_ACL, SetAclRequest(LAST_BACKUP, _ACL, version=-1).encode())
+        server_writes.write(replica, Opcode.SET_DATA, SetDataRequest(LAST_BACKUP, data, version=-1).encode())
 
     def _own_ms(self) -> int:
         return self._unless_in_future(self._file_ms or 0)

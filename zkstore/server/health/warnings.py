@@ -120,7 +120,7 @@ class Warnings:
 
     def expired(self) -> list[str]:
         """Return a sentence for each certificate or revocation list that has expired."""
-        return [warning.message for warning in self._of_certificates(0)]
+        return [warning.message for warning in self._of_certificates(days=0)]
 
     async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Gather the facts and log the warnings, until cancelled."""

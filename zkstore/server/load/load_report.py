@@ -93,7 +93,7 @@ class _Report:
             periods = tuple(each.period for each in chosen)
             slow = [one for each in chosen for one in each.slowest]
 
-        whole = Period(0)
+        whole = Period(time_ms=0)
         for period in periods:
             for _ in whole.merge(period):  # The merge runs in steps, but a thread need not pause between them.
                 pass

@@ -66,7 +66,7 @@ def interfaces_for(host: str, others: Iterable[str]) -> Interfaces:
     if host in WILDCARDS:
         return Interfaces((ALL_INTERFACES,))
     try:
-        addresses = RESOLVER.resolve(host, 0)
+        addresses = RESOLVER.resolve(host, port=0)
     except OSError as error:
         return Interfaces((ALL_INTERFACES,), f"{host} is not known here yet ({reason(error)})")
 
@@ -92,7 +92,7 @@ def are_looked_up(own: Collection[str], others: Collection[str]) -> bool:
 def is_this_machine(host: str) -> bool:
     """Return whether the host has an address of this machine. A name's first look-up blocks."""
     try:
-        return any(map(_is_here, RESOLVER.resolve(host, 0)))
+        return any(map(_is_here, RESOLVER.resolve(host, port=0)))
     except OSError:
         return False
 
@@ -102,7 +102,7 @@ def _is_remote(host: str) -> bool:
     if host in WILDCARDS:
         return False
     try:
-        return not all(map(_is_loopback, RESOLVER.resolve(host, 0)))
+        return not all(map(_is_loopback, RESOLVER.resolve(host, port=0)))
     except OSError:
         return True
 

@@ -63,7 +63,7 @@ def _check_checkpoint(path: Path, limit_bytes: int) -> bool:
         tree_bytes = memory.estimate_bytes(counts.data_bytes, znodes)
     else:
         # A restored or received checkpoint may have no counts. But it has no free pages, so its size is a good guide.
-        tree_bytes = max(memory.estimate_bytes(0, znodes), file_bytes)
+        tree_bytes = max(memory.estimate_bytes(data_bytes=0, znodes=znodes), file_bytes)
     needed_bytes = memory.resident_bytes() + tree_bytes
     if needed_bytes > limit_bytes:
         logger.error(

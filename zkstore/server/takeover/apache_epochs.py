@@ -91,7 +91,7 @@ class EpochReader:
         return epoch
 
     async def _read_leader_info(self, stream: trio.abc.Stream) -> int:
-        request = packets.Packet(packets.OBSERVER_INFO, 0, packets.learner_info(self._guest_id))
+        request = packets.Packet(packets.OBSERVER_INFO, zxid=0, data=packets.learner_info(self._guest_id))
         kind, zxid = await self._exchange(stream, request.encode(), _PACKET_START)
         if kind != packets.LEADER_INFO:
             raise ProtocolError("it is not ZooKeeper's quorum port")

@@ -76,9 +76,9 @@ def begin(tree: Tree, prev_crc: int, founding: Founding) -> Segment:
     """Apply the first txn to the tree, and return its segment. `prev_crc` is the CRC of the preceding segment."""
     assert tree.zxid == founding.after_zxid, "an ensemble begins where the old one's history ends"
     # Without a /zookeeper/config to empty, the txn changes nothing. Either txn has 0 as its session and its cxid.
-    txn: Txn = ErrorTxn(ERROR, 0, 0, founding.time_ms, 0)
+    txn: Txn = ErrorTxn(ERROR, session_id=0, cxid=0, time_ms=founding.time_ms, code=0)
     if CONFIG in tree.records:
-        txn = SetDataTxn(SET_DATA, 0, 0, founding.time_ms, CONFIG, b"", -1)
+        txn = SetDataTxn(SET_DATA, session_id=0, cxid=0, time_ms=founding.time_ms, path=CONFIG, data=b"", version=-1)
     segment = segments.encode(
         [txn],
         prev_zxid=tree.zxid,

@@ -276,7 +276,9 @@ class PageFile:
         """
         content, offsets = page.content, page.offsets
         if not first and stop is None:
-            count, columns = decode_uniform_leaves(content, 0, len(content), (page.number,), offsets)
+            count, columns = decode_uniform_leaves(
+                content, at=0, page_bytes=len(content), numbers=(page.number,), offsets=offsets
+            )
             if count:
                 return columns
         read = large or self.large

@@ -255,7 +255,7 @@ class _Walk:
         if page.is_leaf != (len(self._stack) == self._depth):
             raise file.page_damage(number, "it is at the wrong level of the tree")
         if page.is_leaf:
-            return self._leaf_rows(page, 0)
+            return self._leaf_rows(page, first=0)
         keys, children = file.branches(page)
         first = bisect_right(keys, self._start, 1) - 1 if self._start else 0
         self._stack.append(iter(children[first:]))

@@ -35,7 +35,7 @@ def warnings_of(requests: Sequence[Request], cut_off: Collection[int], clean: Se
         suspects = deletes | {first for _, first, _ in doubled}
         left = [(request, znode) for request, znode in held if znode.path in suspects]
     else:
-        usual = [znode for _, znode in _locks(_remaining(clean, ()))]
+        usual = [znode for _, znode in _locks(_remaining(clean, cut_off=()))]
         surplus = Counter(_parent_pattern(znode) for _, znode in held) - Counter(map(_parent_pattern, usual))
         left = []
         if len(held) > len(usual):

@@ -32,7 +32,7 @@ def _check_size(path: str, body: bytes, bytes_max: int) -> None:
 
 def check_path_size(path: str, bytes_max: int) -> None:
     """Raise RequestTooLargeError if the path alone is too long for a read or delete request."""
-    _check_size(path, DeleteRequest(path.encode(), -1).encode(), bytes_max)
+    _check_size(path, DeleteRequest(path.encode(), version=-1).encode(), bytes_max)
 
 
 def check_acl_size(path: str, acl: tuple[Acl, ...], bytes_max: int) -> None:
