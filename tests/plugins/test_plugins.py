@@ -59,7 +59,7 @@ from zkstore.model.watches import Watches
 @pytest.mark.python_alone
 def test_marked(monkeypatch): monkeypatch.setattr(Watches, "changed", None)
 def test_method(monkeypatch): monkeypatch.setattr(Watches, "changed", None)
-def test_global(monkeypatch): monkeypatch.setattr("zkstore.model.watches._WATCH_BYTES", None)
+def test_global(monkeypatch): monkeypatch.setattr("zkstore.model.watches._PATH_ENTRY_BYTES", None)
 def test_interpreted_method(monkeypatch): monkeypatch.setattr(Watches, "by_path", None)
 """
 

@@ -25,7 +25,7 @@ from zkstore.version import ZOOKEEPER_VERSION
 
 T = TypeVar("T")
 
-_TRACE_MASK: Final = struct.Struct(">q")
+_TRACE_MASK_STRUCT: Final = struct.Struct(">q")
 _PIECE_BYTES: Final = 32 << 10  # Producing a piece of this size takes about one time slice (`flow.turns`).
 _LINE_BYTES: Final = 64  # This is added to each line's length, because even an empty line costs work.
 
@@ -61,9 +61,9 @@ class FourLetterWords:
         return _WHILE_SERVING[word](self._view).encode("utf-8", "replace")
 
     def _set_trace_mask(self, following: bytes) -> bytes | None:
-        if len(following) < _TRACE_MASK.size:
+        if len(following) < _TRACE_MASK_STRUCT.size:
             return None
-        (self._view.trace_mask,) = _TRACE_MASK.unpack_from(following)
+        (self._view.trace_mask,) = _TRACE_MASK_STRUCT.unpack_from(following)
         return b"%d" % self._view.trace_mask
 
 

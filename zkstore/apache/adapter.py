@@ -373,7 +373,7 @@ class LeaderAdapter:
 
         if not self._open:
             self._first_zxid = zxid
-        if self._requests.are_open:
+        if self._requests.has_pending_writes:
             self._requests.claim(len(self._open), translated, data)
         if translated.digest is not None:
             self._expect(zxid, translated.digest)

@@ -67,7 +67,7 @@ class ForwardedRequests:
     """The outstanding requests of one connection. Methods return packets for the leader or messages for the learner.
 
     Attributes:
-        are_open: Whether a write is waiting for its txn.
+        has_pending_writes: Whether a write is waiting for its txn.
     """
 
     def __init__(self, replica: ReplicaState) -> None:
@@ -80,7 +80,7 @@ class ForwardedRequests:
         self._revalidating: deque[Revalidate | None] = deque()  # None stands for a `barrier`.
 
     @property
-    def are_open(self) -> bool:
+    def has_pending_writes(self) -> bool:
         return bool(self._forwarded)
 
     # --- writes -----------------------------------------------------------------------------------

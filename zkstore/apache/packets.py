@@ -45,7 +45,7 @@ NO_EPOCH: Final = -1
 
 _HEAD: Final = Struct(">iqi")  # kind, zxid, length of the data
 _LEARNER_INFO: Final = Struct(">qiq")  # server id, protocol version, config version
-_REQUEST: Final = Struct(">qii")  # session id, cxid, opcode
+_REQUEST_HEADER: Final = Struct(">qii")  # session id, cxid, opcode
 _SESSION: Final = Struct(">qi")  # session id, timeout
 _VALIDITY: Final = Struct(">qB")  # session id, whether it is valid
 
@@ -153,7 +153,7 @@ def learner_info(server_id: int, config_version: int = 0) -> bytes:
 
 def request(session_id: int, cxid: int, opcode: int, body: bytes) -> bytes:
     """Encode a REQUEST payload for a client's write or sync. `body` is the request after its xid and opcode."""
-    return _REQUEST.pack(session_id, cxid, opcode) + body
+    return _REQUEST_HEADER.pack(session_id, cxid, opcode) + body
 
 
 def revalidation(session_id: int, timeout_ms: int) -> bytes:

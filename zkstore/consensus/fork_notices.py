@@ -77,13 +77,13 @@ class ForkNotices:
         the side that is left without a quorum gives way.
         """
         forked = self._state.forked
-        lines = self._state.local_members or self._state.config
-        peers = {server_id: peer for server_id, peer in forked.by_id.items() if lines.weight(server_id) > 0}
+        members = self._state.local_members or self._state.config
+        peers = {server_id: peer for server_id, peer in forked.by_id.items() if members.weight(server_id) > 0}
         serving = {server_id for server_id, peer in peers.items() if peer.serves_other_history}
         holders = {server_id for server_id, peer in peers.items() if peer.has_other_data}
         if holders:
             return min(holders)
-        if not forked.has_leader and lines.has_quorum(serving):
+        if not forked.has_leader and members.has_quorum(serving):
             return min(serving, default=None)
         return None
 

@@ -35,7 +35,7 @@ WEIGHT_MAX: Final = 1 << 31
 """Far above any realistic weight, and low enough for sums to fit the 64 bits that other servers use."""
 
 _GROUP_ID_MAX: Final = 1 << 31
-_ENSEMBLE_VERSION: Final = "# ensembleVersion="
+_ENSEMBLE_VERSION_PREFIX: Final = "# ensembleVersion="
 _ENSEMBLE_VERSION_MAX: Final = 1 << 31
 
 # "zk1", "10.0.0.1" or "[fe80::1%eth0]"
@@ -159,7 +159,7 @@ class Membership:
 
     def format(self) -> str:
         """Return the text of /zookeeper/config as ZooKeeper prints it, without a final newline."""
-        reached = [f"{_ENSEMBLE_VERSION}{self.ensemble_version}"] if self.ensemble_version > FIRST else []
+        reached = [f"{_ENSEMBLE_VERSION_PREFIX}{self.ensemble_version}"] if self.ensemble_version > FIRST else []
         return "\n".join([*self.lines(), *reached, f"version={self.version:x}"])
 
     def lines(self) -> Iterator[str]:
@@ -198,7 +198,7 @@ def parse_lines(lines: Iterable[str], where: str) -> Membership:
 
 
 def _is_significant(line: str) -> bool:
-    return bool(line) and (not line.startswith("#") or line.startswith(_ENSEMBLE_VERSION))
+    return bool(line) and (not line.startswith("#") or line.startswith(_ENSEMBLE_VERSION_PREFIX))
 
 
 def parse_labelled(lines: Iterable[tuple[str, str]], where: str) -> Membership:
@@ -303,8 +303,8 @@ class _Parser:
 
     def take(self, label: str, line: str) -> None:
         """Parse one line that is neither blank nor an ordinary comment."""
-        if line.startswith(_ENSEMBLE_VERSION):
-            reached = line.removeprefix(_ENSEMBLE_VERSION)
+        if line.startswith(_ENSEMBLE_VERSION_PREFIX):
+            reached = line.removeprefix(_ENSEMBLE_VERSION_PREFIX)
             self.ensemble_version = max(FIRST, _number(reached, _ENSEMBLE_VERSION_MAX, f"{label}: ensembleVersion"))
             return
         key, is_setting, value = (part.strip() for part in line.partition("="))

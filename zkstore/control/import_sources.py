@@ -17,7 +17,7 @@ from zkstore.storage.durable_files import reject_dangling_link, to_storage_error
 
 _SUFFIXES: Final = frozenset({".cfg", ".conf", ".properties", ".toml"})
 _HEAD_BYTES: Final = 4096
-_SNAPSHOT: Final = snapshot_reader.MAGIC.to_bytes(4, "big")
+_SNAPSHOT_MAGIC: Final = snapshot_reader.MAGIC.to_bytes(4, "big")
 _BEFORE_TEXT: Final = b"\xef\xbb\xbf\xff\xfe \t\r\n"
 """Whitespace and byte-order marks."""
 
@@ -50,7 +50,7 @@ def detect(path: Path) -> tuple[ImportKind, Path, Path | None]:
             head = content.peek()[:_HEAD_BYTES]
     except OSError as error:
         raise to_storage_error(error, path) from error
-    if head.startswith((_SNAPSHOT, snappy.MAGIC)) and layout.is_lone_snapshot(path):
+    if head.startswith((_SNAPSHOT_MAGIC, snappy.MAGIC)) and layout.is_lone_snapshot(path):
         return ImportKind.SNAPSHOT, path, None
     _reject_other_formats(path, head)
 

@@ -15,19 +15,19 @@ class Collector:
         self._client = client
         self._names = names
         self.ensembles = client.find_ensembles(names)
-        self._has_trouble = False
+        self._has_failed_report = False
 
     def collect(self, minute_ms: int | None) -> Row:
         """Return the ensemble's load in the minute at `minute_ms`, or in the last few seconds if that is None.
 
         The report of a server that cannot be asked has only the field `trouble`.
         """
-        if self._has_trouble:  # A server that has started again has a new token.
+        if self._has_failed_report:  # A server that has started again has a new token.
             self.ensembles = self._client.find_ensembles(self._names) or self.ensembles
         reports: dict[str, Row] = {}
         for ports in self.ensembles:
             reports |= self._ask_any(ports, minute_ms)
-        self._has_trouble = any("trouble" in each for each in reports.values())
+        self._has_failed_report = any("trouble" in each for each in reports.values())
         return merged(reports, minute_ms)
 
     def _ask_any(self, ports: dict[str, AdminPort | str], minute_ms: int | None) -> dict[str, Row]:

@@ -80,13 +80,13 @@ _DATA_CHANGED: Final = EventType.NODE_DATA_CHANGED
 _CHILDREN_CHANGED: Final = EventType.NODE_CHILDREN_CHANGED
 
 # The *modes* of a watch. They are bits, because one watcher can watch a path in several modes.
-_STANDARD: Final = 1
-_PERSISTENT: Final = 2
-_RECURSIVE: Final = 4
-_ALL: Final = _STANDARD | _PERSISTENT | _RECURSIVE
+_STANDARD_MODE: Final = 1
+_PERSISTENT_MODE: Final = 2
+_RECURSIVE_MODE: Final = 4
+_ALL: Final = _STANDARD_MODE | _PERSISTENT_MODE | _RECURSIVE_MODE
 
 _SHORT_PATH_BYTES: Final = 64
-_WATCH_BYTES: Final = 180  # a short path, and its entry in the table by path
+_PATH_ENTRY_BYTES: Final = 180  # a short path, and its entry in the table by path
 _RECURSIVE_BYTES: Final = 720  # a recursive watch's entries in `recursive_at` and `recursive_paths`
 _SWEPT_AT_ONCE: Final = 16  # Most watchers have no more watches than this, and so need no later sweep.
 
@@ -96,11 +96,11 @@ RECURSIVE_WATCH_BYTES: Final = WATCH_BYTES + _RECURSIVE_BYTES
 
 # kind -> modes in the data table, modes in the child table
 _MODES_OF_KIND: Final[dict[int, tuple[int, int]]] = {
-    WatchKind.CHILDREN: (0, _STANDARD),
-    WatchKind.DATA: (_STANDARD, 0),
+    WatchKind.CHILDREN: (0, _STANDARD_MODE),
+    WatchKind.DATA: (_STANDARD_MODE, 0),
     WatchKind.ANY: (_ALL, _ALL),
-    WatchKind.PERSISTENT: (_PERSISTENT, _PERSISTENT),
-    WatchKind.PERSISTENT_RECURSIVE: (_RECURSIVE, 0),
+    WatchKind.PERSISTENT: (_PERSISTENT_MODE, _PERSISTENT_MODE),
+    WatchKind.PERSISTENT_RECURSIVE: (_RECURSIVE_MODE, 0),
 }
 
 
@@ -155,12 +155,12 @@ class _Table(Generic[W]):
             # Each new watch frees a dropped one, so that those cannot pile up however fast clients reconnect.
             self.sweep(1)
         held[path] = modes | mode
-        if mode == _RECURSIVE:
+        if mode == _RECURSIVE_MODE:
             if path not in self.recursive_at:
                 self.recursive_paths.add(path)
             self.recursive_at.setdefault(path, {})[watcher] = None
             self.more_bytes[watcher] += _RECURSIVE_BYTES + len(path)
-        elif mode == _STANDARD and self.crowd_at:
+        elif mode == _STANDARD_MODE and self.crowd_at:
             self.crowd_at.pop(path, None)
         if modes:
             return
@@ -219,13 +219,13 @@ class _Table(Generic[W]):
             paths: PathTable[int] = self.of[watcher]
             held: dict[bytes, int] = paths.shard(path)
             modes: i64 = held.get(path, 0)
-            if modes == _STANDARD:
+            if modes == _STANDARD_MODE:
                 del held[path]
                 self.pairs -= 1
                 if len(path) > _SHORT_PATH_BYTES:
                     self.more_bytes[watcher] -= len(path)
             elif modes:
-                held[path] = modes & ~_STANDARD
+                held[path] = modes & ~_STANDARD_MODE
                 left[watcher] = None
         at: dict[bytes, W | dict[W, None]] = self.at.shard(path)
         if not left:
@@ -259,7 +259,7 @@ class _Table(Generic[W]):
             self.leave(path, watcher)
             if len(path) > _SHORT_PATH_BYTES:
                 self.more_bytes[watcher] -= len(path)
-        if before & modes & _RECURSIVE:
+        if before & modes & _RECURSIVE_MODE:
             self.more_bytes[watcher] -= _RECURSIVE_BYTES + len(path)
             self._leave_recursive(path, watcher)
         return True
@@ -289,7 +289,7 @@ class _Table(Generic[W]):
             if not held:
                 self.dropped.pop()
             self.leave(path, watcher)
-            if modes & _RECURSIVE:
+            if modes & _RECURSIVE_MODE:
                 self._leave_recursive(path, watcher)
             swept += 1
         return swept
@@ -300,7 +300,7 @@ class _Table(Generic[W]):
         paths: PathTable[int] | None = self.of.get(watcher)
         if paths is None:
             return 0
-        return paths.size_bytes() + _WATCH_BYTES * paths.count() + self.more_bytes.get(watcher, 0)
+        return paths.size_bytes() + _PATH_ENTRY_BYTES * paths.count() + self.more_bytes.get(watcher, 0)
 
     @compiled
     def leave(self, path: bytes, watcher: W) -> None:
@@ -347,20 +347,20 @@ class Watches(Generic[W]):
     @compiled
     def watch_data(self, path: bytes, watcher: W) -> None:
         """Notify `watcher` once when the znode is created, deleted or set. The znode need not exist."""
-        self._data.add(path, watcher, _STANDARD)
+        self._data.add(path, watcher, _STANDARD_MODE)
 
     @compiled
     def watch_children(self, path: bytes, watcher: W) -> None:
         """Notify `watcher` once when a child is created or deleted, or the znode itself is deleted."""
-        self._child.add(path, watcher, _STANDARD)
+        self._child.add(path, watcher, _STANDARD_MODE)
 
     def add_persistent(self, path: bytes, watcher: W, recursive: bool) -> None:
         """Notify `watcher` of every event at `path` or, if `recursive`, of every data event at and below it."""
         if recursive:
-            self._data.add(path, watcher, _RECURSIVE)
+            self._data.add(path, watcher, _RECURSIVE_MODE)
         else:
-            self._data.add(path, watcher, _PERSISTENT)
-            self._child.add(path, watcher, _PERSISTENT)
+            self._data.add(path, watcher, _PERSISTENT_MODE)
+            self._child.add(path, watcher, _PERSISTENT_MODE)
 
     # --- triggering -------------------------------------------------------------------------------
 
@@ -458,7 +458,7 @@ class Watches(Generic[W]):
         table: _Table[W] = self._data if kind == WatchKind.DATA else self._child
         if path in table.crowd_at:
             return []
-        return [watcher for watcher in table.watchers(path) if table.modes(path, watcher) & _STANDARD]
+        return [watcher for watcher in table.watchers(path) if table.modes(path, watcher) & _STANDARD_MODE]
 
     def held(self, watcher: W) -> list[bytes]:
         """Return the paths whose data or children this watcher watches."""

@@ -44,8 +44,8 @@ _HANDSHAKE: Final = ConnectionState.HANDSHAKE
 _ENDED: Final = ConnectionState.ENDED
 
 
-_WAITING_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
-_SHARED_BYTES: Final = 64 << 10  # A longer reply body is queued by reference instead of being copied.
+_QUEUED_REQUEST_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
+_COPIED_BYTES_MAX: Final = 64 << 10  # A longer reply body is queued by reference instead of being copied.
 # This lower limit applies if the connection has a backlog of output, because the backlog may hold the same body
 # already.
 _SHARED_IN_BACKLOG_BYTES: Final = 4 << 10
@@ -356,7 +356,7 @@ class ClientConnection:
     @compiled
     def queued_bytes(self) -> i64:
         """Return the estimated memory of the queued requests and unsent replies."""
-        waiting_bytes = _WAITING_BYTES * len(self.waiting)
+        waiting_bytes = _QUEUED_REQUEST_BYTES * len(self.waiting)
         if self.long_request is not None:
             waiting_bytes += self.long_request.unreserved_bytes
         return self.out_bytes + self.deferred_bytes + self.flow.held_bytes + len(self.inbox) + waiting_bytes
@@ -419,7 +419,7 @@ class ClientConnection:
     @compiled
     def _is_shared(self, size: i64) -> bool:
         """Return whether a body of this size is queued by reference instead of being copied."""
-        return size > _SHARED_BYTES or (size > _SHARED_IN_BACKLOG_BYTES and self.out_bytes > _BACKLOG_BYTES)
+        return size > _COPIED_BYTES_MAX or (size > _SHARED_IN_BACKLOG_BYTES and self.out_bytes > _BACKLOG_BYTES)
 
     @compiled
     def begin_long_reply(self, xid: i64, zxid: i64, body_bytes: i64) -> None:

@@ -73,16 +73,16 @@ class KeeperFeatures:
         self._has_able_leader = True  # Whether the leader knows Keeper's requests.
         self.refused: frozenset[int] = frozenset()
         self.old_servers: Callable[[], Set[int]] = frozenset
-        self.set_leader(is_able=True)
+        self.set_leader(takes_keeper_writes=True)
 
-    def set_leader(self, *, is_able: bool) -> None:
+    def set_leader(self, *, takes_keeper_writes: bool) -> None:
         """Set whether the new leader knows Keeper's requests.
 
         A leader of an older release would close the link if such a request were forwarded to it.
         """
-        self._has_able_leader = is_able
+        self._has_able_leader = takes_keeper_writes
         self.refused = frozenset(
-            each for each in KEEPER_OPCODES if not is_able or Feature[each.name] not in self._enabled
+            each for each in KEEPER_OPCODES if not takes_keeper_writes or Feature[each.name] not in self._enabled
         )
 
     def refuses(self, opcode: int, body: Reader) -> bool:

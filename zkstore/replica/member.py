@@ -452,8 +452,8 @@ class Member:
         # lines then only spell the hosts differently.
         crcs = {learner.local_members_crc for learner in self.peer.state.learners() if learner.votes}
         # A learner reports 0 if its own server lines do not apply.
-        has_stayed = bool(crcs & {0, self.members.members_crc})
-        return not has_stayed and local_config.is_moving(self.peer.state.local_members, self.members)
+        has_unmoved_voter = bool(crcs & {0, self.members.members_crc})
+        return not has_unmoved_voter and local_config.is_moving(self.peer.state.local_members, self.members)
 
     # --- effects ----------------------------------------------------------------------------------
 
@@ -599,13 +599,13 @@ class Member:
         has_members = self._names_members and not self.peer.state.settings.is_standalone
         self.members = self.peer.state.config  # Until a membership is committed, the peer may know a more complete one.
         self._contact.refresh()
-        self.replica.keeper.set_leader(is_able=True)
+        self.replica.keeper.set_leader(takes_keeper_writes=True)
         self._leading = self.replica.lead(effect.epoch, self, self.members if has_members else None)
         self.effects.append(effect)
 
     def _follow(self, effect: Follow) -> None:
         ability = self.peer.state.abilities.get(effect.leader)  # An Apache leader has announced none.
-        self.replica.keeper.set_leader(is_able=ability is not None and ability.takes_keeper_writes)
+        self.replica.keeper.set_leader(takes_keeper_writes=ability is not None and ability.takes_keeper_writes)
         self._contact.on_follow(effect.epoch)
         learning = self.replica.follow(self, effect.link, effect.epoch)
         self.effects.append(effect)

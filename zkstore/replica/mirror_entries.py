@@ -55,7 +55,7 @@ _SLICE: Final = 64  # The number of siblings that a walk reads at once.
 _SHORT_ENTRIES_MAX: Final = 32  # ACLs beyond these two limits are not cached.
 _SHORT_CHARACTERS_MAX: Final = 4_000
 _WALK_BYTES: Final = 4 << 10  # The fixed memory of a subtree walk.
-_SAVED_BYTES: Final = 200  # The overhead of a saved record, excluding the path and the record itself.
+_SAVED_OVERHEAD_BYTES: Final = 200  # The overhead of a saved record, excluding the path and the record itself.
 # A znode that is not sent still counts this much towards `_ROWS_BYTES`, so that no entry takes long to build.
 _SKIPPED_BYTES: Final = 64
 _SHALLOW_PATH_BYTES: Final = 256
@@ -243,7 +243,9 @@ class OldRecords:
                 self.records[parent] = tree.records.get(parent, b"")
             if kind == kinds.DELETE or path in self.deleted:
                 self.deleted[path] = kind == kinds.DELETE
-        self.weight_bytes = sum([_SAVED_BYTES + len(path) + len(record) for path, record in self.records.items()])
+        self.weight_bytes = sum(
+            [_SAVED_OVERHEAD_BYTES + len(path) + len(record) for path, record in self.records.items()]
+        )
 
 
 class ChildList:
@@ -304,10 +306,10 @@ class SubtreeSnapshot:
         saved = self._saved
         self._saved_bytes -= weight_bytes
         for path in self._transient:  # There can be any number of these, so drop each one once it has left the tree.
-            self._saved_bytes -= _SAVED_BYTES + len(path) + len(saved.pop(path))
+            self._saved_bytes -= _SAVED_OVERHEAD_BYTES + len(path) + len(saved.pop(path))
         for path in filterfalse(saved.__contains__, old.records):
             saved[path] = record = old.records[path]
-            self._saved_bytes += _SAVED_BYTES + len(path) + len(record)
+            self._saved_bytes += _SAVED_OVERHEAD_BYTES + len(path) + len(record)
         for path in filter(saved.__getitem__, old.deleted):  # Those that existed at the snapshot's zxid.
             self._deleted.setdefault(parent_of(path), {})[path] = None
         self._transient = [path for path, is_gone in old.deleted.items() if is_gone and not saved[path]]

@@ -24,7 +24,7 @@ FRAME_BYTES_MIN: Final = 64
 _DECIMAL: Final = r"\+?(?:\d{1,20}\.?\d{0,20}|\.\d{1,20})(?:[eE][+-]?\d{1,3})?[dDfF]?"
 # `USER:HASH`, where the hash is base64 in whole groups of four characters. SHA-1 gives 27 characters before the
 # padding, and SHA-512 gives 86.
-_SUPER_DIGEST: Final = r"[^:]+:(?=(?:.{4})+$)[A-Za-z0-9+/]{27,86}={0,2}"
+_SUPER_DIGEST_PATTERN: Final = r"[^:]+:(?=(?:.{4})+$)[A-Za-z0-9+/]{27,86}={0,2}"
 _DIGEST_ALGORITHMS: Final = {
     "SHA1": "sha1",
     "SHA-1": "sha1",
@@ -221,7 +221,7 @@ def digest_algorithm(text: str) -> str:
 
 def super_digest(text: str) -> str:
     """Validate `user:base64(digest(user:password))`, as the shell and DigestAuthenticationProvider print it."""
-    if re.fullmatch(_SUPER_DIGEST, text) is None:
+    if re.fullmatch(_SUPER_DIGEST_PATTERN, text) is None:
         raise ValueError(
             "the digest that `zkstore digest super` prints, not the password; see `zkstore manual security`"
         )

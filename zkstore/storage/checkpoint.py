@@ -35,7 +35,7 @@ from zkstore.errors import DamageError, StorageError
 from zkstore.model.tree import SessionRecord, Tree
 from zkstore.storage import directory_moves, tree_image
 from zkstore.storage.durable_files import make_directory, storage_errors, sync_directory, sync_file
-from zkstore.storage.lmdb_env import MAP_BYTES, Environment, from_lmdb_error, lmdb_error
+from zkstore.storage.lmdb_env import INITIAL_MAP_BYTES, Environment, from_lmdb_error, lmdb_error
 from zkstore.storage.lmdb_file import undo_record
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.paced_io import Urgency
@@ -66,7 +66,7 @@ class Checkpoint:
         batch_bytes_max: the memory that one write batch may use, or None for no limit.
     """
 
-    def __init__(self, path: Path, *, map_bytes: int = MAP_BYTES) -> None:
+    def __init__(self, path: Path, *, map_bytes: int = INITIAL_MAP_BYTES) -> None:
         self.path = path
         self.progress: Progress | None = None
         self.batch_bytes_max: int | None = None

@@ -44,8 +44,8 @@ FORMAT_VERSION: Final = 1
 _UPGRADED_FORMAT: Final = 2
 """The directory's format once its ensemble has moved to a later version than the first."""
 
-_ENSEMBLE_VERSION: Final = "ensemble_version"
-_OVERFLOWED_ZXID: Final = "overflowed_zxid"
+_ENSEMBLE_VERSION_KEY: Final = "ensemble_version"
+_OVERFLOWED_ZXID_KEY: Final = "overflowed_zxid"
 
 IMPORT_TEMP_NAME: Final = ".incoming"
 """The temporary directory in which an import or a restore builds a new data directory."""
@@ -210,7 +210,9 @@ FIRST_VERSION_STATE: Final = VersionState()
 def read_version_state(directory: DataDirectory) -> VersionState:
     """Read the directory's `VersionState`. Raises the same as `store_id`."""
     content = _read_format(directory) or {}
-    return VersionState(int(content.get(_ENSEMBLE_VERSION, versions.FIRST)), int(content.get(_OVERFLOWED_ZXID, 0)))
+    return VersionState(
+        int(content.get(_ENSEMBLE_VERSION_KEY, versions.FIRST)), int(content.get(_OVERFLOWED_ZXID_KEY, 0))
+    )
 
 
 def ensemble_version(directory: DataDirectory) -> int:
@@ -231,7 +233,7 @@ def _read_format(directory: DataDirectory) -> dict[str, Any] | None:
         format_version = int(content["format_version"])
         if "store_id" not in content:
             raise KeyError("store_id")
-        reached = int(content.get(_ENSEMBLE_VERSION, versions.FIRST))
+        reached = int(content.get(_ENSEMBLE_VERSION_KEY, versions.FIRST))
     except (ValueError, KeyError, TypeError) as error:
         raise DamageError(
             f"not the format file of a data directory ({error})",
@@ -245,7 +247,7 @@ def _read_format(directory: DataDirectory) -> dict[str, Any] | None:
             advice="Start the newer zkstore again; nothing was changed",
         )
     check_format_version(
-        format_version, FORMAT_VERSION if _ENSEMBLE_VERSION not in content else _UPGRADED_FORMAT, directory.format
+        format_version, FORMAT_VERSION if _ENSEMBLE_VERSION_KEY not in content else _UPGRADED_FORMAT, directory.format
     )
     return content
 
@@ -262,9 +264,9 @@ def write_format(directory: DataDirectory, store_id: bytes, reached: VersionStat
         "store_id": store_id.hex(),
     }
     if reached.version > versions.FIRST:
-        content |= {"format_version": _UPGRADED_FORMAT, _ENSEMBLE_VERSION: reached.version}
+        content |= {"format_version": _UPGRADED_FORMAT, _ENSEMBLE_VERSION_KEY: reached.version}
     if reached.overflowed_zxid:
-        content[_OVERFLOWED_ZXID] = reached.overflowed_zxid
+        content[_OVERFLOWED_ZXID_KEY] = reached.overflowed_zxid
     failpoints.hit("format.before_write")
     replace_file(directory.format, encoded := checked_json.encode(content))
     failpoints.hit("format.after_write")

@@ -38,7 +38,7 @@ from zkstore.storage.durable_files import (
 from zkstore.storage.durable_files import to_storage_error as system_error
 from zkstore.storage.lmdb_file import structure
 
-MAP_BYTES: Final = 256 << 20
+INITIAL_MAP_BYTES: Final = 256 << 20
 """The initial size of the map. It is doubled as needed."""
 
 _NEARLY_FULL_BYTES: Final = 1 << 20
@@ -83,7 +83,7 @@ class Environment:
         path: Path,
         databases: tuple[bytes, ...],
         *,
-        map_bytes: int = MAP_BYTES,
+        map_bytes: int = INITIAL_MAP_BYTES,
         shared: bool = False,
         read_only: bool = False,
         checks_pages: bool = False,
@@ -149,7 +149,7 @@ class Environment:
     def close(self) -> None:
         """Unmap and close the files. Closing twice is harmless."""
         needed_bytes = 0
-        if self.descriptor >= 0 and self._may_extend and not self.is_cut:
+        if self.descriptor >= 0 and self._may_extend and not self.is_file_truncated:
             needed_bytes = self._needed_bytes()
         self._env.close()
         if self.descriptor >= 0:
@@ -293,7 +293,7 @@ class Environment:
             return {name: self._env.open_db(name, txn=batch, create=may_create) for name in names}
 
     @property
-    def is_cut(self) -> bool:
+    def is_file_truncated(self) -> bool:
         """Whether the file has been cut short since the last write. LMDB would then die by SIGBUS."""
         # Read the expected size before and after the fstat, because another thread may write or replace the file.
         size_bytes = self.size_bytes
@@ -320,7 +320,7 @@ class Environment:
         self._check_length()
 
     def _check_length(self) -> None:
-        if self.is_cut:
+        if self.is_file_truncated:
             raise DamageError("the file was cut short while it was in use", where=self.path / "data.mdb")
 
     def _note_size(self) -> None:

@@ -22,7 +22,7 @@ from zkstore.model.tree import DIGEST_MASK
 from zkstore.protocol.segment import Segment
 from zkstore.storage import tree_image
 from zkstore.storage.durable_files import is_in_place, owner_only_opener, storage_errors, sync_directory, sync_file
-from zkstore.storage.lmdb_env import MAP_BYTES, Environment, from_lmdb_error
+from zkstore.storage.lmdb_env import INITIAL_MAP_BYTES, Environment, from_lmdb_error
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 from zkstore.storage.tree_image import ImageMark
@@ -32,7 +32,7 @@ REWRITE_TEMP_NAME: Final = ".renewed"
 
 _BATCH_ZNODES: Final = 2_000
 LOG_DATABASES: Final = (b"segments", b"meta")
-_KEY: Final = bytes(16)  # the generation key for the envelopes; it matters only in the journal
+_UNUSED_JOURNAL_KEY: Final = bytes(16)  # the generation key for the envelopes; it matters only in the journal
 
 
 class LogEnvironment(Environment):
@@ -71,8 +71,8 @@ class LogEnvironment(Environment):
             sync_file(file)
             # Other threads use the descriptor to check that the file still exists, so it must stay valid throughout.
             with file.open("r+b", buffering=0) as new:
-                map_bytes = MAP_BYTES if self.is_cut else self.map_bytes
-                self.size_bytes = 0  # The new file may be shorter, which `is_cut` must not take for damage.
+                map_bytes = INITIAL_MAP_BYTES if self.is_file_truncated else self.map_bytes
+                self.size_bytes = 0  # The new file may be shorter, which `is_file_truncated` must not take for damage.
                 os.dup2(new.fileno(), self.descriptor, inheritable=False)
             try:
                 self._env.close()
@@ -120,12 +120,12 @@ class LogRewriter:
             batch.append(self._change(segment))
             size += len(segment.data)
             if size >= SLICE_BYTES:
-                self._table.put(batch, _KEY)
+                self._table.put(batch, _UNUSED_JOURNAL_KEY)
                 total += size
                 size = 0
                 batch = []
         if batch:
-            self._table.put(batch, _KEY)
+            self._table.put(batch, _UNUSED_JOURNAL_KEY)
         if self._source.end != self._end:
             raise StorageError("the log was truncated during the rewrite; try again", where=self._env.path.parent)
         return total + size
@@ -162,7 +162,7 @@ def rewrite_image(
         mark = tree_image.read_mark(source)
         if mark is None:
             raise DamageError("there is no finished image", where=path)
-        target = Environment(temp_path, tree_image.DATABASES, map_bytes=MAP_BYTES)
+        target = Environment(temp_path, tree_image.DATABASES, map_bytes=INITIAL_MAP_BYTES)
         try:
             digest = mark.digest + _copy_znodes(source, target, forget, check_cancelled)
             _copy_meta(source, target, mark._replace(digest=digest & DIGEST_MASK, crc=mark.crc if crc is None else crc))

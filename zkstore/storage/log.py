@@ -52,7 +52,7 @@ from zkstore.storage.durable_files import make_directory, replace_file, storage_
 from zkstore.storage.end_marker import EndMarker
 from zkstore.storage.journal import Journal
 from zkstore.storage.journal_generation import Generation, GenerationFile
-from zkstore.storage.lmdb_env import MAP_BYTES
+from zkstore.storage.lmdb_env import INITIAL_MAP_BYTES
 from zkstore.storage.lmdb_file import last_commit
 from zkstore.storage.lmdb_rewrite import LOG_DATABASES, REWRITE_TEMP_NAME, LogEnvironment, LogRewriter
 from zkstore.storage.log_metadata import Epochs, MetadataTable
@@ -101,7 +101,9 @@ class Log(MetadataTable):
     Raises FormatTooNewError, DamageError and StorageError.
     """
 
-    def __init__(self, path: Path, *, map_bytes: int = MAP_BYTES, read_only: bool = False, waits: bool = False) -> None:
+    def __init__(
+        self, path: Path, *, map_bytes: int = INITIAL_MAP_BYTES, read_only: bool = False, waits: bool = False
+    ) -> None:
         self.path = path
         if not read_only and not self._file.exists():
             make_directory(path)

@@ -60,7 +60,11 @@ def restore(store: Store) -> None:
             table = store.log.table_file
             # Copy the file only if that leaves room for the checkpoint. Without a copy, `repair.rebuild_log` later
             # builds a new log, which lacks the history.
-            if LOG in missing and not table.is_cut and shutil.disk_usage(store.log.path).free > 2 * table.size_bytes:
+            if (
+                LOG in missing
+                and not table.is_file_truncated
+                and shutil.disk_usage(store.log.path).free > 2 * table.size_bytes
+            ):
                 table.restore_file()
                 store.report_repair(LOG, "it was copied from the open file, with all its history")
                 store.damage.suspect()  # Ask for a check of all files, because the old file may have been damaged too.
@@ -70,7 +74,7 @@ def _missing(store: Store) -> list[Place]:
     is_there = {
         Place(Part.FORMAT): not _is_gone(store.directory.format),
         Place(Part.JOURNAL): store.log.is_journal_in_place,
-        LOG: store.log.table_file.is_in_place and not store.log.table_file.is_cut,
+        LOG: store.log.table_file.is_in_place and not store.log.table_file.is_file_truncated,
     }
     return [place for place in is_there if not is_there[place]]
 

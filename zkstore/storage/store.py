@@ -53,7 +53,7 @@ from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.damage import CHECKPOINT, LOG, KnownDamage, Part, Place
 from zkstore.storage.directory import DataDirectory
-from zkstore.storage.lmdb_env import MAP_BYTES
+from zkstore.storage.lmdb_env import INITIAL_MAP_BYTES
 from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.log import Log
 from zkstore.storage.paced_io import Pacer
@@ -143,7 +143,7 @@ class Store:
         log_directory: Path | None = None,
         history_bytes_max: int = HISTORY_BYTES_MAX,
         snapshots_kept: int = SNAPSHOTS_KEPT,
-        map_bytes: int = MAP_BYTES,
+        map_bytes: int = INITIAL_MAP_BYTES,
         has_peers: bool = False,
     ) -> Store:
         """Lock and open the data directory, creating it if necessary. `has_peers` selects the advice in errors.

@@ -38,7 +38,7 @@ _SPELLINGS: Final = {
     **{kind.replace("_", ""): kind for kind in _KINDS.values()},
     **{opcode.name.replace("_", "").lower(): _KINDS[opcode] for opcode in Opcode if opcode in _KINDS},
 }
-_WITHOUT_PATH: Final = WITHOUT_PATH | {MIRROR, HISTORY}
+_ALL_WITHOUT_PATH: Final = WITHOUT_PATH | {MIRROR, HISTORY}
 _GENERATED: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8,}|[0-9]{4,}|;", re.IGNORECASE)
 """The parts of a path that become `*` in a point: a GUID, 8 or more hex digits, 4 or more digits, or a semicolon.
 
@@ -168,7 +168,7 @@ class Operations:
             elif kind in ("create", "create_if_not_exists"):
                 create = CreateRequest.decode(reader)
                 self._steps = [("create", create.path, create)]
-            elif opcode in _KINDS and opcode not in _WITHOUT_PATH:
+            elif opcode in _KINDS and opcode not in _ALL_WITHOUT_PATH:
                 self._steps = [(kind, reader.buffer(), None)]
                 if kind in ("get", "exists", "children", "filtered_list", "list_with_stat_and_data"):
                     self._sets_watch = reader.boolean()

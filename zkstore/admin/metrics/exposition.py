@@ -27,7 +27,7 @@ CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 # A counter's name in a sample ("x_total 7") or a header ("# TYPE x_total counter"). The groups leave out "_total".
 _TOTAL: Final = re.compile(rb"^(# HELP |# TYPE |)(\w+)_total\b", re.MULTILINE)
-_QUANTILES: Final = tuple(map(str, QUANTILES))
+_QUANTILE_LABELS: Final = tuple(map(str, QUANTILES))
 
 
 class _Collected(Collector):
@@ -94,7 +94,7 @@ def _family(reading: Reading) -> Family:
         if isinstance(value, Distribution):
             family.samples += [
                 Sample(name, {**labels, "quantile": quantile}, each)
-                for quantile, each in zip(_QUANTILES, value.quantiles, strict=True)
+                for quantile, each in zip(_QUANTILE_LABELS, value.quantiles, strict=True)
             ]
             family.samples.append(Sample(f"{name}_count", labels, value.times))
             family.samples.append(Sample(f"{name}_sum", labels, value.sum))

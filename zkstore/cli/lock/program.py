@@ -132,7 +132,7 @@ class _LockedRun:
         self._supervisor = supervisor
         self._wait_ms: float | None = options.wait_ms
         self._busy_status: int = options.busy_status
-        self._has_begun = False
+        self._has_command_started = False
         self._interruption = 0  # the signal that ended the wait for the lock
 
     async def run(self, signals: Collection[int]) -> int:
@@ -149,7 +149,7 @@ class _LockedRun:
 
         def on_signal(number: int, is_from_key: bool) -> None:
             self.saw_ctrl_c |= is_from_key and number == signal.SIGINT
-            if self._has_begun:
+            if self._has_command_started:
                 self._supervisor.forward_signal(number, already_delivered=is_from_key)
             else:
                 self._interruption = number
@@ -209,7 +209,7 @@ class _LockedRun:
                 self._supervisor.move_deadline(deadline_s())
             self._supervisor.move_deadline(deadline_s())
 
-        self._has_begun = True
+        self._has_command_started = True
         variables = {"ZKSTORE_FENCE": str(held.fence), "ZKSTORE_LOCK_ZNODE": held.znode}
         self._supervisor.start(variables, deadline_s(), timeout_s * _GRACE_FRACTION)
         reporting = asyncio.create_task(report())

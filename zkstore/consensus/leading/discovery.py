@@ -284,16 +284,16 @@ class Discovery:
     def _count(self) -> None:
         """Adopt the epoch once enough promises count. Give up if a quorum has replied, but too few promises count."""
         core = self._core
-        if self._is_enough(self._acks):
+        if self._are_enough_servers(self._acks):
             self.phase = ADOPTING
             self.note_step()
             core.adopt(self.epoch)
             return
         joined = [handle for handle in self._handles.values() if handle.join is not None]
         replied = {handle.server_id for handle in joined if handle.stage != ASKED}
-        if len(replied) == len(joined) and self._is_enough({core.server_id} | replied):
+        if len(replied) == len(joined) and self._are_enough_servers({core.server_id} | replied):
             core.leave(Reason.EPOCH_TAKEN, self.epoch)
 
-    def _is_enough(self, ids: set[int]) -> bool:
+    def _are_enough_servers(self, ids: set[int]) -> bool:
         core = self._core
         return ids >= core.voters if self.kind == EVERYBODY else core.has_quorum(ids)

@@ -22,7 +22,7 @@ from zkstore.server.health.judgement import judge_reports
 
 ONLY_TLS: Final = Finding(Kind.UNREACHABLE, "this port speaks only TLS; add --tls, or --ca and --cert")
 
-_STARTING: Final = "it is still starting: it loads its data, or waits for the others to replace it"
+_STARTING_TEXT: Final = "it is still starting: it loads its data, or waits for the others to replace it"
 _HANGS: Final = "its process runs, so check that it is not stopped, swapping, or waiting for a disk"
 _NO_REPORT: Final = "it has not reported on its health; try again, or raise --timeout-ms"
 _OLD_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0")
@@ -146,7 +146,7 @@ class Query:
             else:
                 fields = await ask("health")
             if fields.get("is_recovering"):
-                self.server.trouble = Finding(Kind.STARTING, _STARTING)
+                self.server.trouble = Finding(Kind.STARTING, _STARTING_TEXT)
             else:
                 self.reports = _checked(fields["servers"])
             return

@@ -39,7 +39,7 @@ from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, VersionSupport
 _LINE: Final = "line"
 _REDIAL_MS_MAX: Final = 6_000  # A refused server dials again well within this time.
 _LINEAGE: Final = "lineage"
-_RUN_ID: Final = "run_id"
+_RUN_ID_KEY: Final = "run_id"
 _ONLY_BY_GOSSIP: Final = frozenset({Query, QueryReply, ExpiryCheck, ExpiryReply})
 _FLAGS: Final = VersionSupport._fields[1:]  # The fields after `versions`. Each flag that is set is sent by name.
 
@@ -141,7 +141,7 @@ class PeerAdmission:
         They go in each side's first frame, so the proof of the ensemble's secret covers them (see `authentication`).
         """
         flags = {name: True for name in _FLAGS if getattr(self.ability, name)}
-        run = {_RUN_ID: self.run_id} if self.run_id else {}
+        run = {_RUN_ID_KEY: self.run_id} if self.run_id else {}
         return with_highest_version({**fields, **flags, **run}, self.ability.versions)
 
     def fields_for(self, server_id: int, remote_host: str = "") -> dict[str, Any]:
@@ -175,7 +175,7 @@ class PeerAdmission:
             return mismatch
 
         fields = hello.fields or {}
-        run_id = fields.get(_RUN_ID)  # Older releases send none.
+        run_id = fields.get(_RUN_ID_KEY)  # Older releases send none.
         if run_id is not None and self.dialled_runs.get(sender) not in (None, run_id):
             self.clones[sender] = run_id, monotonic_ms()
             self.on_clone(sender)
@@ -209,7 +209,7 @@ class PeerAdmission:
         if refusal:
             raise ProtocolError(refusal)
         if self._is_member(wanted):
-            self.dialled_runs[wanted] = (reply.fields or {}).get(_RUN_ID)
+            self.dialled_runs[wanted] = (reply.fields or {}).get(_RUN_ID_KEY)
 
     def _admits_non_member(self, server_id: int) -> bool:
         return server_id != self.server_id and self.admits(server_id)

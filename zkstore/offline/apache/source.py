@@ -234,7 +234,7 @@ class ApacheSource(Source):
     def _find_bases(self, info: SourceInfo, *, is_single_file: bool) -> list[_Base]:
         """Return where replays can begin, oldest first. Set `info.has_whole_tree` and the index's snapshot zxids."""
         index = self._index
-        bases = [self._base_of(file, is_alone=is_single_file) for file in self._files.snapshots]
+        bases = [self._base_of(file, is_only_file=is_single_file) for file in self._files.snapshots]
         unread_zxids = (zxid_in_name(file) for file in self._files.unread if file.name.startswith("snapshot"))
         index.snapshot_zxids = [*(base.zxid for base in bases), *filter(None, unread_zxids)]
 
@@ -246,10 +246,10 @@ class ApacheSource(Source):
             bases.append(_Base(first_zxid - 1, None))
         return sorted(bases, key=attrgetter("zxid"))
 
-    def _base_of(self, file: Path, *, is_alone: bool) -> _Base:
+    def _base_of(self, file: Path, *, is_only_file: bool) -> _Base:
         """Find a snapshot's zxid. Only its name says at which zxid it began; its content says at which it ended."""
         named = zxid_in_name(file)
-        if named is not None and not is_alone:
+        if named is not None and not is_only_file:
             return _Base(named, file)
         self._loaded.clear()
         past = past_trees.from_snapshot(file, zxid=0, progress=self._progress)

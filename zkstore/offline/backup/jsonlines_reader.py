@@ -58,7 +58,7 @@ _MALFORMED: Final = (ValueError, TypeError, AttributeError, OverflowError, Recur
 _PROGRESS_LINES: Final = 10_000
 # `image_end` is the offset at which a record's Stat ends. Its last fields are num_children (4 bytes) and pzxid (8).
 _CHILD_COUNT_FROM_IMAGE_END: Final = 12
-_OPEN_ACL: Final = [list(entry) for entry in OPEN_ACL]
+_OPEN_ACL_AS_JSON: Final = [list(entry) for entry in OPEN_ACL]
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 
 
@@ -412,8 +412,8 @@ def _record_of(line: Mapping[str, Any], written: str | bytes) -> bytes:
         raise ValueError(f"a Stat has no {shorten(', '.join(sorted(unknown)))}")
     stat = _NO_STAT._replace(**fields, data_length=len(data or b""))
 
-    written_acl = line.get("acl", _OPEN_ACL)
-    acl = OPEN_ACL if written_acl == _OPEN_ACL else tuple(map(_entry_of, written_acl))
+    written_acl = line.get("acl", _OPEN_ACL_AS_JSON)
+    acl = OPEN_ACL if written_acl == _OPEN_ACL_AS_JSON else tuple(map(_entry_of, written_acl))
     has_overflowed = line.get("overflowed", False)
     if not isinstance(has_overflowed, bool):
         raise ValueError("overflowed is neither true nor false")

@@ -23,7 +23,7 @@ class ForgottenZnodes:
     def __init__(self, *, has_ephemerals: bool = True) -> None:
         self._has_ephemerals = has_ephemerals
         self._paths: set[bytes] = set()
-        self._is_certain = False
+        self._has_certain_placeholder = False
 
     def note(self, path: bytes, record: bytes) -> None:
         """Remember the znode if its data is a placeholder."""
@@ -35,7 +35,7 @@ class ForgottenZnodes:
         data = records_.data_of(record)
         if forgetting.is_placeholder(data) and not is_reserved(path):
             self._paths.add(path)
-            self._is_certain |= data != AMBIGUOUS_PLACEHOLDER
+            self._has_certain_placeholder |= data != AMBIGUOUS_PLACEHOLDER
 
     def noting(self, znodes: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
         """Yield the znodes, and note each."""
@@ -49,10 +49,10 @@ class ForgottenZnodes:
         `is_failure` makes the findings fail the command, unless every znode holds just "(", which may be real data.
         """
         own = Report(report.where)
-        holds = "holds" if self._is_certain else "may hold"
+        holds = "holds" if self._has_certain_placeholder else "may hold"
         for path in sorted(self._paths):
             own.add(Kind.PLACEHOLDER, f"{text_of(path)} {holds} a placeholder for forgotten data")
-        if not (is_failure and self._is_certain):
+        if not (is_failure and self._has_certain_placeholder):
             own.accepted.add(Kind.PLACEHOLDER)
         if self._paths:
             report.include(own)

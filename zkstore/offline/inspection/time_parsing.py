@@ -38,7 +38,7 @@ _TOOLKIT: Final = re.compile(
 # A time with seconds and no fraction: "14:00:05", but not "14:00:05.250".
 _TO_THE_SECOND: Final = re.compile(r"[0-9]:[0-9]{2}:[0-9]{2}(?![.,0-9])")
 _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
-_UTC: Final = re.compile(r"\s*(?:UTC|GMT)$", re.IGNORECASE)
+_UTC_SUFFIX: Final = re.compile(r"\s*(?:UTC|GMT)$", re.IGNORECASE)
 _CHARACTERS_MAX: Final = 200  # Some of the patterns take quadratic time.
 _ZXID_MAX: Final = (1 << 63) - 1
 
@@ -102,7 +102,7 @@ def time_ms_of(text: str, now_ms: int) -> int:
             or _parse_clock(lowered, now_ms)
             or _parse_java_date(" ".join(text.split()))
             or _parse_toolkit(" ".join(text.split()))
-            or datetime.fromisoformat(_UTC.sub("+00:00", text.strip().strip("[]")))
+            or datetime.fromisoformat(_UTC_SUFFIX.sub("+00:00", text.strip().strip("[]")))
         )
         # A local time that daylight saving time skips is taken as the time one hour later.
         return round(instant.timestamp() * 1000)
@@ -217,7 +217,7 @@ def _parse_toolkit(text: str) -> datetime | None:
 
 
 def _in_named_zone(day: date, clock: str, name: str) -> datetime:
-    if _UTC.fullmatch(name):
+    if _UTC_SUFFIX.fullmatch(name):
         return _at(day, clock, UTC)
     if offset := re.fullmatch(r"GMT([+-][0-9]{2}:[0-9]{2})", name):
         return _at(day, clock, _zone(offset[1]))

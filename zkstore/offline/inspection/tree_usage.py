@@ -17,7 +17,7 @@ from zkstore.offline.inspection.view import View
 
 # A record is the data's length in 4 bytes (-1 for null), the data, and the Stat. These unpack fields of that Stat.
 _VERSIONS: Final = Struct(">32xiii")  # version, cversion, aversion
-_CHILDREN: Final = Struct(">56xi")  # num_children
+_NUM_CHILDREN: Final = Struct(">56xi")  # num_children
 _OWNER: Final = Struct(">44xq")  # ephemeral_owner
 _NO_PATH: Final = b"\0"  # a prefix that no path has
 _NUMBER: Final = itemgetter(0)
@@ -119,7 +119,7 @@ def _data_bytes(records: list[bytes]) -> list[int]:
 
 def _children(records: list[bytes]) -> list[int]:
     ends = _data_bytes(records)
-    return [_CHILDREN.unpack_from(record, 4 + end)[0] for record, end in zip(records, ends, strict=True)]
+    return [_NUM_CHILDREN.unpack_from(record, 4 + end)[0] for record, end in zip(records, ends, strict=True)]
 
 
 def _changes(records: list[bytes]) -> list[int]:
@@ -158,7 +158,7 @@ def _subtree_sizes(view: View, below: bytes, progress: ProgressCounter) -> Itera
             (length,) = unpack_int32(record)
             at = 4 + length if length > 0 else 4
             size = len(path) + at - 4
-            if path == below or _CHILDREN.unpack_from(record, at)[0] > 0:
+            if path == below or _NUM_CHILDREN.unpack_from(record, at)[0] > 0:
                 waiting[path] = size
             else:
                 runs[-1].size_bytes += size

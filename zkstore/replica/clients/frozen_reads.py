@@ -30,7 +30,7 @@ The job may pause after any item. It always pauses after None.
 """
 
 _FRAME_BYTES: Final = 48  # Python's overhead for each postponed frame.
-_REMEMBERED_BYTES: Final = 300  # The estimated memory of a `_FirstEvent`, without its path.
+_FIRST_EVENT_BYTES: Final = 300  # The estimated memory of a `_FirstEvent`, without its path.
 
 
 class _FirstEvent(NamedTuple):
@@ -94,7 +94,7 @@ class PostponedEvents:
             was_sent = any(self._connection in each for each in (watchers, *crowds))
             first = _FirstEvent(len(self._first), len(self._pieces), event_type, path, zxid, acl, was_sent)
             self._first |= dict.fromkeys(keys, first)
-            self.remembered_bytes += _REMEMBERED_BYTES + len(path)
+            self.remembered_bytes += _FIRST_EVENT_BYTES + len(path)
 
     def watch(self, kind: WatchKind, paths: Iterable[bytes]) -> None:
         """Set one-shot watches as if that had happened at the start of the context."""
@@ -111,7 +111,7 @@ class PostponedEvents:
                 events.withhold_one(connection, (kind, path), first.event_type, first.acl)
             elif not first.was_sent and first.number not in self._due:
                 self._due[first.number] = first
-                self._unsent_bytes += _REMEMBERED_BYTES + len(path)
+                self._unsent_bytes += _FIRST_EVENT_BYTES + len(path)
 
     def unsent_bytes(self) -> int:
         """Return the memory of the events that are to be sent."""

@@ -63,8 +63,8 @@ _NO_DETAILS: Final = 2 * pack_int32(0)
 _PIECE_ITEMS: Final[i64] = 256
 _COPIED_BYTES: Final = 24  # up to three references for each child
 # Values for the `field` of `encode_fields`: which part of each record to encode.
-_STAT: Final[i64] = -1
-_DATA: Final[i64] = -2
+_STAT_FIELD: Final[i64] = -1
+_DATA_FIELD: Final[i64] = -2
 _PERSISTENT: Final = int(ListKind.PERSISTENT)
 _EPHEMERAL: Final = int(ListKind.EPHEMERAL)
 _EXISTS: Final = int(Opcode.EXISTS)
@@ -181,8 +181,8 @@ class _KeeperRead(FrozenRead):
         if opcode != Opcode.GET_CHILDREN:
             parts.append((stat_bytes_of(record),))
         if isinstance(request, ListWithDataRequest):
-            parts.append(_vector(records if request.with_stat else [], _STAT))
-            parts.append(_vector(records if request.with_data else [], _DATA))
+            parts.append(_vector(records if request.with_stat else [], _STAT_FIELD))
+            parts.append(_vector(records if request.with_data else [], _DATA_FIELD))
         if request.watch:
             self._watch(WatchKind.CHILDREN, [path])
         return chain(*parts)
@@ -381,7 +381,7 @@ def _vector(items: list[bytes], field: int) -> Pieces:
 def encode_fields(items: list[bytes], start: i64, field: i64) -> list[bytes]:
     """Encode one piece of a vector, from item `start` on.
 
-    If the items are records, `field` is `_STAT` or `_DATA`. If they are paths, it is the offset of their names.
+    If the items are records, `field` is `_STAT_FIELD` or `_DATA_FIELD`. If they are paths, it is the offset of their names.
     """
     fields: list[bytes] = []
     size: i64 = 0
@@ -390,7 +390,7 @@ def encode_fields(items: list[bytes], start: i64, field: i64) -> list[bytes]:
         if field >= 0:
             encoded = sized(item[field:])
         else:
-            encoded = stat_bytes_of(item) if field == _STAT else item[: image_end(item) - STAT_BYTES]
+            encoded = stat_bytes_of(item) if field == _STAT_FIELD else item[: image_end(item) - STAT_BYTES]
         fields.append(encoded)
         size += len(encoded)
         if size > PIECE_BYTES:

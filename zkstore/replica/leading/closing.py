@@ -44,7 +44,7 @@ _DELETE: Final = int(Opcode.DELETE)
 _CLOSE_SESSION: Final = int(Opcode.CLOSE_SESSION)
 _PATH_BYTES_PER_WEIGHT: Final = 1_024
 _WATCHERS_PER_WEIGHT: Final = 16
-_RETRY_MS: Final = 2_000  # The pause after the disk was full.
+_RETRY_PAUSE_MS: Final = 2_000  # The pause after the disk was full.
 
 
 @dataclass(slots=True)
@@ -169,7 +169,7 @@ class SessionCloser:
         closings, self._closings = self._closings, OrderedDict()
         self._in_flight.clear()
         self._in_flight_weight = 0
-        self._retry_ms = self._replica.now_ms + _RETRY_MS
+        self._retry_ms = self._replica.now_ms + _RETRY_PAUSE_MS
         for closing in closings.values():
             fail(closing.proposal)
         self._find_tombstones()

@@ -27,13 +27,13 @@ logger = logging.getLogger(__name__)
 class KerberosLogIn:
     """One Kerberos login. See `replica.sasl.SaslLogin`."""
 
-    __slots__ = ("_context", "_has_offered", "_name", "user")
+    __slots__ = ("_context", "_has_offered_layer", "_name", "user")
 
     def __init__(self, credential: Credential, name: Callable[[str], str]) -> None:
         """`name` maps the client's principal to a user name."""
         self._context = AcceptingContext(credential)
         self._name = name
-        self._has_offered = False
+        self._has_offered_layer = False
         self.user: str | None = None
 
     def step(self, token: bytes) -> bytes | None:
@@ -49,8 +49,8 @@ class KerberosLogIn:
             response = self._context.step(token)
             if response or not self._context.is_complete:
                 return response
-        if not self._has_offered:
-            self._has_offered = True
+        if not self._has_offered_layer:
+            self._has_offered_layer = True
             return self._context.wrap(NO_SECURITY_LAYER)
         # The client's last token begins with a byte that names the layer of its choice. No token may follow it.
         if self.user is not None or self._context.unwrap(token)[:1] != NO_SECURITY_LAYER[:1]:

@@ -64,7 +64,7 @@ class AuditLog:
     def __init__(self, path: Path | None) -> None:
         self._file = None if path is None else _RotatingFile(path)
         self._user = _process_user()
-        self._has_begun = False
+        self._has_server_started = False
         self._is_stalled = False
         self._queue: Queue[list[str] | None] = Queue(_QUEUE_MAX)
         self._writing: list[str] = []  # the lines that the thread has taken, and not yet written
@@ -76,7 +76,7 @@ class AuditLog:
 
         The data directory exists by now, so this also creates the log file's directory.
         """
-        self._has_begun = True
+        self._has_server_started = True
         if self._file is not None:
             with suppress(StorageError):  # Writing the first line will report the error.
                 make_directory(Path(self._file.baseFilename).parent)
@@ -106,7 +106,7 @@ class AuditLog:
 
     def close(self) -> None:
         """Flush the queue, after logging that the server stops or that it failed to start."""
-        if self._has_begun:
+        if self._has_server_started:
             last = AuditEvent("serverStop", result="invoked")
         else:
             last = AuditEvent("serverStart", result="failure")

@@ -61,25 +61,25 @@ class BackupTracker:
 
     async def run(self, sleep: Sleep = trio.sleep) -> None:
         """Keep the marker files and the znode up to date, until cancelled. A standalone server only reads the time."""
-        is_over = threading.Event()
+        must_stop_polling = threading.Event()
         async with trio.open_nursery() as nursery:
             syncs = self._config().ensemble is not None
             if syncs:
                 nursery.start_soon(self._serve_syncs)
             token = trio.lowlevel.current_trio_token()
-            nursery.start_soon(trio.to_thread.run_sync, self._poll_files, token, syncs, is_over)
+            nursery.start_soon(trio.to_thread.run_sync, self._poll_files, token, syncs, must_stop_polling)
             try:
                 while syncs:
                     self._share()
                     await sleep(_INTERVAL_S)
                 await trio.sleep_forever()
             finally:
-                is_over.set()
+                must_stop_polling.set()
 
-    def _poll_files(self, token: trio.lowlevel.TrioToken, syncs: bool, is_over: threading.Event) -> None:
+    def _poll_files(self, token: trio.lowlevel.TrioToken, syncs: bool, must_stop_polling: threading.Event) -> None:
         """Poll the marker files in a thread. Waking the event loop costs far more, so do it only after a change."""
         read_stamp = None
-        while not is_over.is_set():
+        while not must_stop_polling.is_set():
             if syncs and backup_markers.is_sync_wanted(self._data_dir):
                 token.run_sync_soon(self._sync_wanted.wake)
             if (stamp := backup_markers.last_backup_stamp(self._data_dir)) != read_stamp:
@@ -87,7 +87,7 @@ class BackupTracker:
                 read_stamp = None if stamp and file_ms is None else stamp  # After a failed read, try again.
                 if file_ms != self._file_ms:
                     token.run_sync_soon(self._on_backup, file_ms)
-            is_over.wait(_INTERVAL_S)
+            must_stop_polling.wait(_INTERVAL_S)
 
     def _on_backup(self, file_ms: int | None) -> None:
         self._file_ms = file_ms

@@ -31,7 +31,7 @@ _WAITING_MAX: Final = 256
 class _Question(NamedTuple):
     """Whether the caller is the server's owner, and whether the leader should first test the disks by an empty txn."""
 
-    is_owners: bool
+    is_from_owner: bool
     probes: bool
 
 
@@ -41,7 +41,7 @@ class HealthWord:
     def __init__(self, view: ServerView, token: str) -> None:
         self._view = view
         self._token = token
-        questions = [_Question(is_owners, probes) for is_owners in (False, True) for probes in (False, True)]
+        questions = [_Question(is_from_owner, probes) for is_from_owner in (False, True) for probes in (False, True)]
         self._waiting: dict[_Question, list[ClientConnection]] = {each: [] for each in questions}
         self._is_asked = {each: trio.Event() for each in questions}
         view.member.replica.words[WORD.encode()] = self._receive
@@ -53,7 +53,7 @@ class HealthWord:
         if following.endswith(b"\n"):
             words = following.decode(errors="replace").split()
             host, _ = connection.peer
-            question = _Question(is_owners=locality.is_owner(self._token, words, host), probes=PROBE in words)
+            question = _Question(is_from_owner=locality.is_owner(self._token, words, host), probes=PROBE in words)
             if len(self._waiting[question]) >= _WAITING_MAX:
                 raise ProtocolError(f"too many connections wait for the reply to {WORD}")
             connection.state = ConnectionState.REPORTING
@@ -90,8 +90,8 @@ class HealthWord:
         from zkstore.server.reports import ensemble_reports, health_reports
 
         view = self._view
-        sees_all = question.is_owners or "*" in view.config().four_letter_words
-        rights = ensemble_reports.rights_of(view, "0.0.0.0", (SUPER,) if question.is_owners else ())
+        sees_all = question.is_from_owner or "*" in view.config().four_letter_words
+        rights = ensemble_reports.rights_of(view, "0.0.0.0", (SUPER,) if question.is_from_owner else ())
         found = await health_reports.gather(view, rights, with_figures=sees_all, probes=question.probes)
         for each in found:
             if each["is_own"] and "figures" in each:

@@ -31,7 +31,7 @@ def _is_kept(old: object, new: object) -> bool:
     return not old or old == new
 
 
-def _are_kept(old: list[str], new: list[str]) -> bool:
+def _keeps_old_values(old: list[str], new: list[str]) -> bool:
     return set(old) <= set(new)
 
 
@@ -56,17 +56,17 @@ AGREES: Final[Mapping[str, Callable[[Any, Any], bool]]] = {
     "client.portUnification": _is_kept,
     "ssl.clientAuth": _is_kept,
     "skipACL": operator.eq,
-    "authProvider": _are_kept,
+    "authProvider": _keeps_old_values,
     "enforce.auth.enabled": operator.eq,
     "enforce.auth.schemes": _is_kept,
     "sessionRequireClientSASLAuth": operator.eq,
     "allowSaslFailedClients": operator.eq,
     "letAnySaslUserDoX": operator.eq,
-    "ensembleAuthName": _are_kept,
+    "ensembleAuthName": _keeps_old_values,
     "DigestAuthenticationProvider.enabled": operator.eq,
     "DigestAuthenticationProvider.digestAlg": operator.eq,
     "X509AuthenticationProvider.superUser": _is_kept,
-    "superUser": _are_kept,
+    "superUser": _keeps_old_values,
     "security.auth_to_local": operator.eq,
     "kerberos.removeHostFromPrincipal": operator.eq,
     "kerberos.removeRealmFromPrincipal": operator.eq,

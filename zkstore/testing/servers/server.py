@@ -46,7 +46,7 @@ START_S_MAX: Final = 30.0
 HOST: Final = "127.0.0.1"
 _POLL_S: Final = 0.01
 # The quorum port and the election port in a line such as "server.1=127.0.0.1:2888:3888;2181".
-_PEER_PORTS: Final = re.compile(r"^server\.[^;|]*:(\d+):(\d+)")
+_PEER_PORTS_PATTERN: Final = re.compile(r"^server\.[^;|]*:(\d+):(\d+)")
 
 
 class ServerFailedError(ZkStoreError):
@@ -138,7 +138,9 @@ class Server:
             self._port = self._held_port.number
         config = self._config()
         self._runner = _ServerThread(config, self._shunned, self._failpoints)
-        peer_ports = [int(port) for line in self._lines for ports in _PEER_PORTS.findall(line) for port in ports]
+        peer_ports = [
+            int(port) for line in self._lines for ports in _PEER_PORTS_PATTERN.findall(line) for port in ports
+        ]
         ports = [self._port, config.secure_client_port, config.metrics_port, config.metrics_secure_port, *peer_ports]
         if config.admin_enabled:
             ports.append(config.admin_port)
