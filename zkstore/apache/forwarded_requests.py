@@ -140,6 +140,8 @@ class ForwardedRequests:
     def sync(self, request: SyncRequest) -> Packet:
         """Return the packet that forwards a client's sync."""
         self._syncs.append(request.ticket)
+        # A SyncRequest names no session, and any session will do: Apache's leader replies to a learner's sync even if
+        # the session is unknown. But the leader may log an unknown session, so this borrows a connected client's.
         session_id = next(reversed(self._replica.by_session), _NO_SESSION)
         data = packets.request(session_id, cxid=0, opcode=Opcode.SYNC, body=_SYNC_ROOT)
         return Packet(packets.REQUEST, zxid=-1, data=data, identities=())

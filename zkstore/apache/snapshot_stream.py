@@ -41,6 +41,7 @@ class SnapshotStream:
         return False
 
     def _read(self, bytes_max: int) -> Iterator[int]:
+        """Parse the snapshot. Yield the number of unread bytes that the buffer must hold before parsing can go on."""
         window = self._window
         yield from snapshot_records.read(window, self.tree, bytes_max)
         yield len(_END)

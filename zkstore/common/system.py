@@ -224,6 +224,7 @@ def write_back(descriptor: int, at: int, length: int) -> bool:
 
 
 def _sync_file_range(descriptor: int, at: int, length: int, flags: int) -> bool:
+    """Call sync_file_range(2). Return False if the C library or the file system lacks it."""
     if _c_function("sync_file_range") is None:
         return False
     import ctypes

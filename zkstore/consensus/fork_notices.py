@@ -51,8 +51,8 @@ class ForkNotices:
     def tick(self, possible_peers: Set[int]) -> None:
         """Send the forked peers our current count of writes, and give way if that is due.
 
-        The count travels in votes. A server that waits, or has forced new members, sends those peers no other votes.
-        `possible_peers` are the servers that may be up.
+        The count travels in votes. A server sends those peers no other votes if it stays out of elections because of
+        the fork (`must_wait`), or has forced new members. `possible_peers` are the servers that may be up.
         """
         state, forked = self._state, self._state.forked
         is_long_leaderless = state.running_ms - state.leaderless_since_ms >= state.settings.init_ms

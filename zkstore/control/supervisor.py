@@ -173,6 +173,7 @@ class _SupervisorLoop:
 
     def _terminate_all(self, process: subprocess.Popen[bytes]) -> None:
         def send(number: int) -> bool:
+            """Send a signal. Return False if no process is left."""
             if process.returncode is None:
                 return self._descendants.signal(number, process.pid)
             return self._descendants.signal(number)

@@ -116,6 +116,7 @@ class HistoryFiles:
         """Open a view. If it turns out to be the same tree as an open view, return that one instead."""
         source = self._open_source(zxid)
         try:
+            # `_guarded_view` sets the context variable GUARD. The copy confines that guard to this view.
             view = copy_context().run(self._guarded_view, source, zxid)
             self._check_intact(source)
             if view.zxid != zxid and _last_zxid_up_to(source, zxid) > view.zxid:

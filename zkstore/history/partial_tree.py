@@ -229,7 +229,7 @@ class ChildCreationIndex:
         self._size += len(czxids) - (0 if known is None else len(known.czxids))
         self._by_parent[path] = _ChildCzxids(stat.czxid, as_of, czxids)
         while self._size > _CACHED_CZXIDS_MAX and len(self._by_parent) > 1:
-            self._size -= len(self._by_parent.pop(next(iter(self._by_parent))).czxids)
+            self._size -= len(self._by_parent.pop(next(iter(self._by_parent))).czxids)  # the oldest entry
         return czxids
 
 

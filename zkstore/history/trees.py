@@ -83,7 +83,7 @@ class TreeInMemory:
             self._known.pop(path, None)
             self._known[path] = version, names
             while len(self._known) > _LISTS_MAX:
-                self._known.pop(next(iter(self._known)))
+                self._known.pop(next(iter(self._known)))  # the oldest entry
         return names
 
     def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -133,7 +133,7 @@ class TreeInFiles:
         if key not in self._known:
             self._known[key] = [name for name, _ in self._view.children(path)]
             while len(self._known) > _LISTS_MAX:
-                self._known.pop(next(iter(self._known)))
+                self._known.pop(next(iter(self._known)))  # the oldest entry
         return self._known[key]
 
     def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -213,7 +213,7 @@ class TreeHistory:
                 zxid, self.current, lambda: self._full_tree(zxid), self._child_index, tracer
             )
             while len(self._partial_trees) > _PARTIAL_TREES_MAX:
-                del self._partial_trees[next(iter(self._partial_trees))]
+                del self._partial_trees[next(iter(self._partial_trees))]  # the oldest entry
         return self._partial_trees[zxid]
 
     def _tracer(self, base_zxid: int) -> ZnodeTracer:
@@ -222,7 +222,7 @@ class TreeHistory:
         )
         self._tracers[base_zxid] = tracer
         while len(self._tracers) > 1 and sum(each.kept_bytes for each in self._tracers.values()) > KEPT_BYTES_MAX:
-            del self._tracers[next(iter(self._tracers))]
+            del self._tracers[next(iter(self._tracers))]  # the oldest entry
         return tracer
 
     def _full_tree(self, zxid: int) -> TreeAt:
@@ -268,7 +268,7 @@ class TreeHistory:
         """
         self._resolved[when] = zxid
         while len(self._resolved) > _RESOLVED_TIMES_MAX:
-            del self._resolved[next(iter(self._resolved))]
+            del self._resolved[next(iter(self._resolved))]  # the oldest entry
 
     @property
     def first_zxid(self) -> int:

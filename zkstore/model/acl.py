@@ -344,6 +344,7 @@ def may_be_redacted(shown: tuple[Acl, ...], acl: tuple[Acl, ...]) -> bool:
     A client that may administer the znode sees the full ACL, so an `x` that it sees was really stored.
     """
     as_in_zookeeper = _without_digests(acl, user_name)
+    # If a client with no identities, `()`, may administer the znode, every client may, and none sees a redacted ACL.
     return shown in (as_in_zookeeper, redact(acl)) and not allows(shown, ADMIN, ())
 
 

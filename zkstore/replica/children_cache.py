@@ -253,7 +253,7 @@ class ChildrenCache:
         self.kept_bytes += listing.kept_bytes
         self._largest_bytes = max(self._largest_bytes, listing.kept_bytes)
         while self.kept_bytes > self.bytes_max + max(self._largest_bytes, listing.kept_bytes):
-            self._evict(next(iter(self._listings)))
+            self._evict(next(iter(self._listings)))  # the oldest entry
 
     @compiled
     def _evict(self, parent: bytes) -> None:

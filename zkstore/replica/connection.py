@@ -48,7 +48,7 @@ _QUEUED_REQUEST_BYTES: Final = 256  # The estimated memory of a queued request, 
 _COPIED_BYTES_MAX: Final = 64 << 10  # A longer reply body is queued by reference instead of being copied.
 # This lower limit applies if the connection has a backlog of output, because the backlog may hold the same body
 # already.
-_SHARED_IN_BACKLOG_BYTES: Final = 4 << 10
+_COPIED_IN_BACKLOG_BYTES_MAX: Final = 4 << 10
 _BACKLOG_BYTES: Final = 1 << 20
 
 
@@ -419,7 +419,7 @@ class ClientConnection:
     @compiled
     def _is_shared(self, size: i64) -> bool:
         """Return whether a body of this size is queued by reference instead of being copied."""
-        return size > _COPIED_BYTES_MAX or (size > _SHARED_IN_BACKLOG_BYTES and self.out_bytes > _BACKLOG_BYTES)
+        return size > _COPIED_BYTES_MAX or (size > _COPIED_IN_BACKLOG_BYTES_MAX and self.out_bytes > _BACKLOG_BYTES)
 
     @compiled
     def begin_long_reply(self, xid: i64, zxid: i64, body_bytes: i64) -> None:

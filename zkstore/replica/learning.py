@@ -315,6 +315,7 @@ class LearnerRole:
         for index, ticket, code, body in claims:
             proposal: Proposal | None = self._forwarded.pop(ticket, None)
             if proposal is None or index >= len(proposals):
+                # `zkstore manual consensus` lists the invariants, such as I19.
                 raise InvariantError(
                     "I19",
                     self._replica.tree.zxid,

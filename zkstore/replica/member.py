@@ -425,7 +425,10 @@ class Member:
         return target_version(current, oldest, [own, *others])
 
     def set_standalone_version(self, version: int) -> bool:
-        """Switch a standalone server to a format version. The data directory records it before it is used."""
+        """Switch a standalone server to a format version. The data directory records it before it is used.
+
+        Return whether the switch was possible, which is always so for a `Member`.
+        """
         if version != self.members.ensemble_version:
             self.members = replace(self.members, ensemble_version=version)
             self._note_version()
@@ -451,7 +454,7 @@ class Member:
         # If a connected voter still uses the committed server lines, the servers have not moved. This server's own
         # lines then only spell the hosts differently.
         crcs = {learner.local_members_crc for learner in self.peer.state.learners() if learner.votes}
-        # A learner reports 0 if its own server lines do not apply.
+        # The CRC is 0 if no server lines from the voter's own configuration apply, so that it uses the committed ones.
         has_unmoved_voter = bool(crcs & {0, self.members.members_crc})
         return not has_unmoved_voter and local_config.is_moving(self.peer.state.local_members, self.members)
 
@@ -502,6 +505,7 @@ class Member:
                     self._prepare_for_members(changed)
                     self.peer.config_logged(changed, segment.last_zxid)
         except (DamageError, FormatTooNewError, ConfigError) as error:
+            # `zkstore manual consensus` lists the invariants, such as I6.
             raise InvariantError("I6", segment.first_zxid, str(error)) from error
 
     def _prepare_for_members(self, changed: Membership) -> None:
@@ -599,6 +603,7 @@ class Member:
         has_members = self._names_members and not self.peer.state.settings.is_standalone
         self.members = self.peer.state.config  # Until a membership is committed, the peer may know a more complete one.
         self._contact.refresh()
+        # `keeper` says which of ClickHouse Keeper's extra requests clients may send. The leader must know them too.
         self.replica.keeper.set_leader(takes_keeper_writes=True)
         self._leading = self.replica.lead(effect.epoch, self, self.members if has_members else None)
         self.effects.append(effect)

@@ -82,6 +82,7 @@ class QuorumContact:
         # The clients that wait to resume a session are also in `pending_connections`, so the next role retries them.
         self._leases.take_newcomers()
         # A server that lags, or whose history may have diverged (`consensus.forks`), will not serve again soon.
+        # `must_wait` means that this server stays out of elections, because servers' histories have diverged.
         if state.is_lagging or state.forked.must_wait:
             replica.end_failover(reason)
 

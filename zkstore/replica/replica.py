@@ -245,6 +245,7 @@ class Replica(ReplicaState):
     def drop_after(self, zxid: int) -> None:
         """Discard the uncommitted segments after `zxid`, which must be the end of a segment."""
         if zxid < self.tree.zxid:
+            # `zkstore manual consensus` lists the invariants, such as I14.
             raise InvariantError("I14", self.tree.zxid, f"committed txns would be truncated at {zxid:#x}")
         while self.pending:
             segment, proposals = self.pending[-1]

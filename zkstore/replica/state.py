@@ -365,6 +365,7 @@ class ReplicaState:
         Raises InvariantError if it does not follow the previous segment, or DamageError if it cannot be decoded.
         """
         if (segment.prev_zxid, segment.prev_crc) != (self.learned_zxid, self.learned_crc):
+            # `zkstore manual consensus` lists the invariants, such as I8.
             raise InvariantError(
                 "I8",
                 segment.first_zxid,

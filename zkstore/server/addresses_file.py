@@ -48,6 +48,7 @@ def write(config: Config, ports: Ports) -> None:
     rows = [("clients", ports.plain), ("tls", ports.secure)]
     if ensemble is not None:
         members = ensemble.others if ensemble.is_apaches else ensemble.membership.members
+        # A member may have several addresses. The file names only the first.
         rows += [("member", (each.host, each.peer_port)) for member in members for each in member.addresses[:1]]
 
     try:

@@ -6,10 +6,12 @@
     tree.incoming/  a checkpoint that is being received or restored, until it replaces tree/
     tree.damaged/   an unreadable checkpoint, kept for diagnosis
     damaged-*/      damaged data that an ensemble member moved aside to start empty, see `quarantine`
+    broken-*/       a crash dump, written when an invariant was violated, see `server.host.crash_dump`
     past-*/, former-*/   the data from before another tree replaced it, see `history_archive`
     snapshots/      compacted copies of tree/, one directory each, named by zxid in 16 hex digits
     *.zkstore-move  marks a directory that is being moved file by file, see `directory_moves`
     lock            locked by the server that owns the directory
+    addresses       where the running server listens, see `server.addresses_file`
     clean           the clean-shutdown marker
     log-end         a second record of where the log ends, see `end_marker`
     opening         exists during startup and recovery; if it is left behind, that start crashed

@@ -32,7 +32,8 @@ REWRITE_TEMP_NAME: Final = ".renewed"
 
 _BATCH_ZNODES: Final = 2_000
 LOG_DATABASES: Final = (b"segments", b"meta")
-_UNUSED_JOURNAL_KEY: Final = bytes(16)  # the generation key for the envelopes; it matters only in the journal
+_UNUSED_JOURNAL_KEY: Final = bytes(16)
+"""Fills the key in each segment's header. Only the journal needs that key, to tell valid rows from stale ones."""
 
 
 class LogEnvironment(Environment):

@@ -290,6 +290,7 @@ def end_session(address: tuple[str, int], session: ConnectResponse) -> bool:
 
 
 def _resume(server: socket.socket, session: ConnectResponse) -> bool:
+    """Resume the session on this socket, and return whether the server has accepted it."""
     handshake = ConnectRequest(
         protocol_version=0,
         last_zxid_seen=0,

@@ -228,7 +228,7 @@ def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str,
 
     found: list[dict[str, Any]] = []
     parents: dict[bytes, bool] = {}  # the cache of `may_discover`, which tests whether listing would reveal a path
-    is_cut = False
+    is_cut = False  # whether a limit has cut the list of changes short
     for path in sorted_in_steps(walk.touched_paths(trees.source(), below, before.zxid, after.zxid)):
         old, new = before.get(path), after.get(path)
         what = _difference(old, new)

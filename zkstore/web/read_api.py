@@ -280,7 +280,7 @@ class ReadApi:
         user = app.users.of(request)
         stream = app.streams[tab_id] = ChangeStream(app.status_reader(request), self._facts)
         while len(app.streams) > _STREAMS_MAX:
-            del app.streams[next(iter(app.streams))]
+            del app.streams[next(iter(app.streams))]  # the oldest entry
 
         view = app.live.view
         identities = app.rights(request).identities

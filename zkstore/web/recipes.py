@@ -112,7 +112,7 @@ def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str
 
     looked_at = 0
     for rows in tree.slices(top):
-        is_cut = looked_at >= _SCANNED_MAX
+        is_cut = looked_at >= _SCANNED_MAX  # whether a limit has ended the search early
         if not is_cut:
             is_cut = search(rows)
         looked_at += len(rows)

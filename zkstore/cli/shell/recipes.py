@@ -139,7 +139,7 @@ async def search(shell: Shell, line: CommandLine, what: str) -> CommandResult:
 
     source = _ZnodeCache(shell.client)
     source.listings[top] = sorted(await shell.client.children(top))
-    is_cut = await _walk(source, top, limit)
+    is_cut = await _walk(source, top, limit)  # whether the limit has ended the search early
     closed = list(source.closed)
     uses = await _recognise(source, detection.detect_lock if what == "locks" else detection.detect_service)
 

@@ -215,7 +215,10 @@ class Claim:
             )
 
     async def _notify_successor(self) -> bool:
-        """Touch our znode, so that the next semaphore waiter, which watches it, learns that it is now the first."""
+        """Touch our znode, so that the next semaphore waiter, which watches it, learns that it is now the first.
+
+        Returns False if our znode is gone.
+        """
         try:
             await retry(partial(self._ops.set, self._znode.path, self._data))
         except NoNodeError:

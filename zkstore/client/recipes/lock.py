@@ -264,7 +264,7 @@ class Lock(AsyncOnly, RecipeBase):
         paths = _losses.setdefault(self._client, {})
         paths[self.path] = True
         if len(paths) > _LOSSES_MAX:
-            del paths[next(iter(paths))]
+            del paths[next(iter(paths))]  # the oldest entry
 
     async def _acquire(self, own: list[Lock], timeout_ms: float | None) -> tuple[Claim, Held]:
         """Contend until the lock is held, across sessions. `own` has the locks that this owner holds at the path."""

@@ -178,7 +178,7 @@ class MirrorCopy:
             elif kind == wire.DELETED:
                 changes.append(_change((_DELETED, path, znodes.pop(path), zxid, is_initial, is_exact, is_last)))
                 if path != self.top:
-                    self._count_child(parent_of(path), difference=-1, zxid=zxid)
+                    self._count_child(parent_of(path), -1, zxid)
             elif kind == wire.COUNTED:  # A child that the client may not read was created or deleted.
                 self._count_child(path, difference=entry[3], zxid=zxid)
             elif kind == wire.ACL_SET:

@@ -253,6 +253,7 @@ class ProtectedZnode:
         return was_there
 
     async def _delete(self, name: str) -> bool:
+        """Delete a znode. Return False if it was already missing at the first try."""
         path = child_of(self._parent, name)
         tries = 0
 

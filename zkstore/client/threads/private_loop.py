@@ -151,7 +151,10 @@ def hub_of_running_loop() -> green.Hub | None:
 
 
 def _log_in_hub(record: logging.LogRecord) -> bool:
-    """A log filter that hands records to the hub, since only greenlets may use the handlers' locks and sockets."""
+    """A log filter that hands records to the hub, since only greenlets may use the handlers' locks and sockets.
+
+    Returns True if there is no hub, so that this thread logs the record itself.
+    """
     hub = hub_of_running_loop()
     if hub is not None:
         hub.soon(partial(hub.spawn, partial(logging.getLogger(record.name).handle, record)))

@@ -99,6 +99,7 @@ class Discovery:
 
         self.epoch = max([core.promised_epoch, core.highest_promise, *(join.promised_epoch for join in joins)]) + 1
         if self.epoch > limits.EPOCH_MAX:
+            # `zkstore manual consensus` lists the invariants, such as I2.
             core.stop("I2", core.end.zxid, f"epoch {self.epoch} is above {limits.EPOCH_MAX}: no epochs are left")
             return
         self.phase = PROMISING

@@ -110,6 +110,7 @@ class Leader:
         data that never had an epoch, and is not persisted.
         """
         if epoch > limits.EPOCH_MAX:
+            # `zkstore manual consensus` lists the invariants, such as I2.
             self.core.stop("I2", self.core.end.zxid, f"epoch {epoch} is above {limits.EPOCH_MAX}: no epochs are left")
             return
         self.is_standalone = True
@@ -280,6 +281,7 @@ class Leader:
         """
         core = self.core
         peer = core.forked.by_id.get(server_id)
+        # `must_wait` means that this server stays out of elections, because servers' histories have diverged.
         if self.phase != ACTIVE or core.forked.must_wait:
             return
         if peer is None:
@@ -371,6 +373,7 @@ class Leader:
         handle.sent_committed = max(handle.sent_committed, committed)
         # After a leader was replaced although it was only slow, servers wait longer for a silent one (see `suspicion`).
         # Tell the learner how long that still applies, because it may have just started, and seen no stall itself.
+        # While learners are patient, they give a silent leader the full timeout, `sync_ms`; see `suspicion`.
         patient_ms = self.core.evidence.patient_until_ms - self.core.running_ms
         is_told = patient_ms > 0 and self.core.version_with(handle.server_id) >= RELEASE_0_8
         self.core.send(handle.link, UpToDate(UP_TO_DATE, self.epoch, committed, patient_ms if is_told else None))

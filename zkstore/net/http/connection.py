@@ -201,6 +201,7 @@ class HttpConnection:
                 raise HttpError(408, _TIMEOUT_MESSAGE)
 
     async def _receive_in_time(self) -> bool:
+        """Read once. Return False if the client has closed its side, or stays idle for too long."""
         with trio.move_on_after(self._bounds.idle_s):
             return await self._receive()
         return False

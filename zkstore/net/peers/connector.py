@@ -197,7 +197,7 @@ class HostnameVerifier:
             self._candidates.pop(sender, None)
             self._candidates[sender] = now_s, candidate
             if len(self._candidates) > _CANDIDATES_MAX:
-                del self._candidates[next(iter(self._candidates))]
+                del self._candidates[next(iter(self._candidates))]  # the oldest entry
             candidate.look_up()
         here = address_of(remote_host)
         for host, addresses in candidate.resolved.items():

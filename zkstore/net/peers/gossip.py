@@ -111,7 +111,7 @@ class Gossiper:
             self._non_members.pop(server_id, None)
             self._non_members[server_id] = Dialler(reachable, DIAL_TIMEOUT_S, self._connect)
             while len(self._non_members) > _NON_MEMBERS_MAX:
-                del self._non_members[next(iter(self._non_members))]
+                del self._non_members[next(iter(self._non_members))]  # the oldest entry
         if (dialler := self.dialler(server_id)) is not None:
             dialler.destination.called_from(unmapped(remote_host))
 

@@ -388,6 +388,7 @@ class PeerLinks:
     # --- dialling ---------------------------------------------------------------------------------
 
     async def _dial_member(self, server_id: int, dialler: Dialler) -> bool:
+        """Dial a member once, and return whether a connection was made."""
         dialled = await self._connector.dial(server_id, dialler)
         if dialled is None:
             self.admission.dialled_runs.pop(server_id, None)

@@ -33,11 +33,12 @@ _CIPHER_WITHOUT_PARAMETERS: Final = bytes.fromhex("300c060a2b060104012a02110101"
 # The header of a DER sequence, such as 30 82 03 1f: the tag 0x30, and a length. That is either one byte, or 0x81 to
 # 0x84 followed by one to four bytes.
 _DER_HEAD: Final = re.compile(rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...|\x84....)", re.DOTALL)
-# The bytes after the outer DER header identify the format. `_CERTIFICATE_STARTS` and `_ENCRYPTED_KEY` follow a nested header.
+# The bytes after the outer DER header identify the format. `_CERTIFICATE_START` and `_ENCRYPTED_KEY`
+# follow a nested header.
 _PKCS12: Final = b"\x02\x01\x03"  # version 3
 _PKCS7: Final = bytes.fromhex("06092a864886f70d010702")  # the OID of signedData
 _KEY: Final = (b"\x02\x01\x00", b"\x02\x01\x01\x04")  # version 0, or an EC key's version 1 and its octet string
-_CERTIFICATE_STARTS: Final = (b"\xa0\x03\x02\x01", b"\x02")  # the version field, or else the serial number
+_CERTIFICATE_START: Final = (b"\xa0\x03\x02\x01", b"\x02")  # the version field, or else the serial number
 _ENCRYPTED_KEY: Final = b"\x06"  # the tag of the encryption algorithm's OID
 _SHROUDED_KEY: Final = bytes.fromhex("060b2a864886f70d010c0a0102")
 """Precedes each private key in a PKCS12 store: pkcs8ShroudedKeyBag of RFC 7292."""
@@ -187,7 +188,7 @@ def _open(file: KeyFile, kind: PemKind) -> Sequence[Block]:
             raise ConfigError(f"{file.label}: {error}") from None
     if inside.startswith(_PKCS12):
         return _from_pkcs12(content, file, trusts=kind is AUTHORITY)
-    if kind is REVOCATIONS or _sequence_body(inside).startswith(_CERTIFICATE_STARTS):
+    if kind is REVOCATIONS or _sequence_body(inside).startswith(_CERTIFICATE_START):
         label = "X509 CRL" if kind is REVOCATIONS else "CERTIFICATE"
         return [_block(label, content)]
     if inside.startswith(_PKCS7):

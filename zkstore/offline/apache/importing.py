@@ -244,7 +244,7 @@ def _load_snapshot(snapshots: dict[int, Path], limit_zxid: int, progress: Progre
             elif limit_zxid == LAST_ZXID or past.held_zxid <= limit_zxid:
                 return past, skipped
     if skipped:
-        zxid, damage = next(iter(skipped.items()))
+        zxid, damage = next(iter(skipped.items()))  # the newest snapshot
         raise StorageError(
             f"none of the snapshots can be read; of the newest, {snapshots[zxid]}: {damage}", advice=_OTHER_COPY
         )

@@ -139,6 +139,7 @@ class StreamWindow:
             return sum(map(len, pieces(file, self.where)))
 
     def _fill(self, count: int) -> bool:
+        """Read until `data` holds `count` unread bytes. Return False if the source ends first."""
         parts = [self.data[self.at :]]
         self._checksum = self.checksum()
         self._before += self.at

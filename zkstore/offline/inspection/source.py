@@ -245,7 +245,7 @@ class Source:
         """Return the origins of the sessions in `wanted`, or of all sessions, from the log up to `up_to_zxid`."""
         origins = OriginNotes(wanted)
         if up_to_zxid != 0:
-            for segment in self.segments(after_zxid=0, up_to_zxid=up_to_zxid):
+            for segment in self.segments(0, up_to_zxid):
                 self.follow(origins, segment)
         return origins
 

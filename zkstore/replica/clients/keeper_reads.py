@@ -381,7 +381,8 @@ def _vector(items: list[bytes], field: int) -> Pieces:
 def encode_fields(items: list[bytes], start: i64, field: i64) -> list[bytes]:
     """Encode one piece of a vector, from item `start` on.
 
-    If the items are records, `field` is `_STAT_FIELD` or `_DATA_FIELD`. If they are paths, it is the offset of their names.
+    If the items are records, `field` is `_STAT_FIELD` or `_DATA_FIELD`. If they are paths, it is the offset of their
+    names.
     """
     fields: list[bytes] = []
     size: i64 = 0

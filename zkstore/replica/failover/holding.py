@@ -24,7 +24,7 @@ class HoldingRole(IdleRole):
         return True
 
     def touch(self, session_id: int) -> bool:
-        """Mark the session as active for this server's next report of live sessions."""
+        """Mark the session as active for this server's next report. Return True: the session counts as alive."""
         self._replica.touched[session_id] = None
         return True
 

@@ -141,7 +141,7 @@ class ScannedFile(PageFile):
         block = self._blocks.pop(number, b"") or self._reader.block(number)
         self._blocks[number] = block
         if len(self._blocks) > _BLOCKS_KEPT:
-            del self._blocks[next(iter(self._blocks))]
+            del self._blocks[next(iter(self._blocks))]  # the oldest entry
         return block
 
 
