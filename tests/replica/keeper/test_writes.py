@@ -78,12 +78,23 @@ def test_create_if_not_exists_creates_once(client: Client) -> None:
     assert (client.get_data(b"/a").body, client.events()) == (before.body, [])
 
 
+@pytest.mark.parametrize("checks_acl_early", [False, True])
+def test_create_if_not_exists_passes_existing_ancestors_below_a_closed_root(checks_acl_early: bool) -> None:
+    client = World(checks_acl_early=checks_acl_early).client()
+    make(client, b"/clickhouse")
+    deny(client, b"/", CREATE)
+    top = create_if_not_exists(b"/clickhouse")
+    assert ask(client, top) == text(b"/clickhouse")
+    assert call(client, multi(top, create_if_not_exists(b"/clickhouse/sessions"))).codes == [0, 0]
+    assert ask(client, multi(remove_recursive(b"/clickhouse"), top)) == failed(0, NO_AUTH)
+
+
 def test_create_if_not_exists_fails_as_in_keeper(client: Client) -> None:
-    make(client, b"/shut", b"/shut/a")
+    make(client, b"/shut")
     deny(client, b"/shut", CREATE)
     client.create(b"/ephemeral", flags=1)
     assert ask(client, create_if_not_exists(b"/none/a")) == NO_NODE
-    assert ask(client, create_if_not_exists(b"/shut/a")) == ask(client, create_if_not_exists(b"/shut/b")) == NO_AUTH
+    assert ask(client, create_if_not_exists(b"/shut/b")) == NO_AUTH
     assert ask(client, create_if_not_exists(b"/ephemeral/a")) == -108
     for flags in range(2, 8):
         assert ask(client, create_if_not_exists(b"/a", flags=flags)) == BAD_ARGUMENTS

@@ -128,7 +128,6 @@ class _View:
             and opcode == Opcode.CREATE_IF_NOT_EXISTS
             and self._find(_given(request.path))
         ):
-            self._require(acls.CREATE, self._get(parent_of(_given(request.path))))
             return []
         if isinstance(request, CreateRequest | CreateTtlRequest):
             return [self._create(opcode, request)]

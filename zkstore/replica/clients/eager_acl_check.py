@@ -43,6 +43,8 @@ def _error_code(replica: ReplicaState, connection: ClientConnection, opcode: int
     requested_acl = None
     if opcode in PLAIN_CREATES:
         create = CreateRequest.decode(body)
+        if opcode == Opcode.CREATE_IF_NOT_EXISTS and (create.path or b"") in replica.tree.records:
+            return 0
         path = paths.requested_parent(create.path or b"")
         permission = acls.CREATE
         requested_acl = create.acl or ()

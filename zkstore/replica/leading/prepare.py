@@ -393,15 +393,16 @@ class TxnPreparer:
 
     @compiled
     def _create_if_not_exists(self, context: RequestContext, request: CreateRequest, changes: list[Change]) -> None:
+        """Create a znode if it is missing. Unlike in Keeper, an existing znode needs no permission.
+
+        ClickHouse sends this request for every ancestor of a path, whereas on ZooKeeper it stops at the deepest one
+        that exists. With Keeper's rule, a read-only `/` would lock ClickHouse out of its own subtree.
+        """
         path = _not_null(request.path)
         if request.flags not in _NAMED_BY_CLIENT:
             raise BadArgumentsError(path)
         if self._outstanding.get(path) is None:
             changes.append(self.create(context, _CREATE_IF_NOT_EXISTS, request))
-        else:
-            parent = self._outstanding.get(paths.parent_of(path))
-            assert parent is not None, "every znode has a parent"
-            self._check_acl(_CREATE, parent.acl, context, path)
 
     def _try_remove(self, context: RequestContext, request: DeleteRequest, changes: list[Change]) -> None:
         with suppress(NoNodeError, BadVersionError, NotEmptyError):
