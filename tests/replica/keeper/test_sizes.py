@@ -21,9 +21,11 @@ from tests.replica.keeper.frames import (
     SYSTEM_ERROR,
     Request,
     call,
+    create,
     filtered_list,
     list_recursive,
     list_with,
+    multi,
     multi_read,
     read,
     read_flags,
@@ -104,6 +106,24 @@ def test_a_reply_may_be_far_larger_than_the_memory_for_connections() -> None:
     (reply,) = exchange(client, multi_read(*TEN_VALUES * 7))
     assert len(reply.body) > limits.REPLY_BYTES_MAX
     assert [each.response.data == VALUE for each in reply.results] == [True] * 70
+
+
+@pytest.mark.parametrize("count", [50, limits.NEW_NAMES_AT_ONCE + 1], ids=["at once", "in slices"])
+def test_a_plain_list_may_exceed_the_usual_limit_after_the_flags(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
+    filled = World()
+    writer = filled.client()
+    writer.create(b"/p")
+    call(writer, multi(*[create(b"/p/%030d" % number) for number in range(count)]))
+    requests = read(8, b"/p"), read(12, b"/p", watch=True), filtered_list(b"/p", 0)
+    expected = [call(writer, request).body for request in requests]
+
+    monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 1_000)
+    world = World(filled.tree, is_stepped=True, frame_bytes_max=1_000, slices=SliceLimits(reply_bytes=1_000))
+    client = world.client()
+    assert [reply.code for reply in exchange(client, *requests)] == [MARSHALLING] * 3
+    read_flags(client)
+    assert [reply.body for reply in exchange(client, *requests)] == expected
+    assert world.replica.watches.watch_count == 1
 
 
 def test_a_reply_that_no_frame_can_hold_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -94,6 +94,12 @@ def get_children_recursive(replica: ReplicaState, connection: ClientConnection, 
     return FrozenList(replica, connection, Opcode.GET_CHILDREN_RECURSIVE, SubtreeRequest.decode(body))
 
 
+def list_in_pieces(replica: ReplicaState, connection: ClientConnection, opcode: int, body: Reader) -> Response:
+    """Serve any kind of list without the usual limit on a reply's size. `body` stays unread."""
+    request = cast("_ListRequest", decode_operation(opcode, Reader(body.rest())))
+    return FrozenList(replica, connection, opcode, request)
+
+
 @compiled
 def multi_read(replica: ReplicaState, connection: ClientConnection, body: Reader) -> Response:
     """Serve multiRead, in Keeper's form if the client has read the feature flags. That form sets watches.

@@ -31,12 +31,12 @@ from zkstore.model.paths import text_of
 from zkstore.model.txns import ErrorTxn
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.opcodes import SETTING_WATCHES, Opcode
+from zkstore.protocol.opcodes import LISTS, SETTING_WATCHES, Opcode
 from zkstore.replica.client_log import CAUSES
 from zkstore.replica.clients import blocking_reads, events
 from zkstore.replica.clients.blocking_reads import BlockingRead
 from zkstore.replica.clients.frozen_reads import FrozenRead
-from zkstore.replica.clients.keeper_reads import KEEPER_HANDLERS
+from zkstore.replica.clients.keeper_reads import KEEPER_HANDLERS, list_in_pieces
 from zkstore.replica.clients.long_replies import LongReply
 from zkstore.replica.clients.reads import READS, Response, SlicedRead
 from zkstore.replica.connection import ClientConnection
@@ -77,7 +77,8 @@ def serve_read(replica: ReplicaState, connection: ClientConnection, xid: i64, op
     try:
         reply = read(replica, connection, body)
     except (RequestError, TruncatedRecordError) as error:
-        _reply_with_error(replica, connection, xid, opcode, replica.tree.zxid, error)
+        body.offset = start
+        _on_read_failed(replica, connection, xid, opcode, body, error)
         return
     body.offset = start
     send_response(replica, connection, xid, opcode, body, reply)
@@ -117,6 +118,19 @@ def _reply_without_handler(replica: ReplicaState, connection: ClientConnection, 
     else:
         connection.reply(xid, -1, UnimplementedError.code, b"")
         replica.client_log.on_failed(connection, opcode, UnimplementedError.code)
+
+
+def _on_read_failed(
+    replica: ReplicaState, connection: ClientConnection, xid: int, opcode: int, request: Reader, error: Exception
+) -> None:
+    """Reply with a handler's error, but send an oversized list to ClickHouse in pieces.
+
+    ClickHouse would end its session after that error, and could never delete the children.
+    """
+    if isinstance(error, AnswerTooLargeError) and connection.has_keeper_flags and opcode in LISTS:
+        send_response(replica, connection, xid, opcode, request, list_in_pieces(replica, connection, opcode, request))
+    else:
+        _reply_with_error(replica, connection, xid, opcode, replica.tree.zxid, error)
 
 
 def _reply_with_error(
@@ -249,7 +263,7 @@ def _continue_in_slices(
             if isinstance(end, StopIteration):
                 send_response(replica, connection, xid, opcode, request, end.value)
             else:
-                _reply_with_error(replica, connection, xid, opcode, replica.tree.zxid, end)
+                _on_read_failed(replica, connection, xid, opcode, request, end)
 
     if connection.waiting:  # Later requests were read already, so this one cannot block them.
         for _ in serve(None):
