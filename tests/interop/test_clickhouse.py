@@ -84,16 +84,23 @@ def test_a_copy_keeps_data_and_acls_and_counters(
     acl = (*digest_acl("ch", "secret"), *OPEN_ACL)
     with connect_blocking(server.hosts) as old:
         old.create("/table/metadata", b"\xff", acl=acl, makepath=True)
-        old.create("/table/is_active", ephemeral=True)
-        for _ in range(5):
+        old.set_acl("/", acl)
+        for _ in range(6):
             old.delete(old.create("/table/block-", sequential=True))
         stat = old.set("/table/metadata", b"\xfe")
         tree = copy_tree(server.hosts, tmp_path)
     assert run_zkstore("import", str(tree), str(tmp_path / "new")).returncode == 0
     with connect_blocking(start_server(*USUAL_FLAGS, data_dir=tmp_path / "new").hosts) as new:
         assert new.children_with_data("/table") == {"metadata": (b"\xfe", stat)}
-        assert new.get_acl("/table/metadata")[0] == acl
+        assert new.get_acl("/table/metadata")[0] == new.get_acl("/")[0] == acl
         assert new.create("/table/block-", sequential=True) == "/table/block-0000000007"
+
+
+def test_a_copy_fails_while_a_replica_is_active(server: ServerProcess, tmp_path: Path) -> None:
+    with connect_blocking(server.hosts) as replica:
+        replica.create("/table/is_active", ephemeral=True, makepath=True)
+        with pytest.raises(SystemExit, match="owns /table/is_active"):
+            copy_tree(server.hosts, tmp_path)
 
 
 def test_a_copy_of_closed_znodes_needs_the_identity(server: ServerProcess, tmp_path: Path) -> None:
@@ -109,7 +116,7 @@ def copy_imitation(monkeypatch: pytest.MonkeyPatch, *counters: int) -> None:
     """Run the program on znodes that are named after their counters. As in Keeper, they show no ACL."""
     keeper = SimpleNamespace(
         children=lambda _: list(map(str, counters)),
-        get=lambda path: (b"", Stat(1, 1, 0, 0, 0, wrap32(2 * int(path[1:])), 0, 0, 0, 0, 2)),
+        get=lambda path: (b"", Stat(1, 1, 0, 0, 0, wrap32(2 * int(path[1:] or 0)), 0, 0, 0, 0, 2)),
         get_acl=lambda _: ((), None),
         create=lambda path, **_: path + path.split("/")[1].zfill(10),
         delete=lambda _: None,

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from zkstore.client import OPEN_ACL, BlockingClient, connect_blocking
 from zkstore.errors import ZkStoreError
-from zkstore.model.stat import wrap32
+from zkstore.model.stat import Stat, wrap32
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
@@ -33,21 +33,29 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 def _lines(keeper: BlockingClient) -> Iterator[dict[str, object]]:
     yield {"format": "zkstore tree", "version": 1, "zxid": "0x1"}
+    yield _line(keeper, "/", *keeper.get("/"), counter=0)  # A read-only root would refuse the probe for its counter.
     paths = ["/" + name for name in keeper.children("/") if name not in ("keeper", "zookeeper")]
     for path in paths:
         data, stat = keeper.get(path)
         if stat.ephemeral_owner:
-            continue
+            sys.exit(
+                f"A client may still write to Keeper: session {stat.ephemeral_owner:#x} owns {path}. Do not import this"
+                " copy. Stop that client, wait until its session has expired, and copy again."
+            )
         counter = _counter(keeper, path) if stat.cversion or stat.pzxid != stat.czxid else 0
-        cversion = wrap32(2 * counter - stat.num_children)  # zkstore derives the counter from this.
-        yield {
-            "path": path,
-            "data_base64": b64encode(data or b"").decode(),
-            "acl": keeper.get_acl(path)[0] or OPEN_ACL,  # Keeper shows no ACL for an open znode.
-            "stat": stat._replace(cversion=cversion)._asdict(),
-        }
+        yield _line(keeper, path, data, stat, counter)
         if stat.num_children:
             paths += [f"{path}/{name}" for name in keeper.children(path)]
+
+
+def _line(keeper: BlockingClient, path: str, data: bytes | None, stat: Stat, counter: int) -> dict[str, object]:
+    cversion = wrap32(2 * counter - stat.num_children)  # zkstore derives the counter from this.
+    return {
+        "path": path,
+        "data_base64": b64encode(data or b"").decode(),
+        "acl": keeper.get_acl(path)[0] or OPEN_ACL,  # Keeper shows no ACL for an open znode.
+        "stat": stat._replace(cversion=cversion)._asdict(),
+    }
 
 
 def _counter(keeper: BlockingClient, path: str) -> int:
