@@ -52,8 +52,11 @@ _FOR_SCRIPTS: Final = {
 }
 """Variables that the image sets only for scripts that read them. These values are ignored; they match the defaults."""
 
-_OTHER_IMAGES_VOLUMES: Final = (Path("/bitnami/zookeeper"), Path("/var/lib/zookeeper"))
-"""The volume paths of Bitnami's and Confluent's images. They exist in this image only if a volume is mounted there."""
+_OTHER_IMAGES_VOLUMES: Final = {Path("/var/lib/zookeeper"): "data", Path("/bitnami"): "zookeeper/data"}
+"""The volume paths of Confluent's and Bitnami's images, and the data directory in each.
+
+They exist in this image only if a volume is mounted at or below them.
+"""
 
 _CONF: Final = Path("/conf")
 _BITNAMI_CONF: Final = Path("/opt/bitnami/zookeeper/conf")
@@ -121,16 +124,28 @@ def _find_mounted_configuration(environ: MutableMapping[str, str]) -> None:
 
 
 def _keep_data_on_the_volume(environ: MutableMapping[str, str]) -> None:
-    """Use another image's volume path if one is mounted, because data outside a volume is lost with the container."""
-    if environ.get("ZOO_DATA_DIR") == _DATA:
-        for volume in filter(Path.is_dir, _OTHER_IMAGES_VOLUMES):
-            environ["ZOO_DATA_DIR"] = str(volume / "data")
+    """Use another image's volume path if one is mounted, because data outside a volume is lost with the container.
+
+    A new, empty volume does not hide the data that is in /data already.
+    """
+    mounted = [volume / below for volume, below in _OTHER_IMAGES_VOLUMES.items() if volume.is_dir()]
+    if mounted and environ.get("ZOO_DATA_DIR") == _DATA:
+        environ["ZOO_DATA_DIR"] = str(next(filter(_holds_data, [*mounted, Path(_DATA)]), mounted[0]))
+
+
+def _holds_data(place: Path) -> bool:
+    return has_apache_data(place) or _is_data_directory(place) or _is_data_directory(place / _TAKEN_OVER)
+
+
+def _is_data_directory(place: Path) -> bool:
+    """Return whether zkstore has used `place`. `zkstore reset` moves the format file away, but leaves the lock."""
+    return (place / "format").exists() or (place / "lock").exists()
 
 
 def _use_imported_data(config: Config, environ: MutableMapping[str, str]) -> None:
     """Point the server's data and log directories at the imported data, if there is any."""
     taken_over = config.data_dir / _TAKEN_OVER
-    if (taken_over / "format").exists():
+    if _is_data_directory(taken_over):
         environ["ZKSTORE_DATA_DIR"] = environ["ZKSTORE_DATA_LOG_DIR"] = str(taken_over)
         if config.ensemble is not None:  # the id may come from a myid file beside the old data
             environ["ZKSTORE_MY_ID"] = str(config.ensemble.me.server_id)
@@ -138,8 +153,8 @@ def _use_imported_data(config: Config, environ: MutableMapping[str, str]) -> Non
 
 def _holds_old_files(config: Config) -> bool:
     """Return whether the volume has ZooKeeper data that has not been imported yet."""
-    places = (config.data_dir, config.data_dir / _TAKEN_OVER)
-    return has_apache_data(config.data_dir) and not any((place / "format").exists() for place in places)
+    is_imported = (config.data_dir / "format").exists() or _is_data_directory(config.data_dir / _TAKEN_OVER)
+    return has_apache_data(config.data_dir) and not is_imported
 
 
 def _import_old_data(config: Config) -> int:

@@ -101,6 +101,14 @@ def test_an_old_volume_is_imported_once_and_its_files_stay(
     store.close()
 
 
+@pytest.mark.usefixtures("started")
+def test_an_imported_member_starts_after_a_reset(old_volumes: dict[str, str], tmp_path: Path) -> None:
+    assert program.main(["start-foreground"], {**old_volumes, "ZKSTORE_IMPORT": "true"}) == 0
+    assert zkstore(["reset", str(tmp_path / "data/zkstore")]) == 0
+    assert program.main(["start-foreground"], old_volumes) == 0
+    assert old_volumes["ZKSTORE_DATA_DIR"] == str(tmp_path / "data/zkstore")
+
+
 def test_status_prints_what_zookeepers_script_prints(zk_server: Server, capsys: pytest.CaptureFixture[str]) -> None:
     host, _, port = zk_server.address.rpartition(":")
     environ = {"ZKSTORE_CLIENT_PORT": port, "ZKSTORE_CLIENT_HOST": host}
@@ -164,11 +172,37 @@ def test_commands_that_make_no_sense_in_a_container_are_refused_with_a_message(
     assert "usage: zkServer.sh" in capsys.readouterr().err
 
 
+@pytest.mark.usefixtures("started")
+@pytest.mark.parametrize(
+    ("mounted", "used", "chosen"),
+    [
+        ("bitnami", [], "bitnami/zookeeper/data"),
+        ("bitnami", ["data"], "data"),
+        ("var/lib/zookeeper/log", ["data/zkstore"], "data"),
+        ("bitnami/zookeeper", ["data", "bitnami/zookeeper/data"], "bitnami/zookeeper/data"),
+    ],
+)
+def test_an_empty_volume_is_used_unless_another_has_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mounted: str, used: list[str], chosen: str
+) -> None:
+    volumes = {tmp_path / path.relative_to("/"): below for path, below in program._OTHER_IMAGES_VOLUMES.items()}
+    monkeypatch.setattr(program, "_OTHER_IMAGES_VOLUMES", volumes)
+    monkeypatch.setattr(program, "_DATA", str(tmp_path / "data"))
+    (tmp_path / mounted).mkdir(parents=True)
+    for place in used:
+        (tmp_path / place).mkdir(parents=True)
+        (tmp_path / place / "format").touch()
+    environ = {"ZOO_DATA_DIR": str(tmp_path / "data")}
+    assert program.main(["start-foreground"], environ) == 0
+    assert environ["ZOO_DATA_DIR"] == str(tmp_path / chosen)
+
+
 def test_data_is_kept_on_a_volume_mounted_at_another_images_path(
     started: Commands, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(program, "_OTHER_IMAGES_VOLUMES", (tmp_path / "missing", tmp_path))
-    environ = {"ZOO_DATA_DIR": "/data"}
+    monkeypatch.setattr(program, "_OTHER_IMAGES_VOLUMES", {tmp_path / "missing": "data", tmp_path: "data"})
+    monkeypatch.setattr(program, "_DATA", str(tmp_path / "default"))
+    environ = {"ZOO_DATA_DIR": str(tmp_path / "default")}
     assert program.main(["start-foreground"], environ) == 0
     assert environ["ZOO_DATA_DIR"] == str(tmp_path / "data")
     named = {"ZOO_DATA_DIR": str(tmp_path / "named")}
