@@ -26,6 +26,7 @@ from zkstore.server.config import loading as configuration
 from zkstore.server.config.config import Config
 from zkstore.server.config.image_variables import DEFAULT_HTTP_HOST
 from zkstore.storage.directory import has_apache_data
+from zkstore.storage.durable_files import replace_file
 from zkstore.version import ZOOKEEPER_VERSION
 
 if TYPE_CHECKING:
@@ -35,6 +36,9 @@ _IMPORT: Final = "ZKSTORE_IMPORT"
 _YES: Final = ("true", "yes", "1")
 _TAKEN_OVER: Final = "zkstore"
 """The subdirectory of the old data directory that receives the import."""
+
+_IMPORTED_ZXID: Final = "imported-zxid"
+"""A file in that subdirectory. It tells where ZooKeeper's logs ended at the import."""
 
 _DATA: Final = "/data"
 """The image's default for ZOO_DATA_DIR."""
@@ -100,6 +104,7 @@ def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.enviro
         _use_imported_data(config, environ)
         if command != "start-foreground":
             return _print_status(config, needs_leader=command == "status")
+        _reject_outdated_import(config)
     except ConfigError as error:
         _print_error(f"zkServer.sh: {error}")
         return 2
@@ -159,9 +164,37 @@ def _holds_old_files(config: Config) -> bool:
 
 def _import_old_data(config: Config) -> int:
     """Import the ZooKeeper data, and return the exit code."""
+    from zkstore.offline.inspection.source import open_source
+
     source, target = config.data_dir, config.data_dir / _TAKEN_OVER
-    logs = config.data_log_dir or next((place for place in _OLD_LOGS if has_apache_data(place)), source)
-    return zkstore(["import", str(source), str(target), "--log-directory", str(logs)])
+    if code := zkstore(["import", str(source), str(target), "--log-directory", str(_old_log_directory(config))]):
+        return code
+    with open_source(target) as imported:
+        zxid = max(imported.info.end.zxid, _last_old_log_zxid(config))  # The last log may be empty.
+    replace_file(target / _IMPORTED_ZXID, f"{zxid:#x}\n".encode())
+    return 0
+
+
+def _reject_outdated_import(config: Config) -> None:
+    """Raise ConfigError if ZooKeeper has written since the import. It begins a new log after each start."""
+    record = config.data_dir / _TAKEN_OVER / _IMPORTED_ZXID
+    if record.exists() and _last_old_log_zxid(config) > int(record.read_text(), 16):
+        raise ConfigError(
+            f"{_old_log_directory(config)}: ZooKeeper has writes that the import in {record.parent} lacks. To serve"
+            f" ZooKeeper's data, stop all servers, rename {record.parent} on each, and import again. To go on without"
+            f" those writes, delete {record}"
+        )
+
+
+def _old_log_directory(config: Config) -> Path:
+    return config.data_log_dir or next(filter(has_apache_data, _OLD_LOGS), config.data_dir)
+
+
+def _last_old_log_zxid(config: Config) -> int:
+    """Return the zxid at which ZooKeeper's last log begins, or 0."""
+    from zkstore.offline.apache.log_index import zxid_in_name
+
+    return max((zxid_in_name(log) or 0 for log in _old_log_directory(config).glob("version-2/log.*")), default=0)
 
 
 def _print_status(config: Config, *, needs_leader: bool) -> int:

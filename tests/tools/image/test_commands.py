@@ -109,6 +109,21 @@ def test_an_imported_member_starts_after_a_reset(old_volumes: dict[str, str], tm
     assert old_volumes["ZKSTORE_DATA_DIR"] == str(tmp_path / "data/zkstore")
 
 
+def test_an_import_is_not_served_after_zookeeper_has_written_again(
+    started: Commands, old_volumes: dict[str, str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    environ = {**old_volumes, "ZKSTORE_IMPORT": "true"}
+    assert program.main(["start-foreground"], {**environ}) == 0
+    body = formats.body(2, formats.CREATE, formats.create("/b", b"x", formats.OPEN, 2))
+    formats.place(tmp_path / "datalog", {"log.2": formats.log([body])})
+    assert program.main(["start-foreground"], {**environ}) == 2
+    assert "ZooKeeper has writes that the import" in capsys.readouterr().err
+    (tmp_path / "data/zkstore").rename(tmp_path / "data/first")
+    assert program.main(["start-foreground"], {**environ}) == 0
+    assert "2 txns replayed" in capsys.readouterr().out
+    assert started == [["serve"], ["serve"]]
+
+
 def test_status_prints_what_zookeepers_script_prints(zk_server: Server, capsys: pytest.CaptureFixture[str]) -> None:
     host, _, port = zk_server.address.rpartition(":")
     environ = {"ZKSTORE_CLIENT_PORT": port, "ZKSTORE_CLIENT_HOST": host}
@@ -214,7 +229,11 @@ def test_data_is_kept_on_a_volume_mounted_at_another_images_path(
 @pytest.mark.parametrize(
     ("user", "first", "last"),
     [
-        ("0", "chown -R 1000:1000 {}", "setpriv --reuid 1000 --regid 1000 --clear-groups zkServer.sh start-foreground"),
+        (
+            "0",
+            "chown -h 1000:1000 {0} {0}/version-2/private",
+            "setpriv --reuid 1000 --regid 1000 --clear-groups zkServer.sh start-foreground",
+        ),
         ("12345", "zkServer.sh start-foreground", "zkServer.sh start-foreground"),
     ],
 )
@@ -224,15 +243,18 @@ def test_the_entrypoint_gives_the_volumes_to_the_server_which_never_runs_as_root
     for name, line in {"id": f"echo {user}", **dict.fromkeys(("chown", "setpriv", "zkServer.sh"), _TELL)}.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{line}\n")
         (tmp_path / name).chmod(0o755)
+    volume = formats.place(tmp_path / "data", {"log.1": b"", "private": b""})
+    for name, mode in {".": 0o755, "log.1": 0o644, "private": 0o600}.items():
+        (volume / "version-2" / name).chmod(mode)
     done = subprocess.run(
         [FILES / "docker-entrypoint.sh", "zkServer.sh", "start-foreground"],
-        env={"PATH": str(tmp_path), "ZOO_DATA_DIR": str(tmp_path)},
+        env={"PATH": f"{tmp_path}:/usr/bin:/bin", "ZOO_DATA_DIR": str(volume)},
         capture_output=True,
         text=True,
         check=True,
     )
     lines = done.stdout.splitlines()
-    assert (lines[0], lines[-1]) == (first.format(tmp_path), last)
+    assert (lines[0], lines[-1]) == (first.format(volume), last)
 
 
 def test_the_entrypoint_runs_its_arguments_and_the_shell_gets_all_of_them(tmp_path: Path) -> None:
