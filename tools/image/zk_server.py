@@ -100,10 +100,10 @@ def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.enviro
     _keep_data_on_the_volume(environ)
     is_to_import = environ.pop(_IMPORT, "").strip().lower() in _YES
     try:
+        if command != "start-foreground":
+            return _print_status(_config_for_status(path, environ), needs_leader=command == "status")
         config, _ = configuration.load(path, {}, environ)
         _use_imported_data(config, environ)
-        if command != "start-foreground":
-            return _print_status(config, needs_leader=command == "status")
         _reject_outdated_import(config)
     except ConfigError as error:
         _print_error(f"zkServer.sh: {error}")
@@ -195,6 +195,23 @@ def _last_old_log_zxid(config: Config) -> int:
     from zkstore.offline.apache.log_index import zxid_in_name
 
     return max((zxid_in_name(log) or 0 for log in _old_log_directory(config).glob("version-2/log.*")), default=0)
+
+
+def _config_for_status(path: Path | None, environ: MutableMapping[str, str]) -> Config:
+    """Return the server's configuration, or else the address of the only running server. May raise ConfigError.
+
+    A probe lacks the variables that the container's command has exported, such as an id from the pod's name.
+    """
+    from zkstore.control import local_servers
+
+    try:
+        return configuration.load(path, {}, environ)[0]
+    except ConfigError:
+        servers = local_servers.running()
+        if len(servers) != 1 or servers[0].addresses.plain is None:
+            raise
+        host, port = servers[0].addresses.plain
+        return Config(client_host=host, client_port=port)
 
 
 def _print_status(config: Config, *, needs_leader: bool) -> int:

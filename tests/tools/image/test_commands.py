@@ -17,7 +17,9 @@ from tests.waiting import wait_until
 from tools.harness.fake_apache import formats
 from tools.image import zk_server as program
 from zkstore.cli.main import main as zkstore
+from zkstore.control import local_servers
 from zkstore.server.access.owner_token import IN_IMAGE
+from zkstore.server.addresses_file import ServerAddresses
 from zkstore.server.config.config import Config
 from zkstore.server.config.image_variables import DEFAULT_HTTP_HOST
 from zkstore.server.config.loading import load
@@ -135,6 +137,18 @@ def test_status_prints_what_zookeepers_script_prints(zk_server: Server, capsys: 
     zk_server.stop()
     assert program.main(["status"], environ) == 1
     assert "Error contacting service" in capsys.readouterr().out
+
+
+def test_a_probe_does_not_need_the_servers_id(
+    zk_server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nserver.1=zk1:2888:3888\nserver.2=zk2:2888:3888\n")
+    addresses = ServerAddresses(("127.0.0.1", zk_server.port))
+    running = [local_servers.RunningServer(tmp_path, frozenset(), "", "", addresses)]
+    monkeypatch.setattr(local_servers, "running", lambda: running)
+    assert program.main(["status"], {"ZOO_CONF_DIR": str(tmp_path)}) == 0
+    running.clear()
+    assert program.main(["status"], {"ZOO_CONF_DIR": str(tmp_path)}) == 2
 
 
 def test_a_member_without_a_quorum_is_alive_until_it_stops(tmp_path: Path) -> None:
