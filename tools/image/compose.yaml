@@ -15,7 +15,8 @@ x-server: &server
   healthcheck: {test: [CMD, zkServer.sh, alive], interval: 30s, timeout: 10s, start_period: 30s}
 
 x-environment: &environment
-  ZOO_SERVERS: server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181 server.3=zk3:2888:3888;2181
+  # With client ports in these lines, Curator would switch to these names, which only the containers can resolve.
+  ZOO_SERVERS: server.1=zk1:2888:3888 server.2=zk2:2888:3888 server.3=zk3:2888:3888
   ZOO_4LW_COMMANDS_WHITELIST: srvr,mntr,hash,dirs,ruok
   ZOO_CFG_EXTRA: metricsProvider.className=PrometheusMetricsProvider metricsProvider.httpPort=7000
   ZKSTORE_SUPER_DIGEST:  # from your environment, if it is set there

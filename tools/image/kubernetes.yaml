@@ -95,11 +95,12 @@ spec:
             # The next two count only if the Secret has no zoo.cfg.
             - name: ZOO_4LW_COMMANDS_WHITELIST
               value: srvr,mntr,hash,dirs,ruok
+            # With client ports in these lines, Curator would switch to these names, which other namespaces cannot resolve.
             - name: ZOO_SERVERS
               value: >-
-                server.1=zkstore-1.zkstore-headless:2888:3888;2181
-                server.2=zkstore-2.zkstore-headless:2888:3888;2181
-                server.3=zkstore-3.zkstore-headless:2888:3888;2181
+                server.1=zkstore-1.zkstore-headless:2888:3888
+                server.2=zkstore-2.zkstore-headless:2888:3888
+                server.3=zkstore-3.zkstore-headless:2888:3888
             # The other pods begin no ensemble without this one, so new pods wait for the ensemble that exists.
             - name: ZKSTORE_FOUNDERS
               value: "1"

@@ -35,6 +35,7 @@ def test_composed_servers_make_one_ensemble_that_prometheus_watches(tmp_path: Pa
         variables = service["environment"] | {"ZOO_DATA_DIR": str(tmp_path), "ZKSTORE_SUPER_DIGEST": ""}
         config, warnings = loading.load(None, {}, variables)
         assert warnings == []
+        assert (config.client_port, ";" in variables["ZOO_SERVERS"]) == (2181, False)
         assert service["ports"] == [f"127.0.0.1:{2180 + number}:2181", f"127.0.0.1:{8079 + number}:8080"]
         assert config.ensemble is not None
         assert [(me := config.ensemble.me).server_id, me.addresses[0].host] == [number, name]
@@ -47,7 +48,7 @@ def test_pods_are_the_servers_that_their_settings_name() -> None:
     spec, name = stateful["spec"], stateful["metadata"]["name"]
     variables = {each["name"]: each.get("value") for each in spec["template"]["spec"]["containers"][0]["env"]}
     numbers = range(spec["ordinals"]["start"], spec["ordinals"]["start"] + spec["replicas"])
-    assert re.findall(r"server\.(\d)=([\w.-]+):2888:3888;2181", variables["ZOO_SERVERS"]) == [
+    assert re.findall(r"server\.(\d)=([\w.-]+):2888:3888(?!;)", variables["ZOO_SERVERS"]) == [
         (str(number), f"{name}-{number}.{spec['serviceName']}") for number in numbers
     ]
 

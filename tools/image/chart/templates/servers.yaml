@@ -84,10 +84,11 @@ spec:
             # The next two count only if the Secret has no zoo.cfg.
             - name: ZOO_4LW_COMMANDS_WHITELIST
               value: srvr,mntr,hash,dirs,ruok
+            # With client ports in these lines, Curator would switch to these names, which other namespaces cannot resolve.
             - name: ZOO_SERVERS
               value: >-
                 {{- range until (int .Values.replicas) }}
-                server.{{ add1 . }}={{ $name }}-{{ add1 . }}.{{ $name }}-headless:2888:3888;2181
+                server.{{ add1 . }}={{ $name }}-{{ add1 . }}.{{ $name }}-headless:2888:3888
                 {{- end }}
             {{- end }}
             # The other pods begin no ensemble without this one, so new pods wait for the ensemble that exists.
