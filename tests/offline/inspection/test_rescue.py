@@ -107,3 +107,20 @@ def test_a_lost_parent_does_not_cost_its_children(
     zero_page(tmp_path / "data" / "tree" / "data.mdb", b"of the parent")
     assert data_of(repaired(tmp_path).records[b"/app/n101"]) == b"newest"
     assert "/app: lost, and made again for its children" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_lost_queue_numbers_new_items_after_its_saved_ones(tmp_path: Path, has_snapshot: bool) -> None:
+    history = History()
+    with closing(Store.open(tmp_path / "data")) as store:
+        store.recover()
+        store.append([history.add(create(b"/queue", b"of the parent"))])
+        history.checkpoint(store)
+        if has_snapshot:
+            store.take_snapshot()
+        store.append([history.add(*(create(b"/queue/job-%010d" % number) for number in range(200)))])
+        history.checkpoint(store)
+        store.append([history.add(create(b"/late"))])
+        store.log.drop_before(history.tree.zxid, 10)
+    zero_page(tmp_path / "data" / "tree" / "data.mdb", b"of the parent")
+    assert children_ever(repaired(tmp_path).records[b"/queue"]) == 200

@@ -11,8 +11,9 @@ An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from contextlib import closing
 from struct import error as StructError
 from typing import Final, NamedTuple
@@ -21,7 +22,7 @@ from zkstore.errors import DamageError
 from zkstore.model import record as records_
 from zkstore.model.apply import apply_segment
 from zkstore.model.paths import ROOT, invalid_reason, parent_of
-from zkstore.model.stat import Stat, wrap32
+from zkstore.model.stat import COUNTER_MAX, Stat, wrap32
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.model.txns import parts_of, paths_of
 from zkstore.offline.inspection.overlay import partial_tree
@@ -37,6 +38,7 @@ from zkstore.storage.segment_chain import SegmentEnd
 
 _CRC_POLYNOMIAL: Final = 0xEDB88320
 _AFTER_ALL_PATHS: Final = b"0"  # the byte after "/"
+_SEQUENCE_NUMBER: Final = re.compile(rb"[0-9]{10}$")
 
 Records = dict[bytes, bytes]
 _Range = tuple[bytes, bytes]
@@ -78,6 +80,7 @@ def rescue(source: Source) -> Rescued | None:
         return None
     newest, *older = images(source)
     records, sessions, gaps = _read(source, newest)
+    readable = set(records)
     notes: list[ZnodeNote] = []
     if gaps:
         for image in older:
@@ -98,6 +101,7 @@ def rescue(source: Source) -> Rescued | None:
         notes += [ZnodeNote(path, text) for path in _suspects(records, shortfall)]
 
     _make_valid(records, sessions, notes)
+    replaced = records.keys() - readable
     tree = partial_tree(records, sessions)
     tree.zxid = newest.zxid
     is_verified = _replay(source, tree, notes, is_verified=tree.digest == newest.digest)
@@ -105,6 +109,8 @@ def rescue(source: Source) -> Rescued | None:
         notes.clear()
     records = dict(tree.records.items())
     _make_valid(records, tree.sessions, notes)
+    if not is_verified:
+        _raise_counters(records, replaced)
     return Rescued(records, tree.sessions, tree.zxid, sorted({*corrected, *notes}), is_verified and not notes)
 
 
@@ -250,7 +256,7 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
     for path, record in Tree.new().records.items():
         if path not in records:
             records[path] = record
-            notes.append(ZnodeNote(path, "lost, and made again as on a new server, also its ACL"))
+            notes.append(ZnodeNote(path, "lost, and made again with a new server's ACL, which may let anybody in"))
 
     children: Counter[bytes] = Counter()
     paths = list(records.keys() - {ROOT})
@@ -283,6 +289,24 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
             cversion = wrap32(stat.cversion + abs(lost))
             stat = stat._replace(cversion=cversion, num_children=children[path], data_length=data_length)
             records[path] = records_.with_stat(record, stat)
+
+
+def _raise_counters(records: Records, parents: Set[bytes]) -> None:
+    """Raise the sequence counters of these parents above their children's numbers.
+
+    A parent that was recreated, or taken from an older snapshot, has too low a counter. Its new children would overtake
+    the old ones in a queue or a lock, or fail with NodeExists for ever.
+    """
+    for path in records:
+        number = _SEQUENCE_NUMBER.search(path)
+        if number is None or int(number[0]) >= COUNTER_MAX or (parent := parent_of(path)) not in parents:
+            continue
+        record = records[parent]
+        counter = int(number[0]) + 1
+        if counter > records_.children_ever(record):
+            stat = records_.stat_of(record)
+            cversion = wrap32(2 * counter - stat.num_children)  # the inverse of `children_created`
+            records[parent] = records_.with_stat(record, stat._replace(cversion=cversion))
 
 
 def _replay(source: Source, tree: Tree, notes: list[ZnodeNote], *, is_verified: bool) -> bool:
