@@ -234,10 +234,11 @@ def test_a_directory_is_never_replaced_by_a_file(
     assert f"Name a file in it: {tmp_path}/NAME" in capsys.readouterr().err
 
 
-def test_clients_live_on_when_their_server_gets_a_backup(tmp_path: Path) -> None:
+@pytest.mark.thorough
+def test_a_client_that_has_seen_undone_writes_goes_on_with_a_new_session(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path / "data")
     server.start()
-    client = KazooClient(f"127.0.0.1:{server.port}", timeout=20)
+    client = KazooClient(f"127.0.0.1:{server.port}", timeout=4)
     seen: list[bytes | None] = []
     try:
         client.start(DEADLINE_S)
@@ -254,8 +255,8 @@ def test_clients_live_on_when_their_server_gets_a_backup(tmp_path: Path) -> None
         try:
             again.start()
             wait_until(lambda: seen[-1] == b"of the night")
-            assert client.client_id == session
-            assert client.exists("/mine")
+            assert client.client_id != session
+            assert not client.exists("/mine")
             assert client.create("/new") == "/new"
         finally:
             again.close()

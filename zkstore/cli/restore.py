@@ -37,8 +37,8 @@ A running member must sync with its leader first. If it cannot, or its log lags,
 behind it is. --allow-stale uses the member's data anyway.
 
 A new directory gets everything: znodes with their Stats and ACLs, sessions, and ephemerals until their sessions expire.
-It does not get the members in /zookeeper/config: the configuration of the new servers names them. Clients resume their
-sessions or learn that they have expired, and their watches fire.
+It does not get the members in /zookeeper/config: the configuration of the new servers names them. A client that has
+seen a later zxid is turned away until its session has expired. Other clients resume their sessions.
 
 To restore an ensemble, stop all members, restore each from the same backup, and start each with its myid and zoo.cfg.
 Never restore a single member: start it on a directory that has only its myid. See `zkstore manual recovery`.

@@ -6,6 +6,7 @@ import pytest
 
 from tests.replica.client import Client
 from tests.replica.world import World
+from tools.harness.turns import NO_PEERS
 from zkstore.replica.waiting import ConnectionState
 
 
@@ -86,6 +87,19 @@ def test_a_reconnect_writes_nothing_keeps_ephemerals_and_forgets_watches_and_ide
     again.set_data(b"/e", b"x")
     assert again.events() == []
     assert again.who_am_i().identities == {("ip", "127.0.0.1")}
+
+
+@pytest.mark.parametrize(("seen_zxid", "is_resumed"), [(1, True), (2, False), (8 << 32 | 7, False), (9 << 32, True)])
+def test_a_client_that_has_seen_undone_txns_cannot_keep_its_session(seen_zxid: int, is_resumed: bool) -> None:
+    world = World(given_up_zxids=(1, 9 << 32))
+    client = world.client()
+    world.leading = world.replica.lead(9, NO_PEERS)
+    deadlines = world.replica.tracker.buckets()
+    world.pass_time(10_000)
+    again = world.raw_client()
+    again.send_connect(session_id=client.session_id, password=client.password, last_zxid_seen=seen_zxid)
+    assert (bool(again.frames()), again.is_ended) == (is_resumed, not is_resumed)
+    assert (world.replica.tracker.buckets() != deadlines) == is_resumed
 
 
 def test_a_reconnect_may_change_the_timeout(client: Client) -> None:

@@ -61,6 +61,11 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
         connection.end(None)  # The client has given up, and its session may be in use elsewhere by now.
         return
     if request.session_id and sessions.proved_session_id(replica, request):
+        if _has_seen_undone_txns(replica, request):
+            # The client may have taken or released a lock in those txns, so its session is left to time out. If it were
+            # told of an expiry now, its next session could take the remaining ephemerals for its own.
+            connection.end("the client has seen txns that a restore has undone, so its session must expire")
+            return
         replica.keep_alive.tell_voters(request.session_id)  # The client is alive, whether or not it gets in here.
         # A leader without a quorum may never tell the voters, so its own record of deadlines is updated directly.
         replica.tracker.touch(request.session_id, replica.now_ms)
@@ -72,6 +77,12 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
         sessions.connect(replica, connection, request)
     if connection.state == ConnectionState.CONNECTING:
         replica.pending_connections[connection] = request
+
+
+def _has_seen_undone_txns(replica: ReplicaState, request: ConnectRequest) -> bool:
+    """Return whether the client's last zxid is among those that this server has skipped after a restore."""
+    after_zxid, before_zxid = replica.settings.given_up_zxids
+    return after_zxid < request.last_zxid_seen < before_zxid <= max(replica.tree.zxid, replica.epoch_zxid)
 
 
 def on_eof(replica: ReplicaState, connection: ClientConnection) -> None:
