@@ -291,3 +291,15 @@ def test_a_program_with_asyncio_loads_neither_trio_nor_the_server(live: Server) 
     """
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     assert not {"trio", "lmdb", "zkstore.server", "zkstore.replica", "zkstore.net", "zkstore.storage"} & set(loaded)
+
+
+def test_a_background_task_is_forgotten_as_it_ends(live: Server, run: Run) -> None:
+    """Otherwise each new task would have to search all others, which takes seconds with thousands of locks."""
+
+    async def use() -> None:
+        async with connect(live.address) as client:
+            task = client._session.spawn(client.sync)
+            await task.join()
+            assert task not in client._session._tasks
+
+    run(use)

@@ -186,7 +186,7 @@ class Session:
         self._timer: Latch | None = None
         self._connection_scope: anyio.CancelScope | None = None
         self._ended: Failure | None = None
-        self._tasks: list[Task] = []
+        self._tasks: dict[Task, None] = {}  # an ordered set
         self._state_channels = StateChannels()
 
     # --- for the client ---------------------------------------------------------------------------
@@ -273,9 +273,11 @@ class Session:
                     self._give_up(SessionState.CLOSED, lambda: failure)
                 elif not isinstance(error, SessionLostError):
                     log().exception("a background task of the client failed")
+            finally:
+                self._tasks.pop(task, None)
 
         task = Task(self._loop, run)
-        self._tasks = [*(each for each in self._tasks if not each.is_done), task]
+        self._tasks[task] = None
         if self._ended is not None:
             task.cancel()
         return task
@@ -461,7 +463,8 @@ class Session:
         async def close() -> None:
             await self.close()
             while waits_for_tasks and self._tasks:
-                await self._tasks.pop().join()
+                task, _ = self._tasks.popitem()
+                await task.join()
 
         if self._ended is None or (waits_for_tasks and self._loop.is_current()):
             self.check_caller()
