@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from typing import NoReturn
+
 import anyio
 import pytest
+import trio.testing
 
 from tests.client.recipes.harness import Harness
 from tests.client.recipes.queue_steps import assert_nothing_is_left
 from tests.client.recipes.running import both_loops, port  # noqa: F401
-from zkstore.client import Client
-from zkstore.errors import ConfigError
+from zkstore.client import Client, connect
+from zkstore.errors import ConfigError, ConnectionLossError
 
 
 @both_loops
@@ -28,3 +31,21 @@ async def test_each_addition_returns_a_value_of_its_own(harness: Harness) -> Non
     with pytest.raises(ConfigError, match="/a/n is not a counter: it holds b'many'"):
         await add(harness.admin)
     await assert_nothing_is_left(harness, harness.admin)
+
+
+def test_additions_without_a_server_wait_side_by_side() -> None:
+    async def refuse(*_: object) -> NoReturn:
+        raise ConnectionRefusedError
+
+    async def add(client: Client) -> None:
+        with pytest.raises(ConnectionLossError):
+            await client.counter("/n").add()
+
+    async def main() -> None:
+        async with connect("127.0.0.1", dial=refuse, wait=False, connect_timeout_ms=1000) as client:
+            with anyio.fail_after(1.5):
+                async with anyio.create_task_group() as group:
+                    group.start_soon(add, client)
+                    group.start_soon(add, client)
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))

@@ -78,6 +78,8 @@ class Counter(RecipeBase):
             await self._ensure(ops, self.path)
             return await self._add(ops, amount, partial(self._set_without_marker, ops))
 
+        # Without a server, each addition would otherwise begin its wait only when the one before it has given up.
+        await self._client.session_lease(is_patient=False)
         async with _add_locks.setdefault((self._client, self.path), anyio.Lock()):
             with suppress(NoAuthError):
                 return await self._write_once(self.path, with_marker)
