@@ -62,3 +62,25 @@ async def test_partitions_move_with_growing_fences_as_members_come_and_go(harnes
         await until(lambda: Counter(holders.values()) == {"one": 4})
         first.cancel_scope.cancel()
     await assert_nothing_is_left(harness, harness.admin)
+
+
+@both_loops
+async def test_a_partition_that_moves_counts_as_lost_once_its_clean_up_has_ended(harness: Harness) -> None:
+    stopped: list[Held] = []
+    started: list[int] = []
+
+    async def work(partition: int, held: Held) -> None:
+        started.append(partition)
+        try:
+            await anyio.sleep_forever()
+        finally:
+            held.check()
+            stopped.append(held)
+
+    async with anyio.create_task_group() as members:
+        members.start_soon(harness.admin.partitioner("/p", 2).run, work)
+        await until(lambda: len(started) == 2)
+        members.start_soon(harness.admin.partitioner("/p", 2).run, work)
+        await until(lambda: stopped and stopped[0].is_lost)
+        members.cancel_scope.cancel()
+    assert all(held.is_lost for held in stopped)

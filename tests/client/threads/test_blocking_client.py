@@ -433,3 +433,29 @@ def test_a_program_exits_in_the_middle_of_everything_and_its_session_ends(client
     with program(text, servers) as process:
         assert process.communicate(timeout=DEADLINE_S)[0] == "ConnectionLossError 2\n"
     assert client.lock("/lock").contenders() == []
+
+
+def test_after_ctrl_c_a_member_keeps_its_partition_until_its_call_has_ended(servers: str) -> None:
+    text = """
+        def work(partition, held):
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+            held.wait_lost()
+            print("still held:", all(client.exists(held.znode) for _ in range(10)))
+            raise OSError("cannot flush")
+
+        try:
+            client.partitioner("/shards", 1).run(work)
+        except KeyboardInterrupt:
+            client.close()
+    """
+    with program(text, servers) as process:
+        output, _ = process.communicate(timeout=DEADLINE_S)
+    assert output.startswith("still held: True\nthe call for the partition 0 of /shards failed as it stopped\n")
+    assert output.endswith("OSError: cannot flush\n")
+
+
+def test_a_member_has_left_a_double_barrier_when_its_time_limit_is_raised(client: BlockingClient) -> None:
+    barrier = client.double_barrier("/step", 2)
+    for _ in range(10):
+        with pytest.raises(TimeoutError), client.time_limit(1):
+            barrier.enter()

@@ -45,6 +45,7 @@ _PARTITIONS_MAX: Final = 50_000
 """The plan has a number for each partition, and must fit into one znode."""
 HANDOVER_S = 10.0
 """The time for clean-up when a partition moves. It can be generous, because the member still has the lock."""
+MOVED: Final = "its partition goes to another member"
 
 _log = logging.getLogger(__name__)
 
@@ -158,7 +159,11 @@ class Partitioner(RecipeBase):
     def _start(self, tasks: TaskGroup, function: Work, partition: str | int) -> Body:
         """Start a task that takes the partition's lock and calls `function`. Cancel the result to stop that task."""
 
+        latest: Held | None = None
+
         async def work(held: Held) -> None:
+            nonlocal latest
+            latest = held
             await function(partition, held)
             held.check()  # The function may have caught its cancellation, and returned.
             if not body.cancel_called:
@@ -166,9 +171,13 @@ class Partitioner(RecipeBase):
                 await anyio.sleep_forever()
 
         async def hold() -> None:
-            # Without the shield, the task group would cancel the function's clean-up too.
-            with anyio.CancelScope(shield=True), body:
-                await self._election(partition).run(work)
+            try:
+                # Without the shield, the task group would cancel the function's clean-up too.
+                with anyio.CancelScope(shield=True), body:
+                    await self._election(partition).run(work)
+            finally:
+                if latest is not None:  # A thread may outlive the call, and work until `is_lost` is true.
+                    latest._give_up(MOVED)
 
         body = new_body(f"the call for the partition {partition!r} of {self.path}", HANDOVER_S, is_handover=True)
         tasks.start_soon(hold)

@@ -247,6 +247,15 @@ class LoopThread:
         """Run an async function in the loop and wait for it. Ctrl-C and a time limit cancel it."""
         return self._run_job(LoopJob(function), deadline_in(None)).result()  # the caller's `time_limit`, if any
 
+    def call_and_join(self, function: Callable[[], Awaitable[T]], clean_up_s: float) -> T:
+        """Like `call`, but wait up to `clean_up_s` for a cancelled function to end. Another Ctrl-C ends that wait."""
+        self.check_caller()
+        job = LoopJob(function)
+        try:
+            return self._run_job(job, deadline_in(None)).result()
+        finally:
+            job.done.wait(clock_s() + clean_up_s)
+
     def run_sync(self, function: Callable[[], T]) -> T:
         """Run a non-blocking function between two steps of the loop, or in this thread if the loop is not running."""
 

@@ -12,7 +12,7 @@ import inspect
 import logging
 import random
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from contextvars import ContextVar
 from functools import partial, wraps
@@ -28,10 +28,10 @@ from zkstore.client.recipes.barrier import Barrier, DoubleBarrier
 from zkstore.client.recipes.counter import Counter
 from zkstore.client.recipes.groups import Announcement, Group, MemberChange, Members
 from zkstore.client.recipes.held import Held
-from zkstore.client.recipes.lock import Election, Lock
+from zkstore.client.recipes.lock import Election, Lock, is_loss_error
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import LiveMapping, Znode
-from zkstore.client.recipes.partitioner import Partitioner
+from zkstore.client.recipes.partitioner import HANDOVER_S, MOVED, Partitioner
 from zkstore.client.recipes.queue import Queue, QueueItem
 from zkstore.client.recipes.registration import Registration
 from zkstore.client.recipes.service_formats import Instance
@@ -42,7 +42,7 @@ from zkstore.client.session.state import SessionState
 from zkstore.client.threads import green
 from zkstore.client.threads.callbacks import call_back, check_callback
 from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
-from zkstore.client.threads.loop import LoopThread, OpenBlock, ParentsLockError
+from zkstore.client.threads.loop import CLEAN_UP_S_MAX, LoopThread, OpenBlock, ParentsLockError
 from zkstore.client.threads.waiting import ThreadLatch, deadline_in, in_thread, time_limit
 from zkstore.client.threads.wrappers import (
     BlockingWrapper,
@@ -520,6 +520,10 @@ class BlockingDoubleBarrier(BlockingWrapper[DoubleBarrier]):
     leave = blocking_method(DoubleBarrier.leave)
     abandon = blocking_method(DoubleBarrier.abandon)
 
+    def _call(self, function: Callable[[], Awaitable[T]]) -> T:
+        """Wait until an interrupted member has left, so that it can enter again at once."""
+        return self._loop.call_and_join(function, CLEAN_UP_S_MAX)
+
     def __enter__(self) -> None:
         self.enter()
 
@@ -543,7 +547,8 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
 
         When a partition is reassigned, `held` counts as lost. `function` must then end, for example after
         `held.check()` or `held.wait_lost()`, and the next member waits for that. `run` ends only by an error, Ctrl-C, a
-        time limit or the client's `close()`.
+        time limit or the client's `close()`. After Ctrl-C, `sys.exit()` in a signal handler, or a time limit, `run`
+        waits up to 10 s for the calls to end. `close()` hands the partitions over at once, even if calls still run.
         """
         check_callback(function)
 
@@ -555,8 +560,10 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
             def call() -> None:
                 try:
                     function(partition, BlockingHeld(self._loop, held, over))
-                except Exception as error:  # noqa: BLE001 - `run` raises it
+                except Exception as error:
                     errors.append(error)
+                    if held.is_lost and not is_loss_error(error):  # `run` raises only the errors before a loss.
+                        log.exception("the call for the partition %r of %s failed as it stopped", partition, self.path)
                 except BaseException as error:  # It must neither count as a return, nor end the client's loop.
                     errors.append(RuntimeError(f"the call for the partition {partition!r} ended with {error!r}"))
                     raise
@@ -567,7 +574,7 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
             try:
                 await ended.wait()
             except asyncio.CancelledError:
-                held._give_up("its partition goes to another member")
+                held._give_up(MOVED)
                 over.set()
                 with anyio.CancelScope(shield=True) as waiting:
                     undo = held._lease.on_end(waiting.cancel)  # If the session ends, the partition is released anyway.
@@ -579,7 +586,8 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
             if errors:
                 raise errors[0]
 
-        self._loop.call(lambda: self._inner.run(work))
+        # The caller may close the client next, which would hand over partitions whose threads are still at work.
+        self._loop.call_and_join(lambda: self._inner.run(work), HANDOVER_S)
         raise SessionLostError("the client is closed")
 
 
