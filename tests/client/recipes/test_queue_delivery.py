@@ -11,8 +11,8 @@ import pytest
 from tests.client.recipes.harness import Harness, expire
 from tests.client.recipes.queue_steps import assert_nothing_is_left, drain, fail_once
 from tests.client.recipes.running import both_loops, one_loop, port  # noqa: F401
-from zkstore.client import LockLostError
-from zkstore.errors import BadVersionError, ConnectionLossError, NoNodeError
+from zkstore.client import LockLostError, digest_acl
+from zkstore.errors import BadVersionError, ConnectionLossError, NoAuthError, NoNodeError
 
 
 @both_loops
@@ -132,3 +132,24 @@ async def test_a_take_that_is_cancelled_before_its_body_uses_no_try(harness: Har
     proxy.is_down = False
     await assert_nothing_is_left(harness, client)
     assert await drain(queue) == [(b"a", 1)]
+
+
+@one_loop
+async def test_a_requeued_item_is_finished_at_once_after_a_restore_has_reset_its_version(harness: Harness) -> None:
+    queue = harness.admin.queue("/q")
+    await queue.put(b"a")
+    await harness.admin.create("/q/items/item-0000000000/unseen-1")
+    assert await drain(queue) == [(b"a", 1)]
+
+
+@one_loop
+async def test_the_marker_of_an_items_transaction_has_the_acl_of_the_queue(harness: Harness) -> None:
+    client, proxy = await harness.proxied(auth=[("digest", b"u:p")])
+    queue = client.queue("/q", acl=digest_acl("u", "p"))
+    await queue.put(b"a")
+    async with queue.take() as item:
+        proxy.lose_reply("multi", f"{harness.chroot}/done")  # Only then does the marker outlast the commit.
+        await item.transaction().create("/done").commit()
+        (marker,) = (name for name in await client.children("/q") if name.startswith("ticket-"))
+        with pytest.raises(NoAuthError):
+            await harness.admin.set(f"/q/{marker}", b"aborted")

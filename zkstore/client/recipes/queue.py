@@ -122,8 +122,10 @@ class QueueItem(Held):
         tries: how often it has been taken, including this time.
     """
 
-    def __init__(self, term: SessionLease, path: str, znode: str, fence: int, found: FreeItem) -> None:
-        super().__init__(term, path, znode, fence)
+    def __init__(
+        self, term: SessionLease, path: str, znode: str, fence: int, found: FreeItem, acl: tuple[Acl, ...] = OPEN_ACL
+    ) -> None:
+        super().__init__(term, path, znode, fence, acl)
         self.id = found.name
         self.data = found.data
         self.tries = found.tries + 1
@@ -414,9 +416,8 @@ class _TakeAttempt:
         if (fence := await self._search.run(waits=waits)) is not None:
             found = self._search.found
             assert found is not None
-            self._item = QueueItem(
-                self.lease, self._queue.path, child_of(self._queue_paths.claims, found.claim), fence, found
-            )
+            claim = child_of(self._queue_paths.claims, found.claim)
+            self._item = QueueItem(self.lease, self._queue.path, claim, fence, found, self._queue._acl)
         return self._item
 
     async def guard(self, item: QueueItem) -> None:

@@ -73,7 +73,7 @@ class FreeItem(NamedTuple):
 
     @property
     def tries(self) -> int:
-        return self.stat.version - self.unseen_count
+        return max(0, self.stat.version - self.unseen_count)  # A restored item's version starts again at 0.
 
     @property
     def claim(self) -> str:

@@ -445,7 +445,8 @@ class ItemSearch:
 
     async def _if_free(self, found: FreeItem, cursor: Cursor) -> FreeItem | None:
         """Return the item with its children, or None if it is claimed or delayed."""
-        if not found.stat.version:  # It has never been claimed.
+        # At version 0 it has never been claimed. A restored item is at version 0 too, but may have children.
+        if not found.stat.version and not found.stat.num_children:
             return found
         last_claim = child_of(self._queue_paths.claims, f"{found.name}.{found.stat.version}")
         if await retry(partial(self._ops.exists, last_claim)):
