@@ -45,14 +45,33 @@ def test_full_files_are_kept_up_to_a_number(tmp_path: Path, monkeypatch: pytest.
     assert all(path.stat().st_size <= 200 for path in tmp_path.iterdir())
 
 
-def test_an_unwritable_file_is_reported_and_does_not_stop_the_server(
+def test_an_unwritable_file_is_reported_and_leaves_its_lines_to_the_servers_log(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     AuditLog(tmp_path / "none" / "audit.log").close()
-    assert "lines are lost" in caplog.text
+    assert "cannot be written" in caplog.text and "operation=serverStart" in caplog.text
 
 
-def test_each_loss_of_lines_is_reported_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs /dev/full")
+def test_a_full_disk_neither_loses_lines_nor_fails_the_stop(caplog: pytest.LogCaptureFixture) -> None:
+    AuditLog(Path("/dev/full")).close()
+    assert "operation=serverStart" in caplog.text
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_file_that_another_program_has_rotated_gets_no_more_lines(tmp_path: Path, is_replaced: bool) -> None:
+    path = tmp_path / "audit.log"
+    log = audit_log._RotatingFile(path)
+    log.write("before")
+    rotated = path.rename(tmp_path / "rotated")
+    if is_replaced:
+        path.touch()
+    log.write("after")
+    log.close()
+    assert (rotated.read_text(), path.read_text()) == ("before\n", "after\n")
+
+
+def test_each_outage_of_the_file_is_reported_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     directory = tmp_path / "disk"
     log = audit_log._RotatingFile(directory / "audit.log")
     for _ in range(2):
@@ -63,7 +82,7 @@ def test_each_loss_of_lines_is_reported_once(tmp_path: Path, caplog: pytest.LogC
         log.close()
         (directory / "audit.log").unlink()
         directory.rmdir()
-    assert caplog.text.count("lines are lost") == 2
+    assert caplog.text.count("cannot be written") == 2
 
 
 def test_while_the_file_stands_still_lines_go_to_the_servers_log(
@@ -107,8 +126,10 @@ def test_batches_that_share_a_write_keep_their_order_and_none_is_lost_at_the_end
     assert operations(tmp_path / "audit.log") == [*(str(number // 10) for number in range(5_000)), "serverStart"]
 
 
-def test_events_can_go_to_the_servers_own_log(caplog: pytest.LogCaptureFixture) -> None:
-    with caplog.at_level("INFO"):
+@pytest.mark.parametrize("level", ["INFO", "ERROR"])
+def test_events_can_go_to_the_servers_own_log_whatever_its_level(caplog: pytest.LogCaptureFixture, level: str) -> None:
+    with caplog.at_level(level):
+        caplog.handler.setLevel("NOTSET")  # A server sets only the root logger's level.
         AuditLog(None).close()
     assert "operation=serverStart\tresult=failure" in caplog.text
 

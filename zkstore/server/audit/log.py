@@ -2,7 +2,7 @@
 
 The event loop formats the lines, so that clients cannot write faster than their lines are produced. A thread writes
 the lines, so that a slow disk does not delay clients. No line may be dropped, so clients do wait once a thousand
-batches are queued. If the file's disk hangs, further lines go to the server's log instead.
+batches are queued. If the file's disk hangs or fails, further lines go to the server's log instead.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ from zkstore.server.runtime.logs import Lines
 from zkstore.storage.durable_files import make_directory, owner_only_opener
 
 logger = logging.getLogger(__name__)
+logger.setLevel(logging.INFO)  # A higher zkstore.logLevel must not drop audit lines.
 
 FILE_BYTES_MAX: Final = 10 << 20
 FILES_KEPT: Final = 10
@@ -114,7 +115,8 @@ class AuditLog:
         if not self._finish_writing(lines([last], time.time(), self._user)):
             self._move_rest_to_log()
         elif self._file is not None:
-            self._file.close()
+            with suppress(OSError):  # Only a failed write leaves lines to flush, and the server's log has those.
+                self._file.close()
 
     def _finish_writing(self, last: list[str]) -> bool:
         """Have the thread write the `last` lines and then exit. Return False if the thread hangs."""
@@ -149,10 +151,12 @@ class AuditLog:
         self._write(self._writing)
 
     def _write(self, batch: list[str]) -> None:
-        if self._file is None:
-            _log_lines(batch)
-        elif batch:
+        if not batch:
+            return
+        if self._file is not None:
             self._file.write("\n".join(batch))
+        if self._file is None or self._file.has_failed:
+            _log_lines(batch)
 
 
 def _log_lines(batch: list[str]) -> None:
@@ -168,16 +172,29 @@ class _RotatingFile(RotatingFileHandler):
         super().__init__(
             path, maxBytes=FILE_BYTES_MAX, backupCount=FILES_KEPT, encoding="utf-8", errors="replace", delay=True
         )
-        self._has_failed = False
+        self.has_failed = False
         self._previous_write_failed = False
 
     def _open(self):  # type: ignore[no-untyped-def]
         return open(self.baseFilename, self.mode, encoding=self.encoding, errors=self.errors, opener=owner_only_opener)
 
     def write(self, text: str) -> None:
-        """Append `text`, which consists of whole lines."""
-        self._previous_write_failed, self._has_failed = self._has_failed, False
+        """Append `text`, which consists of whole lines, and set `has_failed`."""
+        self._previous_write_failed, self.has_failed = self.has_failed, False
+        self._close_if_moved()
         self.emit(logging.LogRecord(__name__, logging.INFO, "", 0, text, None, None))
+
+    def _close_if_moved(self) -> None:
+        """Close a file that a program such as logrotate has renamed or deleted, so that `emit` opens a new one."""
+        stream = self.stream
+        if stream is None:
+            return
+        with suppress(OSError):
+            if os.path.samestat(os.fstat(stream.fileno()), Path(self.baseFilename).stat()):
+                return
+        self.stream = None
+        with suppress(OSError):
+            stream.close()
 
     def flush(self) -> None:
         """Flush without taking the handler's lock, because `logging` would wait for that lock at exit.
@@ -192,10 +209,10 @@ class _RotatingFile(RotatingFileHandler):
         self.stream = None
 
     def handleError(self, _: logging.LogRecord) -> None:
-        """Report a write error once per outage. Lines are lost until the disk accepts writes again."""
-        self._has_failed = True
+        """Report a write error once per outage."""
+        self.has_failed = True
         if not self._previous_write_failed:
-            logger.error("%s cannot be written, and lines are lost: %s", self.baseFilename, sys.exc_info()[1])
+            logger.error("%s cannot be written, so its lines follow here: %s", self.baseFilename, sys.exc_info()[1])
 
 
 def lines(found: Iterable[AuditEvent], time_s: float, own_name: str) -> list[str]:
