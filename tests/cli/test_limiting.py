@@ -67,6 +67,14 @@ def test_a_limit_delays_is_replaced_outlives_a_restart_and_is_audited(server: Se
     assert "user=digest:super ip=127.0.0.1 operation=liftLimit target=subtree /hot result=success" in audit
 
 
+def test_a_read_only_server_says_that_it_cannot_set_a_limit(
+    server: Server, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkstore.server.view.ServerView.is_read_only", lambda _: True)
+    assert main(["limit", "/hot", "1", "--server", server.address]) == 1
+    assert "has no leader, so it cannot change anything" in capsys.readouterr().err
+
+
 def test_ending_a_session_leaves_no_failure_in_the_audit_log(server: Server, capsys: Capture) -> None:
     with connect_blocking(server.address) as client:
         run(capsys, server, "end", hex(client.session_id))

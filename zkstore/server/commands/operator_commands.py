@@ -59,7 +59,7 @@ class Command(NamedTuple):
         perform: the method of that class which runs the command.
         fields: the field names that the JSON body may have.
         operation: the command's name in the audit log. If it is empty, the command changes nothing, and uses GET.
-        needs_leader: whether the command can make its change only while the server serves clients.
+        needs_leader: whether the command can make its change only while the server has a leader.
     """
 
     name: str
@@ -95,7 +95,7 @@ class Command(NamedTuple):
     async def _change(self, call: Call, view: ServerView, body: bytes) -> Fields:
         try:
             given = self._parse(body)
-            if self.needs_leader and not view.is_serving():
+            if self.needs_leader and (not view.is_serving() or view.is_read_only()):
                 raise CommandError(503, "this server has no leader, so it cannot change anything")
             with trio.fail_after(TIMEOUT_S):
                 return await self.perform(call, given)
