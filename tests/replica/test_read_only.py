@@ -6,11 +6,13 @@ from typing import Any
 
 import pytest
 
+from tests.consensus.harness import Disk
 from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble, Host
 from tests.replica.keeper import frames
 from zkstore.errors import NotReadOnlyError
 from zkstore.model.tree import Tree
+from zkstore.protocol.messages import FRESH
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.versions import DEFAULT_SUPPORT
 from zkstore.replica.read_only import READ_ONLY_DELAY_MS, ReadOnlyRole
@@ -81,6 +83,32 @@ def test_no_global_session_is_created() -> None:
     client.send_connect(read_only=True)
     assert client.is_ended
     assert client.output() == b""
+
+
+@pytest.mark.parametrize("has_part_of_the_log", [False, True])
+def test_a_server_that_began_empty_serves_reads_only_after_it_has_caught_up(
+    ensemble: Ensemble, host: Host, has_part_of_the_log: bool
+) -> None:
+    ensemble.crash(1)
+    if not has_part_of_the_log:
+        host.disk = Disk()
+    host.disk.enrolment = FRESH
+    host.boot()
+    ensemble.pass_time(10_000)
+    assert not host.replica.role.is_serving
+
+    ensemble.heal()
+    ensemble.pass_time(10_000)
+    ensemble.isolate(1)
+    ensemble.pass_time(20_000)
+    assert reader(host).get_data(b"/a").data == b"x"
+
+
+def test_a_server_with_data_serves_reads_after_a_restart_without_a_leader(ensemble: Ensemble, host: Host) -> None:
+    ensemble.crash(1)
+    host.boot()
+    ensemble.pass_time(10_000)
+    assert host.replica.role.is_read_only
 
 
 def test_a_leader_is_looked_for_before_the_mode_begins() -> None:

@@ -84,7 +84,7 @@ class Member:
     """
 
     __slots__ = (
-        "_changes", "_contact", "_end_downgrade_ms", "_handlers", "_installed", "_leading",
+        "_changes", "_contact", "_end_downgrade_ms", "_handlers", "_has_been_in_sync", "_installed", "_leading",
         "_names_members", "_recorded_version", "_skipped_until_ms", "effects", "is_stopped", "members", "peer",
         "replica", "send_now", "stall_ms", "were_old",
     )  # fmt: skip
@@ -120,6 +120,8 @@ class Member:
         self.were_old: frozenset[int] | None = None
         replica.keeper.old_servers = self.old_servers
         self._names_members = names_members
+        # zkstore's leader enrols a server that has caught up. Apache's does not, but its epoch follows its snapshot.
+        self._has_been_in_sync = self.peer.state.is_enrolled if names_members else state.adopted_epoch > 0
         self._leading: LeaderRole | None = None
         self._installed: tuple[Tree, int] | None = None
         self._changes: deque[tuple[int, Membership]] = deque()  # Each uncommitted change, as (zxid, membership).
@@ -209,6 +211,9 @@ class Member:
                 self._note_version()  # A slow disk may have logged the txn that lowers the version by now.
             self._contact.tick()
             replica.tick()
+            # Until its first catch-up ends, a tree is empty or passes through old states, with former ACLs.
+            if self._has_been_in_sync:
+                replica.begin_read_only_if_due()
             self._end_downgrade()
 
     def _end_downgrade(self) -> None:
@@ -605,6 +610,7 @@ class Member:
         self._contact.refresh()
         # `keeper` says which of ClickHouse Keeper's extra requests clients may send. The leader must know them too.
         self.replica.keeper.set_leader(takes_keeper_writes=True)
+        self._has_been_in_sync = True
         self._leading = self.replica.lead(effect.epoch, self, self.members if has_members else None)
         self.effects.append(effect)
 
@@ -612,6 +618,7 @@ class Member:
         ability = self.peer.state.abilities.get(effect.leader)  # An Apache leader has announced none.
         self.replica.keeper.set_leader(takes_keeper_writes=ability is not None and ability.takes_keeper_writes)
         self._contact.on_follow(effect.epoch)
+        self._has_been_in_sync = True
         learning = self.replica.follow(self, effect.link, effect.epoch)
         self.effects.append(effect)
         if self.replica.is_memory_tight and self.peer.state.role == FOLLOWING:

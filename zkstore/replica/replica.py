@@ -223,6 +223,9 @@ class Replica(ReplicaState):
         self.children_cache.tick(self.now_ms)
         if self.local_sessions and self.role.is_serving:
             sessions.expire_local(self)
+
+    def begin_read_only_if_due(self) -> None:
+        """Begin read-only mode if it is enabled, and this server has had no leader for long enough."""
         if self.settings.read_only_mode and type(self.role) is IdleRole and self._has_tree:
             idle_ms = self.now_ms - self._idle_since_ms
             if idle_ms >= max(READ_ONLY_DELAY_MS, self.settings.tick_ms):
