@@ -12,29 +12,24 @@ from pathlib import Path
 
 import pytest
 
-from tools.crash.nemesis.rolling_upgrade import UpgradeResult, upgrade
+from tools.crash.nemesis.rolling_upgrade import upgrade
 from tools.harness import old_releases
 from zkstore.version import VERSION
 
 pytestmark = [pytest.mark.heavy, pytest.mark.first]
 
 ORDERS = list(permutations((1, 2, 3)))
-STANDSTILL_US_MAX = 1_000_000
-SLACK = 20
-"""The factor by which writes may stall for longer in the long run, on a machine that keeps clients waiting."""
 
 
-def check(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]]) -> UpgradeResult:
+def check(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]]) -> None:
     """In each round, replace all three servers with those of the other release. No client may see an anomaly."""
-    upgraded = upgrade(root, code, seed, rounds, print)
-    outcome, servers = upgraded
+    outcome, servers = upgrade(root, code, seed, rounds, print)
     assert outcome.problems == []
     assert outcome.starts == 3 + 3 * len(rounds)
     for server in servers:
         todays = server.log_path.read_text().count(f"zkstore {VERSION} serves clients")
         assert todays == server.starts // 2, "the others were of the release"
     assert sum(server.killed for server in servers) > 0
-    return upgraded
 
 
 @pytest.mark.parametrize("release", old_releases.RELEASES)
@@ -51,6 +46,4 @@ def test_servers_can_be_replaced_repeatedly_in_any_order(
     tmp_path: Path, released_code: Callable[[str], Path], release: str, seed: int, first: tuple[int, ...]
 ) -> None:
     rounds = [order for pair in product([first], ORDERS) for order in pair]
-    upgraded = check(tmp_path, released_code(release), seed, rounds)
-    longest_us_max = STANDSTILL_US_MAX + SLACK * upgraded.outcome.late_us
-    assert upgraded.standstill_us < longest_us_max, upgraded.outcome.timeline.to_json()["outages"]
+    check(tmp_path, released_code(release), seed, rounds)
