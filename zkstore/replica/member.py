@@ -64,6 +64,7 @@ from zkstore.replica.learning import LearnerRole
 from zkstore.replica.quorum_contact import QuorumContact
 from zkstore.replica.read_only import ReadOnlyRole
 from zkstore.replica.replica import Replica
+from zkstore.replica.role import Claim
 from zkstore.replica.settings import OWN_WRITE_RETRY_MS
 
 _NEVER_CONFIRMED: Final = 1 << 62  # Leadership checks are numbered by tickets, and none reaches this number.
@@ -500,7 +501,8 @@ class Member:
             self.effects.append(effect)
 
     @compiled
-    def _learn(self, segment: Segment, claims: tuple[tuple[int, int, int, bytes], ...]) -> None:
+    def _learn(self, segment: Segment, claims: tuple[Claim, ...]) -> None:
+        """Take a proposed segment. `claims` say which of its txns answer requests that this server has forwarded."""
         try:
             txns = self.replica.learn(segment, claims)
             for txn in txns:
@@ -608,7 +610,7 @@ class Member:
         has_members = self._names_members and not self.peer.state.settings.is_standalone
         self.members = self.peer.state.config  # Until a membership is committed, the peer may know a more complete one.
         self._contact.refresh()
-        # `keeper` says which of ClickHouse Keeper's extra requests clients may send. The leader must know them too.
+        # `keeper` says which of ClickHouse Keeper's extra requests clients may send. The leader must support them.
         self.replica.keeper.set_leader(takes_keeper_writes=True)
         self._has_been_in_sync = True
         self._leading = self.replica.lead(effect.epoch, self, self.members if has_members else None)

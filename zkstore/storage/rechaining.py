@@ -38,7 +38,10 @@ from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
 
 _CRC_BITS: Final = 32
 _FAKE_SESSION_BASE: Final = 1 << 62
-"""The base of the fake session ids. No real id matches, because a real one has a timestamp in these bits."""
+"""A fake session id is this base plus a 32-bit number, so its bits 32 to 55 are zero.
+
+No real id matches, because a real id has the upper part of a timestamp there.
+"""
 
 _NOTE_ORIGIN: Final = Origin("", (("zkstore", "no session: this number keeps the log's CRC as it was"),))
 

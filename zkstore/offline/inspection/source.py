@@ -250,7 +250,10 @@ class Source:
         return origins
 
     def as_logged(self, zxid: int, txn: Txn) -> dict[str, Any] | None:
-        """Return the type and fields of one of the `txns`, if the files say more about it than `txn` does."""
+        """Return a txn's type and fields as Apache ZooKeeper has logged them, or None for zkstore's own files.
+
+        `ApacheSource` overrides this, because translating Apache's txns drops details, such as a multi's checks.
+        """
         return None
 
     def txns(

@@ -35,16 +35,16 @@ def watched(checkpoint: Path, bytes_max: int | None) -> Iterator[None]:
     """
     with memory.limited_to(bytes_max):
         limit_bytes = memory.current_limit().own_bytes
-    is_start_over = threading.Event()
+    has_start_ended = threading.Event()
     if _check_checkpoint(checkpoint, limit_bytes):
         with suppress(RuntimeError):  # The system refuses another thread.
             threading.Thread(
-                target=_watch, args=(limit_bytes, is_start_over), name="memory at start", daemon=True
+                target=_watch, args=(limit_bytes, has_start_ended), name="memory at start", daemon=True
             ).start()
     try:
         yield
     finally:
-        is_start_over.set()
+        has_start_ended.set()
 
 
 def _check_checkpoint(path: Path, limit_bytes: int) -> bool:
@@ -79,8 +79,8 @@ def _check_checkpoint(path: Path, limit_bytes: int) -> bool:
     return needed_bytes <= limit_bytes
 
 
-def _watch(limit_bytes: int, is_start_over: threading.Event) -> None:
-    while not is_start_over.wait(_POLL_S):
+def _watch(limit_bytes: int, has_start_ended: threading.Event) -> None:
+    while not has_start_ended.wait(_POLL_S):
         if (used_bytes := memory.resident_bytes()) > limit_bytes * _NEARLY_FULL:
             logger.warning(
                 "memory: the tree is still loading, and the server has taken %d MiB of %d MiB. %s",
