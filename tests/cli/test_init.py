@@ -501,3 +501,8 @@ def test_new_pods_leave_the_founding_to_the_first(init: Init) -> None:
     for arguments in ("--kubernetes default", "--add zkstore-4", "--add zkstore-5"):
         init(arguments)
     assert files()["kubernetes/zoo.cfg"].count(b"\nzkstore.founders=1\n") == 1
+
+
+def test_a_client_with_a_new_key_must_get_it_before_the_deploy(init: Init) -> None:
+    assert "Before you deploy" not in init("zk1 --client mail")
+    assert "Before you deploy" in init("--revoke mail --client mail")

@@ -8,7 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from zkstore.client import ConfigError, dial_tcp, read_profile
+from tests.authority import Authority
+from zkstore.client import ConfigError, connect_blocking, dial_tcp, read_profile
+from zkstore.testing.servers import Server
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -55,3 +57,23 @@ def test_another_users_profile_is_copied_and_no_folder_changes_hands(tmp_path: P
             read_profile(folder)
     assert "chown" not in str(error.value)
     assert read_profile(shutil.copytree(folder, tmp_path / "copy")) == read_profile(folder)
+
+
+def test_each_connection_uses_the_newest_certificate_that_can_be_loaded(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    file = authority.client("old")
+    tls = {"tls_certificate_file": authority.server_file, "tls_ca_file": authority.ca_file}
+    with Server(tmp_path / "data", port_unification=True, **tls) as server:
+        (tmp_path / "profile.toml").write_text(f'server = "{server.address}"\nca = "ca.pem"\ncert = "old.pem"')
+        arguments = read_profile(tmp_path)
+
+        def identities() -> str:
+            with connect_blocking(**arguments) as client:
+                return str(client.who_am_i())
+
+        file.unlink()
+        assert "CN=old" in identities()
+        file.write_text("half of a copy")
+        assert "CN=old" in identities()
+        authority.client("new").replace(file)
+        assert "CN=new" in identities()

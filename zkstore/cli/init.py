@@ -156,6 +156,8 @@ def _what_was_written(
     yield f"Wrote {', '.join(changed) or 'nothing'} in {folder.path}."
     if folder.revoked:
         yield f"Revoked the certificates of {', '.join(folder.revoked)}. This takes effect once you deploy it."
+    if replaced := [name for name in options.client if client_folder(name) in folder.revoked]:
+        yield f"Before you deploy, give these clients their new folders, or they lose access: {', '.join(replaced)}."
     if is_new or options.recover:
         yield f"{folder.path} has the authority's key and super's password. Keep it to yourself, and keep a copy."
     elif changed:

@@ -53,25 +53,16 @@ def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
 
     `path` is the profile or its folder; by default, the variable ZKSTORE_PROFILE names it. Raises ConfigError.
     """
-    import ssl  # The commands import this module, and most of their runs need no TLS.
-
-    from zkstore.client.session.connection import dial_tcp, dial_tls
+    # The commands import this module, and most of their runs need no TLS.
+    from zkstore.client.session.connection import TlsDialler, dial_tcp
+    from zkstore.client.session.tls_files import TlsFiles
 
     path = path or os.environ.get(VARIABLE)
     if not path:
         raise ConfigError(f"no profile is named; pass its path, or set {VARIABLE}")
     profile = load(path)
-    arguments = {"servers": profile.server or profile.local_server, "auth": profile.auth, "dial": dial_tcp}
-    if not profile.tls:
-        return arguments
-    file = profile.ca  # the file that is being loaded, which an error names
-    try:
-        context = ssl.create_default_context(cafile=file)
-        if file := profile.cert:
-            context.load_cert_chain(file, profile.key, password="")  # Without a password, OpenSSL would prompt.
-    except OSError as error:
-        raise ConfigError(f"{file}: cannot be used ({error.strerror}); give a PEM file without a password") from None
-    return arguments | {"dial": dial_tls(context)}
+    dial = TlsDialler(TlsFiles(profile.ca, profile.cert, profile.key).context) if profile.tls else dial_tcp
+    return {"servers": profile.server or profile.local_server, "auth": profile.auth, "dial": dial}
 
 
 def load(name: str | os.PathLike[str]) -> Profile:

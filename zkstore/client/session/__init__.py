@@ -7,6 +7,7 @@ ping_thread    keeps the session alive while the event loop is blocked
 one_shot       a session on a blocking socket, for a program that runs one command and exits
 server_list    chooses the next server to try
 connection     one connection of a session, with its requests in flight; `tls_errors` explains its TLS failures
+tls_files      loads a profile's TLS files again when they change
 frames         framing and the handshake, for both `session` and `one_shot`
 sasl_login     the SASL login, also for both kinds of session
 outage_log     logs lost and restored connections

@@ -98,16 +98,18 @@ async def dial_tcp(address: Address, *, ip: str | None = None) -> Any:
     return await loop.open_tcp(slow[0], address.port)
 
 
-class _TlsDialler:
-    def __init__(self, context: ssl.SSLContext) -> None:
-        self._context = context
+class TlsDialler:
+    """A `dial` function for TLS, which calls `get_context` for each connection."""
+
+    def __init__(self, get_context: Callable[[], ssl.SSLContext]) -> None:
+        self._get_context = get_context
 
     async def __call__(self, address: Address, *, ip: str | None = None) -> Any:
         """Open a TLS connection. Raises OSError if nothing listens, and ConnectionLossError if the handshake fails."""
         loop = loops.current()
         stream = await dial_tcp(address, ip=ip)
         try:
-            return await loop.start_tls(stream, self._context, address.host)
+            return await loop.start_tls(stream, self._get_context(), address.host)
         except loop.broken as error:
             raise ConnectionLossError(f"no TLS connection: {_reason(error)}") from error
 
@@ -121,12 +123,12 @@ def dial_tls(context: ssl.SSLContext) -> StreamDialler:
         raise TypeError(
             f"dial_tls takes an SSLContext, such as ssl.create_default_context(cafile=...), not {context!r}"
         )
-    return _TlsDialler(context)
+    return TlsDialler(lambda: context)
 
 
 def takes_ip(dial: StreamDialler) -> bool:
     """Return whether the session may resolve names for `dial`. A user's `dial` may know names that DNS does not."""
-    return dial is dial_tcp or isinstance(dial, _TlsDialler)
+    return dial is dial_tcp or isinstance(dial, TlsDialler)
 
 
 def is_ip_address(host: str) -> bool:
