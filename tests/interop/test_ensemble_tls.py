@@ -14,6 +14,7 @@ from kazoo.client import KazooClient
 from tests.authority import Authority
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S, wait_until
+from zkstore.cli import status
 from zkstore.testing.ports import free_ports
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy]
@@ -159,3 +160,15 @@ def test_an_ensemble_changes_to_tls_server_by_server(make: Callable[[], SecureEn
             ensemble.server(number, *settings)  # writes its file anew
             ensemble.servers[number].start()
         ensemble.create(f"/step-{step}")
+
+
+def test_no_server_may_stop_after_a_renewal_that_the_servers_would_refuse(
+    make: Callable[[], SecureEnsemble], capsys: pytest.CaptureFixture[str]
+) -> None:
+    ensemble = make()
+    ensemble.start(*IDS)
+    Authority(ensemble.directory / "other").server_file.replace(ensemble.authority.server_file)
+    servers = ensemble.servers.values()
+    wait_until(lambda: all(each.logged("will refuse this server's certificate") for each in servers))
+    assert status.main([",".join(each.hosts for each in servers), "--ok-to-stop", "1"]) == 1
+    assert "will refuse its certificate on new connections" in capsys.readouterr().out

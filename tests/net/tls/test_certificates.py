@@ -284,3 +284,28 @@ def test_a_link_that_points_elsewhere_is_a_change(authority: Authority, settings
     link.symlink_to(other)
     held.refresh()
     assert held.context is not before
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+def test_a_certificate_of_a_new_authority_fails_the_self_check_until_its_authority_and_list_are_there(
+    authority: Authority, settings: TlsSettings, tmp_path: Path, version: ssl.TLSVersion
+) -> None:
+    lists = authority.revoke(authority.client("former"))
+    certificates = Certificates(replace(settings, crl_file=lists, versions=frozenset({version})), dials=True)
+    other = Authority(tmp_path / "other")
+    for new, old, error in (
+        (other.server_file, authority.server_file, "unable to get local issuer certificate"),
+        (other.ca_file, authority.ca_file, "unable to get certificate CRL"),
+        (other.revoke(other.client("former")), lists, ""),
+    ):
+        new.replace(old)
+        certificates.refresh()
+        assert certificates.self_check.error == error
+
+
+def test_a_server_that_has_never_trusted_its_own_certificate_has_no_error(
+    settings: TlsSettings, tmp_path: Path
+) -> None:
+    certificates = Certificates(replace(settings, ca_file=Authority(tmp_path / "other").ca_file), dials=True)
+    certificates.refresh(even_if_unchanged=True)
+    assert certificates.self_check.error == ""

@@ -107,6 +107,7 @@ def test_a_sick_voter_is_named_and_only_it_may_stop(changes: Any, kind: str, cau
         ({1: {"duplicate_ids": [3]}}, "duplicate_id", {1, 2, 3}),
         ({3: {"expired": ["it has expired"]}}, "certificate", {1, 2, 3}),
         ({3: {"expired": ["it has expired"], "is_quorum_tls_expired": True}}, "certificate", {3}),
+        ({3: {"quorum_tls_error": "unsuitable certificate purpose"}}, "certificate", {3}),
         ({2: {"unreachable": {3: ""}}, 3: {"unreachable": {2: ""}}}, "network", {2, 3}),
         ({2: {"unreachable": {3: ""}}, 3: "cannot be reached"}, "network", {2, 3}),
     ],

@@ -3,6 +3,7 @@
 certificates   builds TLS contexts from the settings, and reloads them
 key_stores     reads PEM, DER, PKCS12, JKS and JCEKS files
 revocations    finds revoked certificates among open connections
+self_check     finds out whether other servers would accept a reloaded certificate
 pem            normalises PEM text
 channel        runs one TLS connection over memory buffers
 """

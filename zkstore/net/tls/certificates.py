@@ -33,6 +33,7 @@ from zkstore.net.tls.key_stores import (
 )
 from zkstore.net.tls.pem import Block
 from zkstore.net.tls.revocations import Revocations, RevokingContext
+from zkstore.net.tls.self_check import SelfCheck
 
 logger = logging.getLogger(__name__)
 
@@ -180,6 +181,7 @@ class Certificates:
         dialling_context: the context for outgoing connections, or None unless `dials` is set.
         trust: the expiries, authorities and revocations in the files that are in use.
         checks_names, checks_callers: copied from the settings. A connection makes these checks after its handshake.
+        self_check: whether other servers would accept the certificate. It runs only if `dials` is set.
         on_revocation: set by the port. It is called when the revocation lists have changed, to close connections.
     """
 
@@ -191,6 +193,8 @@ class Certificates:
         self._files = FileWatch(settings.files)
         self.on_revocation: Callable[[Revocations], None] = lambda revoked: None
         self.context, self.dialling_context, self.trust = self._load()
+        self.self_check = SelfCheck()
+        self._check_self()
 
     async def watch(self) -> None:
         """Check the files for changes every few seconds, until cancelled."""
@@ -200,8 +204,17 @@ class Certificates:
 
     def refresh(self, *, even_if_unchanged: bool = False) -> None:
         """Reload the files if any has changed. Open connections stay, unless their certificate is revoked."""
-        if not self._files.has_changed() and not even_if_unchanged:
-            return
+        if self._files.has_changed() or even_if_unchanged:
+            self._reload()
+            self._check_self()
+        elif self.self_check.error:  # A certificate or a list that is not valid yet becomes valid by itself.
+            self._check_self()
+
+    def _check_self(self) -> None:
+        if self.dialling_context is not None:
+            self.self_check.run(self.dialling_context, self.context)
+
+    def _reload(self) -> None:
         former = self.trust
         try:
             self.context, self.dialling_context, self.trust = self._load()

@@ -125,6 +125,7 @@ class Facts(NamedTuple):
         refusal: why its client port takes no connection at all.
         refused_addresses: the targets of `zkstore refuse`.
         why_no_leader, forks, expired: sentences about its search for a leader, about forks, and about certificates.
+        quorum_tls_error: why other servers would refuse its certificate on a new connection; see `net.tls.self_check`.
         unreachable: the members that it cannot dial, or with which it has no connection, and why.
         fork_counts: the part of `forks` that says which writes exist on only one side of a fork.
         forked_ids: the members whose history has forked from its own.
@@ -177,6 +178,7 @@ class Facts(NamedTuple):
     fork_counts: Sequence[str] = ()
     expired: Sequence[str] = ()
     is_quorum_tls_expired: bool = False
+    quorum_tls_error: str = ""
     unreachable: Mapping[int, str] = {}
     forked_ids: Sequence[int] = ()
     duplicate_ids: Sequence[int] = ()

@@ -127,7 +127,9 @@ class Health(NamedTuple):
 
     def _may_reach(self, source: int, target: int) -> bool:
         facts = self.facts.get(source)
-        return facts is None or not (target in facts.unreachable or facts.is_quorum_tls_expired)
+        return facts is None or not (
+            target in facts.unreachable or facts.is_quorum_tls_expired or facts.quorum_tls_error
+        )
 
     @property
     def summary(self) -> str:
@@ -394,6 +396,10 @@ class _Judge:
             yield FaultKind.CONNECTIONS, f"it refuses new clients: {facts.refusal}", cure
         for sentence in facts.expired:
             yield FaultKind.CERTIFICATE, sentence, _RENEW
+        if facts.quorum_tls_error and not facts.is_quorum_tls_expired:
+            cause = f"the other servers will refuse its certificate on new connections: {facts.quorum_tls_error}"
+            cure = "Correct its ssl.quorum.* files before you restart a server: `zkstore manual security`"
+            yield FaultKind.CERTIFICATE, cause, cure
 
     def _of_links(self, facts: Facts) -> Iterator[_Finding]:
         """Yield the broken connections to servers that are known to run. Each pair is named once."""

@@ -114,6 +114,7 @@ class OwnFacts:
         state = self._member.peer.state
         replica = self._member.replica
         expiry = self._warnings.expiries().get("quorum")
+        certificates = self._warnings.certificates.get("quorum")
         configs = [each for each in (state.config, state.pending_config) if each is not None]
         if configs[-1].has_same_members(configs[0]):  # A pending change may alter only the ensemble's version.
             del configs[1:]
@@ -135,6 +136,7 @@ class OwnFacts:
             older_ids=sorted(older),
             closing_ids=sorted(unable - older),
             is_quorum_tls_expired=expiry is not None and expiry.time_ms < replica.time_ms,
+            quorum_tls_error="" if certificates is None else certificates.self_check.error,
         )
 
 

@@ -35,6 +35,9 @@ def ok_to_stop(health: Health, ids: Set[int]) -> Verdict:
     if expired := {key for key, each in health.facts.items() if each.is_quorum_tls_expired} & sound:
         why = "a certificate has expired, or a revocation list has"
         return Verdict(is_ok=False, reason=f"no server can connect to {servers_text(expired)} again: {why}")
+    if refused := {key for key, each in health.facts.items() if each.quorum_tls_error} & sound:
+        why = "the TLS files between servers are wrong"
+        return Verdict(is_ok=False, reason=f"no server can connect to {servers_text(refused)} again: {why}")
     if not health.would_write(sound):
         return Verdict(is_ok=False, reason=_why_no_writes(health, others, health.leader_id))
     # A fault without a server id concerns the whole ensemble.
