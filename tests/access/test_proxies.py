@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,8 @@ from tests.access.callers import PASSWORDS, Caller, Target
 from tests.access.cases import CASES, CLIENT, HTTP, surprises
 from tests.access.proxies import NAME, PROXIES, TUNNELS, running
 from tests.waiting import DEADLINE_MS
-from tests.web.browsers import chromium, open_page
+from tests.web.browsers import WebUiServer, chromium, open_page
+from zkstore import manual
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy]
 
@@ -86,3 +88,25 @@ def test_the_web_ui_works_behind_a_proxy(browser: Browser, target: Target, proxy
         expect(page.locator("dialog")).to_have_count(0)
         assert target.arrange(lambda client: client.get("/closed"))[0] == written.encode()
         page.context.close()
+
+
+def test_a_page_behind_a_proxy_outlasts_a_restart_of_its_server(browser: Browser, tmp_path: Path) -> None:
+    with closing(WebUiServer(tmp_path / "data")) as server:
+        server.start()
+        assert server.address
+        with running("nginx-of-the-manual", tmp_path / "proxy", server.http_port) as port:
+            page = open_page(browser, f"http://localhost:{port}/#/tree")
+            expect(page.get_by_text("standalone")).to_be_visible()
+            with page.expect_response(lambda each: each.status == 502 and each.url.endswith(("/", "/api/about"))):
+                server.stop()
+            page.get_by_title("/zookeeper", exact=True).click()
+            expect(page.get_by_text("It may be restarting").first).to_be_visible()
+            server.start()
+            expect(page.get_by_text("standalone")).to_be_visible()
+            page.context.close()
+
+
+def test_the_manuals_nginx_notices_a_broken_download_and_reports_tls() -> None:
+    """With HTTP/1.0, a broken response looks complete. Without the scheme, the login cookie lacks `Secure`."""
+    assert "proxy_http_version 1.1;" in manual.source("proxy")
+    assert "proxy_set_header X-Forwarded-Proto $scheme;" in manual.source("proxy")

@@ -1,6 +1,8 @@
 /** The client for the server's JSON API. An error response has a message for the user, and a `kind` for code. */
 import { compare } from "./clock.js";
 
+const NO_ANSWER = "The server does not answer. It may be restarting.";
+
 export class ApiError extends Error {
   /** @param {string} message @param {string} kind @param {number} status @param {any} [reply] the whole response */
   constructor(message, kind, status, reply) {
@@ -76,7 +78,7 @@ async function send(url, options) {
     return response;
   } catch (error) {
     if (/** @type {Error} */ (error).name === "AbortError") throw error;
-    throw new ApiError("The server does not answer. It may be restarting.", "Gone", 0);
+    throw new ApiError(NO_ANSWER, "Gone", 0);
   }
 }
 
@@ -87,7 +89,8 @@ async function answer(response) {
   try {
     value = JSON.parse(text);
   } catch {
-    value = { error: text.trim() || response.statusText, kind: "" };
+    const isFromProxy = response.status >= 502 && (!text || response.headers.get("Content-Type")?.startsWith("text/html"));
+    value = { error: isFromProxy ? NO_ANSWER : text.trim() || response.statusText, kind: "" };
   }
   if (!response.ok) throw new ApiError(value.error, value.kind, response.status, value);
   return value;

@@ -98,7 +98,7 @@ export class Live {
     });
     source.addEventListener("error", () => {
       onState(false);
-      if (source.readyState === EventSource.CLOSED) setTimeout(reloadWhenIdle, 3000);
+      if (source.readyState === EventSource.CLOSED) setTimeout(reloadWhenReady, 3000);
     });
     source.addEventListener("change", (event) => onChange(JSON.parse(event.data)));
     source.addEventListener("facts", (event) => {
@@ -125,8 +125,12 @@ export class Live {
   }
 }
 
-/** Reload the page once no dialog is open, so that the user's input is not lost. */
-function reloadWhenIdle() {
-  if (document.querySelector("dialog[open]")) setTimeout(reloadWhenIdle, 1000);
-  else location.reload();
+/**
+ * Reload the page once the server answers, because a proxy's error page would stay forever. Also wait until no dialog is
+ * open, so that the user's input is not lost. A proxy's redirect to its login page counts as an answer.
+ */
+export async function reloadWhenReady() {
+  const response = await fetch("/api/about", { redirect: "manual" }).catch(() => null);
+  if (response && response.status < 500 && !document.querySelector("dialog[open]")) location.reload();
+  else setTimeout(reloadWhenReady, 1000);
 }

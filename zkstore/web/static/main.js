@@ -9,7 +9,7 @@ import { button, escaped, fill, h, icon } from "./dom.js";
 import { edit } from "./edit_data.js";
 import { showLimits } from "./fallbacks.js";
 import { filesViews } from "./files.js";
-import { Live } from "./live.js";
+import { Live, reloadWhenReady } from "./live.js";
 import { OverviewView } from "./overview.js";
 import { RecipesView } from "./recipes.js";
 import { go, here, HOME, link, ROOT_TAB } from "./router.js";
@@ -212,7 +212,7 @@ async function begin() {
     await learn();
   } catch (error) {
     fill(main, h("div", { class: "empty" }, h("h1", {}, "The server does not answer"), h("p", {}, /** @type {Error} */ (error).message)));
-    setTimeout(() => location.reload(), 3000);
+    setTimeout(reloadWhenReady, 3000);
     return;
   }
   if (about.light) document.documentElement.dataset.light = about.light;
