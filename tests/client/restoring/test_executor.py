@@ -17,7 +17,7 @@ from zkstore.cli import restore, undo
 from zkstore.client import Acl, Client, connect
 from zkstore.client.restoring import executor, interim_acls, planner, sending, subtrees
 from zkstore.client.restoring.planner import RecordChange, StepVerb
-from zkstore.errors import ClientError, ConnectionLossError, NoAuthError, ZkStoreError
+from zkstore.errors import AuthFailedError, ClientError, ConnectionLossError, NoAuthError, ZkStoreError
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.record import acl_of
@@ -269,6 +269,13 @@ async def test_another_users_znode_is_opened_only_to_the_writer(user: bytes | No
         assert (tuple(others), writer.perms, writer.scheme) == (theirs, interim_acls.OPENING_PERMS, "digest")
         assert writer.id.startswith(acls.digest_id(user) if user else "zkstore-restore:")
         assert seen(live, "/a") == {b"": (b"", theirs, 1), b"/b": (b"", theirs, 0)}
+
+
+async def test_an_anonymous_writer_is_told_to_log_in_if_the_server_has_no_digest_scheme(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data", digest_enabled=False) as live:
+        with pytest.raises(AuthFailedError, match="log in with SASL or a certificate") as raised:
+            await executor.execute(live.client, new(a=znode(READERS), a_b=znode()))
+        assert raised.value.__notes__ == ["nothing was written"]
 
 
 async def test_a_closed_parent_is_opened_only_if_it_is_part_of_the_subtree(tmp_path: Path) -> None:

@@ -7,13 +7,17 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from zkstore.client.client import Client
-from zkstore.errors import UnimplementedError
+from zkstore.errors import AuthFailedError, UnimplementedError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.identity_names import NO_USER
 from zkstore.model.record import acl_of
 
 _USER: Final = "zkstore-restore"
+_NO_DIGEST: Final = (
+    "these writes need a login, and the server refuses the scheme digest; log in with SASL or a certificate, or as the"
+    " server's owner"
+)
 
 
 class Rights:
@@ -66,7 +70,10 @@ async def ensure_login(client: Client, wanted: Iterable[bytes]) -> None:
     password = hashlib.sha256()
     for record in wanted:
         password.update(record)
-    await client.add_auth("digest", f"{_USER}:{password.hexdigest()}".encode())
+    try:
+        await client.add_auth("digest", f"{_USER}:{password.hexdigest()}".encode())
+    except AuthFailedError as error:
+        raise AuthFailedError(reason=_NO_DIGEST) from error
 
 
 async def resume_login(client: Client, wanted: Iterable[bytes]) -> None:
