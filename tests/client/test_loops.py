@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import time
+import weakref
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -303,3 +304,22 @@ def test_a_background_task_is_forgotten_as_it_ends(live: Server, run: Run) -> No
             assert task not in client._session._tasks
 
     run(use)
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_a_background_task_frees_its_function_even_if_it_never_starts(live: Server, is_cancelled: bool) -> None:
+    """The function may refer to a queue item's data, which must not wait for the garbage collector."""
+
+    async def use() -> None:
+        async with connect(live.address) as client:
+            function = client.sync
+            reference = weakref.ref(function)
+            others = asyncio.all_tasks()
+            task = client._session.spawn(function)
+            if is_cancelled:
+                (asyncio.all_tasks() - others).pop().cancel()
+            await task.join()
+            del function, task
+            assert reference() is None
+
+    asyncio.run(use())

@@ -112,11 +112,14 @@ def current() -> Loop:
 class Task:
     """A detached task, which any other task may cancel and join. `function` must handle its own errors."""
 
-    __slots__ = ("_function", "_loop", "_scope", "_waiters", "is_done")
+    __slots__ = ("_function", "_loop", "_on_done", "_scope", "_waiters", "is_done")
 
-    def __init__(self, loop: Loop, function: Callable[[], Awaitable[object]]) -> None:
+    def __init__(
+        self, loop: Loop, function: Callable[[], Awaitable[object]], on_done: Callable[[Task], object] = lambda _: None
+    ) -> None:
         self._loop = loop
         self._function = function
+        self._on_done = on_done
         self._scope = anyio.CancelScope()
         self._waiters: list[Latch] = []
         self.is_done = False
@@ -128,6 +131,7 @@ class Task:
 
     def _note_done(self) -> None:
         self.is_done = True
+        self._on_done(self)
         for waiter in self._waiters:
             release(waiter)
 

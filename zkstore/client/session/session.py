@@ -273,10 +273,8 @@ class Session:
                     self._give_up(SessionState.CLOSED, lambda: failure)
                 elif not isinstance(error, SessionLostError):
                     log().exception("a background task of the client failed")
-            finally:
-                self._tasks.pop(task, None)
 
-        task = Task(self._loop, run)
+        task = Task(self._loop, run, on_done=lambda done: self._tasks.pop(done, None))
         self._tasks[task] = None
         if self._ended is not None:
             task.cancel()
