@@ -8,10 +8,12 @@ import anyio
 import pytest
 import trio.testing
 
-from tests.client.recipes.harness import Harness
+from tests.client.recipes.harness import Harness, cut
 from tests.client.recipes.queue_steps import assert_nothing_is_left
 from tests.client.recipes.running import both_loops, port  # noqa: F401
+from tests.waiting import until
 from zkstore.client import Client, connect
+from zkstore.client.recipes.counter import _add_locks
 from zkstore.errors import ConfigError, ConnectionLossError
 
 
@@ -49,3 +51,20 @@ def test_additions_without_a_server_wait_side_by_side() -> None:
                     group.start_soon(add, client)
 
     trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+
+
+@both_loops
+async def test_an_addition_whose_session_ends_before_its_turn_blocks_no_other(harness: Harness) -> None:
+    client, proxy = await harness.proxied()
+    turn = _add_locks[client, "/n"] = anyio.Lock()
+    async with anyio.create_task_group() as group:
+        async with turn:
+            group.start_soon(client.counter("/n").add)
+            await until(lambda: turn.statistics().tasks_waiting)
+            lease = await client.session_lease()
+            lease.on_end(lambda: cut(proxy))
+            proxy.expire()
+            await until(lambda: lease.is_over)
+        async with turn:
+            proxy.is_down = False
+    assert await client.counter("/n").get() == 1

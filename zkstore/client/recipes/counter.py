@@ -78,12 +78,15 @@ class Counter(RecipeBase):
             await self._ensure(ops, self.path)
             return await self._add(ops, amount, partial(self._set_without_marker, ops))
 
-        # Without a server, each addition would otherwise begin its wait only when the one before it has given up.
-        await self._client.session_lease(is_patient=False)
-        async with _add_locks.setdefault((self._client, self.path), anyio.Lock()):
-            with suppress(NoAuthError):
-                return await self._write_once(self.path, with_marker)
-            return await in_any_session(self._client, without_marker)
+        # Wait for a session outside the lock. Otherwise each addition would wait only after the one before it gave up.
+        while True:
+            lease = await self._client.session_lease(is_patient=False)
+            async with _add_locks.setdefault((self._client, self.path), anyio.Lock()):
+                if lease.is_over:
+                    continue
+                with suppress(NoAuthError):
+                    return await self._write_once(self.path, with_marker)
+                return await in_any_session(self._client, without_marker)
 
     async def _add(self, ops: Operations, amount: int, swap: Callable[[bytes, int], Awaitable[None]]) -> int:
         """Read, add and write until no other client interferes. `swap(data, version)` is the conditional write."""
