@@ -11,7 +11,10 @@ import pytest
 from tests.client.recipes.harness import Harness, expire
 from tests.client.recipes.queue_steps import assert_nothing_is_left, drain, fail_once
 from tests.client.recipes.running import both_loops, one_loop, port  # noqa: F401
+from tests.waiting import until
 from zkstore.client import LockLostError, digest_acl
+from zkstore.client.recipes.queue_layout import Cursor
+from zkstore.client.recipes.queue_search import ItemSearch
 from zkstore.errors import BadVersionError, ConnectionLossError, NoAuthError, NoNodeError
 
 
@@ -153,3 +156,36 @@ async def test_the_marker_of_an_items_transaction_has_the_acl_of_the_queue(harne
         (marker,) = (name for name in await client.children("/q") if name.startswith("ticket-"))
         with pytest.raises(NoAuthError):
             await harness.admin.set(f"/q/{marker}", b"aborted")
+
+
+@one_loop
+async def test_a_restored_item_that_is_requeued_again_gets_its_delay(harness: Harness) -> None:
+    queue = harness.admin.queue("/q")
+    await queue.put(b"a")
+    await harness.admin.create("/q/items/item-0000000000/unseen-1")
+    async with queue.take() as item:
+        item.requeue(delay_ms=600_000)
+    await assert_nothing_is_left(harness, harness.admin)
+    assert await drain(queue) == []
+
+
+@both_loops
+async def test_a_take_that_ends_during_its_listing_leaves_a_cursor_for_the_next(harness: Harness) -> None:
+    client = harness.admin
+    queue = client.queue("/q")
+    await queue.put(b"a")
+
+    async def cancel_the_take(_: ItemSearch) -> dict[str, int]:
+        scope.cancel()
+        await anyio.lowlevel.checkpoint()
+        return {}
+
+    with pytest.MonkeyPatch.context() as patch, anyio.CancelScope() as scope:
+        patch.setattr(ItemSearch, "_read_delays", cancel_the_take)
+        async with queue.take():
+            pytest.fail("the take was not cancelled")
+    await until(lambda: client.exists("/q/waiting"))
+    data, _ = await client.get("/q/waiting")
+    cursor = Cursor.decode(data)
+    assert cursor is not None and cursor.free == [[0, 0]]
+    assert await drain(queue) == [(b"a", 1)]

@@ -484,6 +484,8 @@ class _TakeAttempt:
         item = self._item
         found = search.found
         if item is None:
+            if found is None and search.owes_cursor:
+                queue._client.in_background(search.store_cursor)
             try:
                 # The search may have ended with a claim in flight. Sending it again shows whether we own the item.
                 if found is None or await search.send_claim() is None:
@@ -525,9 +527,10 @@ class _TakeAttempt:
         delay = child_of(folders.delays, delay_name(found, now_ms(), delay_ms))
         if delay_ms:
             transaction.create(delay, acl=acl)
-        if not is_try:
+        unseen = f"unseen-{found.stat.version + 1}"
+        # A restored item's version starts again at 0, so the item may have this child already.
+        if not is_try and unseen not in found.unseen:
             path = child_of(folders.items, found.name)
-            unseen = f"unseen-{found.stat.version + 1}"
             # Merge the `unseen` children, or an item requeued for days would have too many to delete in one txn.
             if len(found.unseen) >= _UNSEEN_MAX:
                 unseen += f".{found.unseen_count + 1}"

@@ -35,6 +35,7 @@ from zkstore.client.recipes.queue_waiters import Waiter
 from zkstore.client.transaction import Transaction, in_batches
 from zkstore.errors import (
     BadVersionError,
+    ConnectionLossError,
     NodeExistsError,
     NoNodeError,
     QuotaExceededError,
@@ -122,11 +123,13 @@ class ItemSearch:
         found: the item, as soon as a claim on it may exist.
         cursor: the cursor that this claim stores.
         claim_data: the data of its claim; empty at a full quota.
+        owes_cursor: whether its last listing was interrupted, or has found free items; see `store_cursor`.
     """
 
     def __init__(self, queue: QueueBase, ops: Operations, consumer: ConsumerState) -> None:
         self.found: FreeItem | None = None
         self.cursor: Cursor | None = None
+        self.owes_cursor = False
         self._queue = queue
         self._queue_paths = queue._queue_paths
         self._ops = ops
@@ -377,10 +380,12 @@ class ItemSearch:
         """
         ops = self._ops
         folders = self._queue_paths
+        self.owes_cursor = True
         if is_watching:
             while (items := await self._watches.children_and_stat(folders.items)) is None:
                 await self._queue._ensure(ops, folders.items)
         elif (items := await self._children_and_stat(folders.items)) is None:
+            self.owes_cursor = False
             return Cursor(free=[], next=0, size=0, claims_zxid=0, since_ms=now_ms(), length_ms=0)
         names, stat = items
 
@@ -393,7 +398,9 @@ class ItemSearch:
             claims_zxid = claims_stat.pzxid
 
         delays = {} if claimed.issuperset(names) else await self._read_delays()
-        return Cursor.of(names, stat, claimed, claims_zxid, delays, now_ms())
+        cursor = Cursor.of(names, stat, claimed, claims_zxid, delays, now_ms())
+        self.owes_cursor = bool(cursor.free)
+        return cursor
 
     async def _children_and_stat(self, path: str) -> tuple[list[str], Stat] | None:
         try:
@@ -457,6 +464,24 @@ class ItemSearch:
         return found._replace(unseen=await children_or_empty(self._ops, self._item_path(found.name)))
 
     # --- writing ----------------------------------------------------------------------------------
+
+    async def store_cursor(self) -> None:
+        """List the queue and store the cursor, after a search that has ended before its claim could do that.
+
+        Otherwise a timeout that is shorter than a listing would keep every later search from getting an item.
+        """
+        path = self._queue_paths.waiting
+        with suppress(RequestError, ConnectionLossError):  # For example, another consumer has stored a newer cursor.
+            stored = await self._read_cursor()
+            if stored.cursor is not None and stored.cursor.free:
+                return
+            cursor = await self._list()
+            if not cursor.free:
+                return
+            if stored.stat is None:
+                await self._ops.create(path, cursor.encode(), acl=self._queue._acl)
+            else:
+                await self._ops.set(path, cursor.encode(), version=stored.stat.version)
 
     async def _claim(self, found: FreeItem) -> int | None:
         self.found = found
