@@ -45,7 +45,7 @@ def time_limit(timeout_ms: float | None) -> Iterator[None]:
             data, stat = client.get("/config")
 
     A write that times out may still be applied. The limit does not apply to leaving a lock's block or closing the
-    client.
+    client. A double barrier may take 1 s more to leave, and a partitioner 10 s.
     """
     token = _deadline.set(deadline_in(timeout_ms))
     try:
