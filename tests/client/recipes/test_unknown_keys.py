@@ -138,6 +138,20 @@ def test_copies_that_exchange_their_first_fields_get_a_warning() -> None:
     assert warned == {"note"}
 
 
+@dataclass
+class CountedRule(Rule):
+    hits: int = 0
+
+
+@pytest.mark.parametrize("patterns", [["/b", "/a"], ["/new", "/a", "/b"], ["/b"]])
+@pytest.mark.parametrize("hits", [0, 7])
+def test_renumbered_copies_get_a_warning_whatever_else_changes(patterns: list[str], hits: int) -> None:
+    rules = [CountedRule(priority, pattern, hits) for priority, pattern in enumerate(patterns, start=1)]
+    stored = [{**each, "hits": 0} for each in RULES]
+    _, warned = updated(dict[str, list[CountedRule]], {"in": stored, "out": stored}, lambda old: {**old, "in": rules})
+    assert warned == {"note"}
+
+
 @pytest.mark.parametrize("pattern", ["/b", "/c"])
 def test_a_copy_that_keeps_its_first_field_gets_no_warning(pattern: str) -> None:
     stored, warned = updated(list[Rule], RULES, lambda old: [Rule(1, pattern), old[1]])

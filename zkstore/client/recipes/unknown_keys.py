@@ -48,7 +48,7 @@ def inherit(old: Any, new: Any, unknown: dict[int, dict[str, Any]]) -> Inheritan
     origins.find_by_name(olds, news)
     origins.find_by_place(old, new)
 
-    lookalikes = _lookalikes(olds, news)
+    with_moved_values = _with_moved_values(olds, news, origins)
     result = Inheritance(defaultdict(list), set(), set())
     for heir in news:
         origin = origins.of.get(id(heir))
@@ -57,7 +57,7 @@ def inherit(old: Any, new: Any, unknown: dict[int, dict[str, Any]]) -> Inheritan
                 if key in heir:
                     continue  # The update has given this key a value itself.
                 result.kept[key].append((heir, value))
-            is_doubtful = _name_of(heir) != _name_of(origin) or lookalikes.get(id(heir), origin) is not origin
+            is_doubtful = _name_of(heir) != _name_of(origin) or id(heir) in with_moved_values
             if heir.source is not origin.source and is_doubtful:
                 result.passed_on.update(keys)
     if len(origins.of) < len(news):  # A new object has no origin, so it may have been meant to replace an old one.
@@ -117,20 +117,31 @@ def _name_of(dump: Dump) -> Hashable:
     return None
 
 
-def _lookalikes(olds: list[Dump], news: list[Dump]) -> dict[int, Dump]:
-    """Map the `id()` of each nameless new object to the only old object that equals it in all fields but the first.
+def _with_moved_values(olds: list[Dump], news: list[Dump], origins: _Origins) -> set[int]:
+    """Return the ids of the nameless new objects that have taken a field's value from another object, or given it one.
 
-    This exposes doubtful matches. Suppose that the first field is a priority, and two list items swap priorities. Each
-    new item then matches one old item by its first field, and the other by its remaining fields.
+    Their origins are doubtful. Two rules that exchange their priorities look like two that exchange their patterns.
     """
+    lost = {field for old in olds if id(old) not in origins.taken for field in _later_fields(old)}
+    gained: set[Hashable] = set()
+    changed = {}
+    for new in news:
+        old = origins.of.get(id(new))
+        if old != new:
+            before = set() if old is None else _later_fields(old)
+            after = _later_fields(new)
+            lost |= before - after
+            gained |= after - before
+            changed[id(new)] = before ^ after
+    moved = lost & gained
+    return {new_id for new_id, fields in changed.items() if fields & moved}
 
-    def later_fields(dump: Dump) -> Hashable:
-        if _name_of(dump) is not None:
-            return None
-        return dump.kind, repr(list(dump.items())[1:])
 
-    by_fields = _unique(olds, later_fields)
-    return {id(new): by_fields[fields] for fields, new in _unique(news, later_fields).items() if fields in by_fields}
+def _later_fields(dump: Dump) -> set[Hashable]:
+    """Return the fields after the first one, with their values. Return nothing if the object has a name."""
+    if _name_of(dump) is not None:
+        return set()
+    return {(dump.kind, key, repr(value)) for key, value in list(dump.items())[1:]}
 
 
 def _unique(dumps: list[Dump], label_of: Callable[[Dump], Hashable]) -> dict[Hashable, Dump]:
