@@ -322,7 +322,7 @@ def test_an_anyio_that_hides_its_shields_is_named_and_costs_no_clean_up(
     assert "cannot see the shields of this release of anyio" in caplog.text
 
 
-@pytest.mark.parametrize("wrap", WRAPS)
+@pytest.mark.parametrize("wrap", [*WRAPS, pytest.param(lambda work: work, id="directly")])
 def test_a_task_that_works_on_in_shields_gets_one_warning(wrap: Callable, caplog: pytest.LogCaptureFixture) -> None:
     async def steps(*, follows_advice: bool) -> None:
         for _ in range(5):

@@ -46,6 +46,7 @@ class AsyncioBody:
         self._grace_s = grace_s
         self._is_handover = is_handover  # whether the lock stays held while the body stops, as for a moved partition
         self._sees_shields = True
+        self._has_warned_of_shield = False
         self._task: Task | None = None  # set while the block is open
         self._cancels_before = 0  # `task.cancelling()` when the block was entered
         self._scopes_before: list[anyio.CancelScope] = []
@@ -174,15 +175,17 @@ class AsyncioBody:
         if not running or not self._sees_shields:
             return
         self._start_grace(asyncio.get_running_loop())
-        if task is not None and not self._is_unwinding and not self._is_overdue:
-            return  # The first cancellation is waiting for the end of a shield.
-        if self._postponed and not self._is_overdue:
+        is_first_cancel_waiting = task is not None and not self._is_unwinding and not self._is_overdue
+        if (is_first_cancel_waiting or self._postponed) and not self._is_overdue and not self._has_warned_of_shield:
+            self._has_warned_of_shield = True
             _log.warning(
                 "%s had to stop, but a shield has kept one of its tasks from being cancelled for %g s. Between"
                 " shielded steps, put `await asyncio.sleep(0)` outside the shield",
                 self._name,
                 self._grace_s,
             )
+        if is_first_cancel_waiting:
+            return
         self._is_overdue = True
         # A shield also covers the tasks that are awaited within it.
         covered = with_descendants(child for each in filter(self._is_shielded, running) for child in children_of(each))
