@@ -172,3 +172,15 @@ def test_no_server_may_stop_after_a_renewal_that_the_servers_would_refuse(
     wait_until(lambda: all(each.logged("will refuse this server's certificate") for each in servers))
     assert status.main([",".join(each.hosts for each in servers), "--ok-to-stop", "1"]) == 1
     assert "will refuse its certificate on new connections" in capsys.readouterr().out
+
+
+def test_no_server_may_stop_after_a_renewal_for_another_host(
+    make: Callable[[], SecureEnsemble], capsys: pytest.CaptureFixture[str]
+) -> None:
+    ensemble = make()
+    ensemble.start(*IDS)
+    ensemble.authority.server("new", "elsewhere").replace(ensemble.authority.server_file)
+    servers = ensemble.servers.values()
+    wait_until(lambda: all(each.logged("has reloaded the TLS files") for each in servers))
+    assert status.main([",".join(each.hosts for each in servers), "--ok-to-stop", "1"]) == 1
+    assert "does not name the host" in capsys.readouterr().out

@@ -25,6 +25,7 @@ from zkstore.model import zxid as zxids
 from zkstore.net.listeners import Listener
 from zkstore.net.peers.links import PeerLinks, PeerLinksSettings
 from zkstore.net.peers.log import PeerLog
+from zkstore.net.peers.own_host import has_lost_host
 from zkstore.net.tls.certificates import Certificates
 from zkstore.protocol.messages import LOOKING
 from zkstore.replica.member import Member
@@ -86,6 +87,7 @@ class EnsemblePeers:
         self._replica = member.replica
         self._peer: Peer = member.peer
         self._events = events
+        self._certificates = certificates
         self.serving = trio.Event()
 
         self.on_vote = member.on_vote
@@ -167,6 +169,10 @@ class EnsemblePeers:
             if ended := self._last_failure or last_loss:
                 why += f". The last attempt ended: {ended}"
             facts = facts._replace(why_no_leader=why)
+
+        hosts = [host for host, _ in links.admission.addresses]
+        if self._certificates is not None and not facts.quorum_tls_error and has_lost_host(self._certificates, hosts):
+            facts = facts._replace(quorum_tls_error="it does not name the host in its server.N line")
 
         unreachable = [one for one in others if one in links.missing or not links.reaches(one)]
         return facts._replace(
