@@ -133,7 +133,11 @@ def _keep_data_on_the_volume(environ: MutableMapping[str, str]) -> None:
 
     A new, empty volume does not hide the data that is in /data already.
     """
-    mounted = [volume / below for volume, below in _OTHER_IMAGES_VOLUMES.items() if volume.is_dir()]
+    mounted = [
+        volume / below
+        for volume, below in _OTHER_IMAGES_VOLUMES.items()
+        if volume.is_mount() or (volume / below).parent.is_dir()  # A volume at /bitnami/kafka does not count.
+    ]
     if mounted and environ.get("ZOO_DATA_DIR") == _DATA:
         environ["ZOO_DATA_DIR"] = str(next(filter(_holds_data, [*mounted, Path(_DATA)]), mounted[0]))
 
@@ -150,7 +154,9 @@ def _is_data_directory(place: Path) -> bool:
 def _use_imported_data(config: Config, environ: MutableMapping[str, str]) -> None:
     """Point the server's data and log directories at the imported data, if there is any."""
     taken_over = config.data_dir / _TAKEN_OVER
-    if _is_data_directory(taken_over):
+    # After a reset of the import, releases up to 0.8.0 went on in the directory above it.
+    is_abandoned = (config.data_dir / "format").exists() and not (taken_over / "format").exists()
+    if _is_data_directory(taken_over) and not is_abandoned:
         environ["ZKSTORE_DATA_DIR"] = environ["ZKSTORE_DATA_LOG_DIR"] = str(taken_over)
         if config.ensemble is not None:  # the id may come from a myid file beside the old data
             environ["ZKSTORE_MY_ID"] = str(config.ensemble.me.server_id)

@@ -111,6 +111,16 @@ def test_an_imported_member_starts_after_a_reset(old_volumes: dict[str, str], tm
     assert old_volumes["ZKSTORE_DATA_DIR"] == str(tmp_path / "data/zkstore")
 
 
+@pytest.mark.usefixtures("started")
+def test_an_import_that_was_reset_does_not_hide_the_data_above_it(tmp_path: Path) -> None:
+    (tmp_path / "zkstore").mkdir()
+    for name in ("format", "zkstore/lock"):
+        (tmp_path / name).touch()
+    environ = {"ZOO_DATA_DIR": str(tmp_path)}
+    assert program.main(["start-foreground"], environ) == 0
+    assert "ZKSTORE_DATA_DIR" not in environ
+
+
 def test_an_import_is_not_served_after_zookeeper_has_written_again(
     started: Commands, old_volumes: dict[str, str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -207,6 +217,7 @@ def test_commands_that_make_no_sense_in_a_container_are_refused_with_a_message(
     [
         ("bitnami", [], "bitnami/zookeeper/data"),
         ("bitnami", ["data"], "data"),
+        ("bitnami/kafka", [], "data"),
         ("var/lib/zookeeper/log", ["data/zkstore"], "data"),
         ("bitnami/zookeeper", ["data", "bitnami/zookeeper/data"], "bitnami/zookeeper/data"),
     ],
@@ -217,6 +228,7 @@ def test_an_empty_volume_is_used_unless_another_has_data(
     volumes = {tmp_path / path.relative_to("/"): below for path, below in program._OTHER_IMAGES_VOLUMES.items()}
     monkeypatch.setattr(program, "_OTHER_IMAGES_VOLUMES", volumes)
     monkeypatch.setattr(program, "_DATA", str(tmp_path / "data"))
+    monkeypatch.setattr(Path, "is_mount", lambda path: path == tmp_path / mounted)
     (tmp_path / mounted).mkdir(parents=True)
     for place in used:
         (tmp_path / place).mkdir(parents=True)
