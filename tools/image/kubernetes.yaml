@@ -92,7 +92,9 @@ spec:
             - name: ZOO_MY_ID
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
-            # The next two count only if the Secret has no zoo.cfg.
+            # The next three count only if the Secret has no zoo.cfg.
+            - name: ZOO_PORT_NUMBER
+              value: "2181"
             - name: ZOO_4LW_COMMANDS_WHITELIST
               value: srvr,mntr,hash,dirs,ruok
             # With client ports in these lines, Curator would switch to these names, which other namespaces cannot resolve.

@@ -107,3 +107,17 @@ def test_the_image_locks_every_requirement_at_a_version_that_the_project_allows(
         assert [
             each for each in map(Requirement, needed) if locked[canonicalize_name(each.name)] not in each.specifier
         ] == []
+
+
+@pytest.mark.parametrize(("has_zoo_cfg", "port"), [(False, 2181), (True, None)])
+def test_a_tls_port_closes_a_pods_plain_port_only_with_a_zoo_cfg(
+    tmp_path: Path, has_zoo_cfg: bool, port: int | None
+) -> None:
+    *_, stateful = yaml.safe_load_all((FILES / "kubernetes.yaml").read_text())
+    [container] = stateful["spec"]["template"]["spec"]["containers"]
+    variables = {each["name"]: each["value"] for each in container["env"] if "value" in each}
+    variables |= {"ZOO_MY_ID": "1", "ZOO_CONF_DIR": str(tmp_path), "ZKSTORE_DATA_DIR": str(tmp_path)}
+    variables |= {"ZKSTORE_SECURE_CLIENT_PORT": "2281", "ZKSTORE_TLS_CERTIFICATE_FILE": "server.pem"}
+    if has_zoo_cfg:
+        (tmp_path / "zoo.cfg").write_text("server.1=zk1:2888:3888\nserver.2=zk2:2888:3888\n")
+    assert loading.load(None, {}, variables)[0].client_port == port
