@@ -10,9 +10,13 @@ import pytest
 
 from tests.storage.histories import History, create, flip_in_file, same, set_data, zero_page
 from zkstore.cli import verify
+from zkstore.model.acl import ALL, OPEN_ACL, READ_ACL, Acl
 from zkstore.model.record import children_ever, data_of
 from zkstore.model.tree import Tree
+from zkstore.model.txns import SET_ACL, SetAclTxn
 from zkstore.storage.store import Store
+
+CLOSED = (Acl(ALL, "ip", "10.0.0.1"),)
 
 
 @pytest.fixture
@@ -124,3 +128,21 @@ def test_a_lost_queue_numbers_new_items_after_its_saved_ones(tmp_path: Path, has
         store.log.drop_before(history.tree.zxid, 10)
     zero_page(tmp_path / "data" / "tree" / "data.mdb", b"of the parent")
     assert children_ever(repaired(tmp_path).records[b"/queue"]) == 200
+
+
+@pytest.mark.parametrize(
+    ("path", "acl", "root_acl"), [(b"/n199", OPEN_ACL, OPEN_ACL), (b"/n199", CLOSED, READ_ACL), (b"/", CLOSED, CLOSED)]
+)
+def test_a_lost_root_does_not_open_a_tree_with_closed_znodes(
+    tmp_path: Path, path: bytes, acl: tuple[Acl, ...], root_acl: tuple[Acl, ...]
+) -> None:
+    history = History()
+    with closing(Store.open(tmp_path / "data")) as store:
+        store.recover()
+        children = [create(b"/n%03d" % number) for number in range(200)]
+        store.append([history.add(set_data(b"/", b"of the root", 1), *children)])
+        history.checkpoint(store)
+        store.append([history.add(SetAclTxn(SET_ACL, 0, 1, 0, path, acl, 1))])
+        store.log.drop_before(history.tree.zxid, 10)
+    zero_page(tmp_path / "data" / "tree" / "data.mdb", b"of the root")
+    assert repaired(tmp_path).acl(b"/") == root_acl

@@ -20,8 +20,9 @@ from typing import Final, NamedTuple
 
 from zkstore.errors import DamageError
 from zkstore.model import record as records_
+from zkstore.model.acl import ALL, OPEN_ACL, READ_ACL, allows_all
 from zkstore.model.apply import apply_segment
-from zkstore.model.paths import ROOT, invalid_reason, parent_of
+from zkstore.model.paths import ROOT, invalid_reason, is_reserved, parent_of
 from zkstore.model.stat import COUNTER_MAX, Stat, wrap32
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.model.txns import parts_of, paths_of
@@ -39,6 +40,8 @@ from zkstore.storage.segment_chain import SegmentEnd
 _CRC_POLYNOMIAL: Final = 0xEDB88320
 _AFTER_ALL_PATHS: Final = b"0"  # the byte after "/"
 _SEQUENCE_NUMBER: Final = re.compile(rb"[0-9]{10}$")
+_RECREATED: Final = "lost, and made again with a new server's ACL, which may let anybody in"
+_RECREATED_READ_ONLY: Final = "lost, and made again read-only, because other znodes are closed; set its ACL as super"
 
 Records = dict[bytes, bytes]
 _Range = tuple[bytes, bytes]
@@ -111,6 +114,7 @@ def rescue(source: Source) -> Rescued | None:
     _make_valid(records, tree.sessions, notes)
     if not is_verified:
         _raise_counters(records, replaced)
+        _close_recreated(records, notes)
     return Rescued(records, tree.sessions, tree.zxid, sorted({*corrected, *notes}), is_verified and not notes)
 
 
@@ -256,7 +260,7 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
     for path, record in Tree.new().records.items():
         if path not in records:
             records[path] = record
-            notes.append(ZnodeNote(path, "lost, and made again with a new server's ACL, which may let anybody in"))
+            notes.append(ZnodeNote(path, _RECREATED))
 
     children: Counter[bytes] = Counter()
     paths = list(records.keys() - {ROOT})
@@ -307,6 +311,23 @@ def _raise_counters(records: Records, parents: Set[bytes]) -> None:
             stat = records_.stat_of(record)
             cversion = wrap32(2 * counter - stat.num_children)  # the inverse of `children_created`
             records[parent] = records_.with_stat(record, stat._replace(cversion=cversion))
+
+
+def _close_recreated(records: Records, notes: list[ZnodeNote]) -> None:
+    """Make the recreated built-in znodes read-only if any znode outside /zookeeper is closed.
+
+    An open `/` would let anybody become admin, and download the closed znodes.
+    """
+    used_acls = {records_.acl_of(record) for path, record in records.items() if not is_reserved(path)}
+    if all(allows_all(acl, ALL, ()) for acl in used_acls):
+        return
+    for index, (path, text) in enumerate(notes):
+        if text != _RECREATED or records_.acl_of(records[path]) != OPEN_ACL:
+            continue
+        stat = records_.stat_of(records[path])
+        if stat.aversion == 0:  # Otherwise the log has set the ACL.
+            records[path] = records_.make(records_.data_of(records[path]), stat, READ_ACL)
+            notes[index] = ZnodeNote(path, _RECREATED_READ_ONLY)
 
 
 def _replay(source: Source, tree: Tree, notes: list[ZnodeNote], *, is_verified: bool) -> bool:
