@@ -81,13 +81,14 @@ class Member:
         were_old: the last recorded result of `old_servers`, or None if there is none. The host keeps it on disk.
         send_now: sends a message at once, and must not call back into this object. The host may set it.
         stall_ms: a longer gap between two ticks counts as a pause. It is half the time by which a Ping may be late.
+        has_been_in_sync: whether this server has ever led or caught up with this data, also before a restart.
         is_stopped: whether a Stop effect was issued. No further effects are executed after that.
     """
 
     __slots__ = (
-        "_changes", "_contact", "_end_downgrade_ms", "_handlers", "_has_been_in_sync", "_installed", "_leading",
-        "_names_members", "_recorded_version", "_skipped_until_ms", "effects", "is_stopped", "members", "peer",
-        "replica", "send_now", "stall_ms", "were_old",
+        "_changes", "_contact", "_end_downgrade_ms", "_handlers", "_installed", "_leading",
+        "_names_members", "_recorded_version", "_skipped_until_ms", "effects", "has_been_in_sync", "is_stopped",
+        "members", "peer", "replica", "send_now", "stall_ms", "were_old",
     )  # fmt: skip
 
     def __init__(
@@ -122,7 +123,7 @@ class Member:
         replica.keeper.old_servers = self.old_servers
         self._names_members = names_members
         # zkstore's leader enrols a server that has caught up. Apache's does not, but its epoch follows its snapshot.
-        self._has_been_in_sync = self.peer.state.is_enrolled if names_members else state.adopted_epoch > 0
+        self.has_been_in_sync = self.peer.state.is_enrolled if names_members else state.adopted_epoch > 0
         self._leading: LeaderRole | None = None
         self._installed: tuple[Tree, int] | None = None
         self._changes: deque[tuple[int, Membership]] = deque()  # Each uncommitted change, as (zxid, membership).
@@ -213,7 +214,7 @@ class Member:
             self._contact.tick()
             replica.tick()
             # Until its first catch-up ends, a tree is empty or passes through old states, with former ACLs.
-            if self._has_been_in_sync:
+            if self.has_been_in_sync:
                 replica.begin_read_only_if_due()
             self._end_downgrade()
 
@@ -612,7 +613,7 @@ class Member:
         self._contact.refresh()
         # `keeper` says which of ClickHouse Keeper's extra requests clients may send. The leader must support them.
         self.replica.keeper.set_leader(takes_keeper_writes=True)
-        self._has_been_in_sync = True
+        self.has_been_in_sync = True
         self._leading = self.replica.lead(effect.epoch, self, self.members if has_members else None)
         self.effects.append(effect)
 
@@ -620,7 +621,7 @@ class Member:
         ability = self.peer.state.abilities.get(effect.leader)  # An Apache leader has announced none.
         self.replica.keeper.set_leader(takes_keeper_writes=ability is not None and ability.takes_keeper_writes)
         self._contact.on_follow(effect.epoch)
-        self._has_been_in_sync = True
+        self.has_been_in_sync = True
         learning = self.replica.follow(self, effect.link, effect.epoch)
         self.effects.append(effect)
         if self.replica.is_memory_tight and self.peer.state.role == FOLLOWING:

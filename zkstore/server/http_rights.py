@@ -125,7 +125,10 @@ class HttpRights:
     @property
     def has_all_rights_on_root(self) -> bool:
         """Whether the caller meets the requirement of ZooKeeper's AdminServer. Everyone does while `/` is open."""
-        return acls.allows_all(self._tree.acl(ROOT), acls.ALL, self.identities, self._settings.sasl_any_user)
+        acl = self._tree.acl(ROOT)
+        if acl == acls.OPEN_ACL and self._settings.close_root and not self._view.member.has_been_in_sync:
+            acl = acls.READ_ACL  # The txn that closes `/` has not arrived yet.
+        return acls.allows_all(acl, acls.ALL, self.identities, self._settings.sasl_any_user)
 
     @property
     def _lacks_certificate(self) -> bool:
