@@ -44,9 +44,10 @@ class Observation:
         ends: the reasons for which it has closed connections.
     """
 
-    def __init__(self, *, follows: bool = False) -> None:
+    def __init__(self, *, follows: bool = False, read_only_mode: bool = False) -> None:
         """Start as an observer or, with `follows`, as a non-voting follower."""
         self.follows = follows
+        self._read_only_mode = read_only_mode
         self.config = harness.members(1, 2, 3, observers=(OBSERVER,))
         self.disk = harness.Disk()
         self.image: Callable[[], Tree] = Tree.new
@@ -69,7 +70,7 @@ class Observation:
                 tail.append(one)
         replica = Replica(
             tree,
-            ReplicaSettings(server_id=OBSERVER),
+            ReplicaSettings(server_id=OBSERVER, read_only_mode=self._read_only_mode),
             now_ms=self.now_ms,
             time_ms=START_MS,
             last_crc=crc,

@@ -82,6 +82,22 @@ def test_a_reconnecting_observer_gets_the_txns_it_missed(kept: int, reads_log: b
     check_same(observation, ensemble)
 
 
+def test_an_observer_begins_read_only_mode_only_after_its_first_sync_and_also_after_a_restart() -> None:
+    ensemble, observation = Ensemble(3), Observation(read_only_mode=True)
+    ensemble.run(20)
+    for _ in range(200):
+        observation.pass_time()
+    assert not observation.replica.role.is_serving
+
+    observation.connect(Leader(ensemble))
+    for lose_leader in (observation.lose, observation.crash):
+        lose_leader()
+        for _ in range(200):
+            observation.pass_time()
+        assert observation.replica.role.is_read_only
+        assert observation.replica.tree.zxid == ensemble.zxid
+
+
 def test_a_leader_behind_the_commit_point_is_refused_only_if_its_tree_differs() -> None:
     ensemble, observation = Ensemble(4), Observation()
     ensemble.run(20)

@@ -311,7 +311,7 @@ class EnsemblePeers:
     @property
     def _service_status(self) -> str:
         settings = self._replica.settings
-        if settings.read_only_mode and settings.local_sessions and self._peer.state.is_enrolled:
+        if settings.read_only_mode and settings.local_sessions and self._member.has_been_in_sync:
             return "only clients that ask for read-only service are served"
         return "no clients are served"
 
