@@ -253,7 +253,10 @@ def _findings(surveyed: Survey) -> Iterator[str]:
             yield f"  -> {cure}."
     # Only a detailed report has the field "warnings".
     if surveyed.health and surveyed.health.faults and not any("warnings" in each for each in surveyed.reports.values()):
-        yield "for details, run `zkstore status` on a server's machine, as its user or as root, or log in as super"
+        yield (
+            "for details, run `zkstore status` on a server's machine, as its user or as root;"
+            " elsewhere they need both super's login and a reachable HTTP port (admin.serverAddress)"
+        )
 
 
 def _unlisted(surveyed: Survey) -> Iterator[str]:
