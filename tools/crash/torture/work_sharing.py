@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import math
 import time
 from collections import Counter, defaultdict
@@ -14,6 +15,7 @@ from typing import Any, Final
 
 from tools.crash.torture.actor import Recipe, RecipeActor, done, entered
 from tools.crash.torture.evidence import CREATED, DELETED, SET, Evidence, JournalEntry, Violation
+from zkstore.client.threads import objects
 from zkstore.errors import NoNodeError
 
 _TRIES_MAX: Final = 2
@@ -23,6 +25,11 @@ _PARTITIONS: Final = 5
 
 class _GivingUpError(Exception):
     """Raised to make a block fail on purpose."""
+
+
+def _is_unplanned(record: logging.LogRecord) -> bool:
+    _, error, _ = record.exc_info or (None, None, None)
+    return not isinstance(error, _GivingUpError)
 
 
 class QueueRecipe(Recipe):
@@ -210,6 +217,8 @@ class PartitionerRecipe(Recipe):
             with suppress(StopIteration):
                 work(partition, held).send(None)
 
+        # If several threads give up, the client logs the later errors. A traceback would count as a worker's failure.
+        objects.log.addFilter(_is_unplanned)
         with suppress(_GivingUpError):
             partitioner = actor.client.partitioner(f"{actor.place}/shared", _PARTITIONS)
             await done(partitioner.run(in_thread if actor.is_thread else work))
