@@ -14,6 +14,7 @@ from tests.native.replay import TOP, ZNODES, Replicas
 from tests.replica.client import Ops, Verbs
 from tests.replica.keeper import frames as keeper
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.paths import parent_of
 from zkstore.model.record import TTL_MS_MAX
 from zkstore.protocol import jute
 from zkstore.protocol.history import HISTORY
@@ -215,11 +216,14 @@ class _Scenario:
         random, path = self._random, self._random.choice((self._path, self._new_path))()
         version, limit = random.choice((-1, -1, 0, TOP)), random.choice((0, 2, keeper.NO_LIMIT))
         stat = keeper.ANY_STAT._replace(**{random.choice(keeper.ANY_STAT._fields): random.randrange(2)})
+        # Up to 0.8.0, createIfNotExists needed the parent's permission even if the znode existed.
+        tree = self._replicas.servers[0].tree
+        created = b"/none" if path in tree.records and tree.acl(parent_of(path)) != OPEN_ACL else path
         return random.choice(
             (
                 keeper.check_not_exists(path, version),
                 keeper.check_stat(path, stat, version),
-                keeper.create_if_not_exists(path, self._data() or b"", random.choice((0, 0, 0, 1, 2))),
+                keeper.create_if_not_exists(created, self._data() or b"", random.choice((0, 0, 0, 1, 2))),
                 keeper.try_remove(path, version),
                 keeper.remove_recursive(path, limit),
             )

@@ -1,8 +1,9 @@
 """Random requests give the same replies, segments and digests compiled, in Python alone and in earlier releases.
 
-This process runs each scenario, and a process of the other build or release replays its script. No request
-of these scenarios has been corrected since that release, so the comparison leaves out only Keeper's, which it lacks,
-and the overloaded server, whose requests it held at other moments.
+This process runs each scenario, and a process of the other build or release replays its script. The last release
+must agree on all scenarios. Older releases replay only the first seeds, because some later seeds reach behaviour that
+has changed since, such as the moment at which a session expires. They also leave out the overloaded server, whose
+requests they held at other moments.
 """
 
 from __future__ import annotations
@@ -26,8 +27,11 @@ from zkstore.protocol.records import ReplyHeader
 
 Runs = dict[tuple[str, int], Replicas]
 
+FIRST_SEEDS = range(6)
+only_first_seeds = pytest.mark.parametrize("runs", [FIRST_SEEDS], indirect=True, ids=str)
 
-@pytest.fixture(scope="module", params=[range(6), pytest.param(range(6, 200), marks=pytest.mark.long)], ids=str)
+
+@pytest.fixture(scope="module", params=[FIRST_SEEDS, pytest.param(range(6, 200), marks=pytest.mark.long)], ids=str)
 def runs(request: pytest.FixtureRequest) -> Runs:
     return {(kind, seed): scenario.run(kind, seed) for kind, seed in product(scenario.KINDS, request.param)}
 
@@ -50,6 +54,11 @@ def test_python_alone_does_what_compiled_code_does(extension: ModuleType, runs: 
     assert_replays(runs, old_releases.ROOT)
 
 
+def test_the_last_release_did_the_same(runs: Runs, released_code: Callable[[str], Path]) -> None:
+    assert_replays(runs, released_code(old_releases.RELEASES[-1]))
+
+
+@only_first_seeds
 def test_release_735a9d00_did_the_same(runs: Runs, released_code: Callable[[str], Path]) -> None:
     assert_replays(
         {name: run for name, run in runs.items() if name[0] not in (scenario.WITH_KEEPER, scenario.OVERLOADED)},
@@ -57,7 +66,8 @@ def test_release_735a9d00_did_the_same(runs: Runs, released_code: Callable[[str]
     )
 
 
-@pytest.mark.parametrize("release", ["74e34755", "dc6ee43d", "c1625a32", "da9ba56c", "bb949c85"])
+@only_first_seeds
+@pytest.mark.parametrize("release", ["74e34755", "dc6ee43d", "c1625a32", "da9ba56c"])
 def test_release_with_keepers_requests_did_the_same(
     release: str, runs: Runs, released_code: Callable[[str], Path]
 ) -> None:
