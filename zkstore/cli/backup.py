@@ -164,7 +164,7 @@ def _is_online(options: argparse.Namespace) -> bool:
 def _write(
     options: argparse.Namespace, report: Report, rotation: Rotation | None, progress: Callable[[str], None]
 ) -> BackupSummary:
-    if options.auth or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
+    if options.auth.is_from_flag or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
         raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
     with open_for_copy("backup", options, report, must_be_current=bool(rotation)) as (source, zxid):
         write = partial(backup_writer.write, source, zxid=zxid, with_history=options.history, progress=progress)

@@ -93,7 +93,7 @@ def _path(text: str) -> bytes:
 
 
 def _offline(options: argparse.Namespace, path: bytes) -> ForgetResult:
-    if options.auth:
+    if options.auth.is_from_flag:
         raise ConfigError("--data-dir needs no --auth, only the right to write the directory's files")
     if not options.data_dir.is_dir():
         raise ConfigError(f"there is no directory {options.data_dir}")

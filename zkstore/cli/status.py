@@ -164,7 +164,7 @@ def _check_members(named: Sequence[Address], options: argparse.Namespace) -> int
 
 def _access(options: argparse.Namespace) -> Access:
     tls = tls_context(options)
-    login = admin_options.client(options, tls) if len(options.auth) else None
+    login = admin_options.client(options, tls) if options.auth else None
     return Access(tls, options.timeout_ms / 1000, options.ok_to_stop is not None, login)
 
 

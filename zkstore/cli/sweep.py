@@ -114,7 +114,7 @@ def _plan_of(options: argparse.Namespace) -> Plan:
             raise ConfigError("--set and --servers are for the sweep's own servers, so they exclude --server")
         if Fault.SERVER_CRASH in (faults if only is None else dict(only)):
             raise ConfigError("the sweep crashes no server of yours; leave out server-crash or --server")
-    elif options.auth:
+    elif options.auth.is_from_flag:
         raise ConfigError("--auth and --auth-file are for the chroots on a --server; the program logs in by itself")
     return Plan(
         faults,

@@ -50,20 +50,16 @@ def print_failure(command: str, error: Exception) -> None:
 class Identities(list[tuple[str, bytes]]):
     """A list of (scheme, credential) pairs for `client.connect`.
 
-    The list is truthy only if it came from a flag. An offline command can thus reject the flag, yet tolerate a variable
-    that is set for other commands.
-
     Attributes:
+        is_from_flag: --auth or --auth-file gave the credentials. An offline command rejects those flags, yet tolerates
+            a variable that is set for other commands.
         has_read_input: the credentials were read from standard input, which is now exhausted.
     """
 
     def __init__(self, identities: Sequence[tuple[str, bytes]] = (), *, is_from_flag: bool = True) -> None:
         super().__init__(identities)
-        self._is_from_flag = is_from_flag
+        self.is_from_flag = is_from_flag and len(self) > 0
         self.has_read_input = False
-
-    def __bool__(self) -> bool:
-        return self._is_from_flag and len(self) > 0
 
 
 def add_argument(parser: argparse._ActionsContainer) -> None:

@@ -136,8 +136,7 @@ def _configured_server(variables: Mapping[str, str], profile: Profile, *, has_ch
 
 def _fill_in_login(options: argparse.Namespace, profile: Profile) -> None:
     """Use the profile's credentials, unless a flag or the variable takes precedence. Raises ConfigError."""
-    is_from_flag = bool(options.auth)  # `credentials.Identities` from the variable are falsy, even if not empty.
-    if is_from_flag or (len(options.auth) > 0 and not options.profile):
+    if options.auth.is_from_flag or (options.auth and not options.profile):
         return
     options.auth = credentials.Identities(profile.auth, is_from_flag=False)
     if profile.auth:
@@ -168,7 +167,7 @@ def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_t
         if is_tls or (not only_tls and port in server.addresses.client_ports):
             if is_tls:
                 vars(options).update(server.addresses.tls_files)
-            if not len(options.auth):  # Unlike `bool`, `len` also counts a login from the variable or the profile.
+            if not options.auth:
                 options.auth = credentials.Identities([(OWNER_SCHEME, server.token.encode())], is_from_flag=False)
             return True
     return False
@@ -176,7 +175,7 @@ def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_t
 
 def log_in_as_owner_by_default(options: argparse.Namespace) -> None:
     """Log in as the server's owner if the options have no login and name a single server, which this user owns."""
-    if len(options.auth) or options.profile or tls_flags.may_request_tls(options):
+    if options.auth or options.profile or tls_flags.may_request_tls(options):
         return
     with suppress(ConfigError):  # The client reports an invalid address.
         first, *others = connect_string.parse(options.server).addresses

@@ -90,8 +90,7 @@ def decode_argument(word: str) -> str:
 def identities_of(options: argparse.Namespace) -> credentials.Identities:
     """Return the credentials from the flags or ZKSTORE_AUTH, or else those that zkCli.sh would use."""
     given: credentials.Identities = options.auth
-    # `Identities` that come from the variable or a profile are falsy even if there are some, so test the length.
-    return given if len(given) else java_login.from_variables(os.environ)
+    return given or java_login.from_variables(os.environ)
 
 
 def add_server_arguments(parser: Parser, is_online: Callable[[argparse.Namespace], bool] = lambda _: True) -> None:

@@ -55,7 +55,7 @@ async def _create(shell: Shell, line: CommandLine) -> CommandResult:
         container=container,
         ttl_ms=ttl_ms,
     )
-    has_login = len(shell.settings.auth) > 0 or shell.settings.tls or shell.added_logins
+    has_login = shell.settings.auth or shell.settings.tls or shell.added_logins
     # No ACL was given, and the new znode is a child of the root.
     if has_login and len(line.words) < 3 and created.count("/") == 1:
         await _warn_of_inherited_acl(shell, created)
