@@ -48,13 +48,13 @@ class AdminError(ZkStoreError):
 class AdminPort(NamedTuple):
     """A server's HTTP port. `token` is set if the server runs on this machine, and is known to hold the port.
 
-    With `is_public`, the port is on this machine, gets no login, and is asked only for what anybody may know.
+    With `is_anonymous`, the port is on this machine, gets no login, and is asked only for what anybody may know.
     """
 
     address: Address
     token: str = ""
     is_secure: bool = False
-    is_public: bool = False
+    is_anonymous: bool = False
 
 
 def is_local(address: Address) -> bool:
@@ -179,7 +179,7 @@ class AdminClient:
         if port.token:
             login: bytes | None = f"Bearer {port.token}".encode()
         else:
-            login = None if port.is_public else self.login
+            login = None if port.is_anonymous else self.login
         headers = {} if login is None else {"Authorization": login.decode("latin-1")}
         try:
             with closing(self._connection(port)) as connection:
@@ -202,7 +202,7 @@ class AdminClient:
         tls = self.tls
         # The certificate need not be verified if the port has a token or is public. A port has a token only if the
         # kernel shows that the server's process holds it, and a public port is sent no login.
-        if (port.token or port.is_public) and tls is None:
+        if (port.token or port.is_anonymous) and tls is None:
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             tls.check_hostname = False
             tls.verify_mode = ssl.CERT_NONE

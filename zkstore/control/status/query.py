@@ -139,7 +139,7 @@ class Query:
             return dict(json.loads(body))
 
         with trio.move_on_after(self._report_timeout_s), suppress(*_FAILURES):
-            if http.is_public:
+            if http.is_anonymous:  # Without a token or a login, only a part of each report is shown.
                 fields = await ask(f"health?{PUBLIC}=true")
             elif self.access.probes:
                 fields = await ask(f"health?{PROBE}=true")
@@ -150,7 +150,7 @@ class Query:
             else:
                 self.reports = _checked(fields["servers"])
             return
-        if self.port_trouble or http.is_public:
+        if self.port_trouble or http.is_anonymous:
             if self.port_trouble and self.port_trouble.kind is Kind.SILENT:
                 self.server.symptoms.append(Finding(Kind.SILENT, _HANGS))
             return
@@ -218,7 +218,7 @@ def _own_tls(files: Mapping[str, Path]) -> ssl.SSLContext | None:
 
 def _checked(reports: list[Fields]) -> list[Fields]:
     """Raise one of `_FAILURES` unless the reports can be judged, and one is the server's own."""
-    judge_reports(reports).fields()
+    judge_reports(reports).fields()  # This is called only to raise for a malformed report.
     own_facts = [each["facts"] for each in reports if each["is_own"]]
     if len(own_facts) != 1:
         raise ValueError("exactly one report must be the server's own")

@@ -113,7 +113,8 @@ def _queries_for(group: Mapping[Address, RunningServer | None], access: Access, 
     if shows_all and group == {DEFAULT_TLS_ADDRESS: None} and access.tls is None:
         # The HTTP port shows the servers' states to any local user. But such a user may not ask for a probe, the
         # empty txn that tests the disks.
-        http = None if access.probes else AdminPort(Address("localhost", DEFAULT_PORT), is_secure=True, is_public=True)
+        local_port = AdminPort(Address("localhost", DEFAULT_PORT), is_secure=True, is_anonymous=True)
+        http = None if access.probes else local_port
         return [Query(DEFAULT_TLS_ADDRESS, access, http, is_closed=True)]
 
     queries = []

@@ -247,7 +247,8 @@ class ClientPort:
         if len(events) == self._events_max:  # The disk and the peers must not queue behind thousands of clients.
             reports += self._sources.values()
             if len(self.clients) >= EVENTS_MAX:
-                events[:0] = self._active.overtaking(events, self._replica.now_ms)
+                # Nor must the clients that were already sending wait behind thousands that have just woken up.
+                events = self._active.overtaking(events, self._replica.now_ms) + events
         elif len(self.clients) >= EVENTS_MAX and len(events) <= _BATCH_MIN:
             # If many clients wake up at once, their first turn is short, because their cost is not known yet.
             self._events_max = EVENTS_MIN
@@ -484,7 +485,7 @@ class ClientPort:
         connection = client.connection
         turns = self._turns
         has_progress = False
-        turns.charge(None)
+        turns.charge(None)  # The time so far counts for the turn, but not as this connection's work.
         try:
             while connection.out and not client.has_postponed_output:
                 if connection.out_bytes > _LONG_OUTPUT_BYTES and turns.work_ns >= turns.end_ns:

@@ -114,7 +114,7 @@ class Turns:
 
     @compiled
     def charge(self, connection: ClientConnection | None) -> None:
-        """Count the time since the last call as work, which this connection has caused."""
+        """Count the time since the last call as work of the turn, and of `connection` if there is one."""
         now_ns: i64 = self.clock()
         spent_ns: i64 = (now_ns - self._charged_ns) or 1  # A coarse clock may not have moved.
         self._charged_ns = now_ns
