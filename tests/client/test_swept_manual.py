@@ -138,4 +138,4 @@ def test_a_copy_of_keeper_is_whole_unless_it_fails(zk_proxy: Proxy) -> None:
         cause = error.__context__
         assert isinstance(cause, ConnectionLossError | SessionLostError)
     else:
-        assert re.findall(r'"path": "(.*?)"', out.getvalue()) == ["/a", "/a/b"]
+        assert re.findall(r'"path": "(.*?)"', out.getvalue()) == ["/", "/a", "/a/b"]
