@@ -78,6 +78,16 @@ class Evidence:
         if follower is not None:
             self._lost[follower] = running_ms, running_ms - heard_ms
 
+    def on_sync_abandoned(self, follower: int) -> None:
+        """After `on_link_lost`, record that the follower still lacked the history of a leader that is not established.
+
+        Even a short silence then counts as a stuck link, because followers wait only for a tick; see `suspicion`.
+        Otherwise a leader that cannot send its last txn would win every election with that txn, and never commit.
+        """
+        at_ms, silent_ms = self._lost[follower]
+        if silent_ms >= self._settings.ping_ms:
+            self._stuck_ms[follower] = at_ms
+
     def on_joined(self, server_id: int, running_ms: int) -> None:
         """Record a Join. A silent server that is back at once was alive, so its link was stuck."""
         if server_id in self.lost_in_silence(running_ms):

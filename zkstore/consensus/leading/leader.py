@@ -160,6 +160,8 @@ class Leader:
         if (handle := self._handles.pop(link, None)) is not None:
             votes = handle.has_vote and self.core.is_voter(handle.server_id)
             self.core.evidence.on_link_lost(link, handle.server_id if votes else None, self.core.running_ms)
+            if self.phase == SYNCING and self._is_syncing_voter(handle):
+                self.core.evidence.on_sync_abandoned(handle.server_id)
 
     def _drop(self, handle: LearnerHandler, reason: str) -> None:
         self.on_link_broken(handle.link)
@@ -196,8 +198,13 @@ class Leader:
     def _heard(self, handle: LearnerHandler) -> None:
         self.core.evidence.link_heard_ms[handle.link] = self.core.running_ms
         # A learner replies only to what has reached it. So while it is sent the history, even a Pong is progress.
-        if self.phase == SYNCING and handle.has_vote and handle.stage >= PLACED and not handle.has_adopted:
+        if self.phase == SYNCING and self._is_syncing_voter(handle):
             self.watchdog.note_progress()
+
+    def _is_syncing_voter(self, handle: LearnerHandler) -> bool:
+        """Return whether a learner is being sent the history, and would then count for the quorum."""
+        is_syncing = handle.stage >= PLACED and not handle.has_adopted
+        return is_syncing and handle.has_vote and self.core.is_voter(handle.server_id)
 
     @compiled
     def _dispatch(self, handle: LearnerHandler, message: LinkMessage) -> str | None:

@@ -303,7 +303,11 @@ class Learner:
         A leader whose release is too old to take lineages gets no repeats.
         """
         core, heard_ms = self.core, self.core.evidence.leader_heard_ms
-        is_due = heard_ms > self._ponged_ms and core.running_ms - self._ponged_ms >= core.settings.tick_ms
+        # A new leader takes each Pong for progress. But the first small messages pass even a link that then gets stuck.
+        # If they were reported after every Join, a leader whose large packets are lost would never give up.
+        ignored_ms = 0 if self.is_established else core.settings.ping_ms
+        has_received_more = heard_ms > self._ponged_ms + ignored_ms
+        is_due = has_received_more and core.running_ms - self._ponged_ms >= core.settings.tick_ms
         if is_due and self.stage >= SYNCING and core.takes_lineages(self.leader):
             self._pong()
         if self.is_catching_up and core.running_ms - self._reported_ms >= _REPORT_MS:
