@@ -4,7 +4,8 @@ A tree is copied in slices, and the caller chooses where each slice starts. If s
 errors would reveal where a hidden znode is, and the next request could skip it. So every slice is refused if the tree
 contains any znode that the caller may not copy.
 
-The tree is scanned only once. Later changes are read from the log before the next slice.
+The tree is scanned only once. Later changes are read from the log before the next slice. A znode that is closed
+while a slice is being built stops that slice only if it lies in it; otherwise it stops the next one.
 """
 
 from __future__ import annotations

@@ -188,9 +188,9 @@ class StoryClient:
         call = self.ask(opcode, PathWatchRequest(path, watch))
         return self.answer(call, self.story.tree.zxid, *expected_read_reply(self.story.tree, call))
 
-    def look_back(self, kind: Kind, zxid: int, path: bytes) -> Call:
+    def look_back(self, kind: Kind, zxid: int, path: bytes, after: bytes | None = None) -> Call:
         """Record a history request, with the reply that a server would send."""
-        request, tree = HistoryRequest(kind, zxid, path), self.story.tree
+        request, tree = HistoryRequest(kind, zxid, path, after), self.story.tree
         past = HistoryReader(SimulatedHistoryStore(self.history), lambda: tree)
         asked = HistoryQuery(request, HistoryAccess(self.channel.identities), tree.zxid)
         return self.answer(self.ask(HISTORY, request), tree.zxid, *past.execute(asked))

@@ -7,6 +7,7 @@ only. This module uses nothing from `zkstore.history.access`.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Final
 
 import msgpack
@@ -65,6 +66,8 @@ class _RequestCheck:
     def problem(self, call: Call) -> str | None:
         """See `HistoryReadChecker.problem`."""
         code = self._code()
+        if self._request.kind == Kind.SLICE and call.code == 0 and code == NO_AUTH and self._was_open_during(call):
+            code = 0
         if call.code != code:
             return f"the code is {call.code}, expected is {code}"
         found = msgpack.unpackb(call.body, use_list=False, strict_map_key=False)
@@ -87,7 +90,7 @@ class _RequestCheck:
             record = self._today.records.get(self._path)
             return 0 if self._is_super or record is None or self._may(acls.READ, record) else NO_AUTH
         if kind == Kind.SLICE:
-            return 0 if all(self._may_copy(path, record) for path, record in self._then().znodes()) else NO_AUTH
+            return 0 if self._may_copy_today(self._then().znodes()) else NO_AUTH
         return self._code_of(self._path, self._request.zxid)
 
     def _then(self) -> TreeState:
@@ -107,14 +110,33 @@ class _RequestCheck:
             return NO_NODE
         return 0 if self._may(acls.READ, then) else NO_AUTH
 
-    def _may_copy(self, path: bytes, then: bytes) -> bool:
-        """Return whether the client's copy of the tree may include this znode and its ACL."""
+    def _may_copy(self, then: bytes, now: bytes | None) -> bool:
+        """Return whether the client's copy of the tree may include a znode and its ACL, given its two records."""
         if self._is_super:
             return True
-        if self._code_of(path, self._request.zxid):
+        if now is None or _czxid(then) != _czxid(now):
             return False
         has_digest = any(entry.scheme == "digest" for entry in _acl_of(then))
-        return not has_digest or (self._may(acls.ADMIN, then) and self._may(acls.ADMIN, self._today.records[path]))
+        permissions = (acls.READ, acls.ADMIN) if has_digest else (acls.READ,)
+        return all(self._may(permission, then) and self._may(permission, now) for permission in permissions)
+
+    def _may_copy_today(self, znodes: Iterable[tuple[bytes, bytes]]) -> bool:
+        return all(self._may_copy(then, self._today.records.get(path)) for path, then in znodes)
+
+    def _was_open_during(self, call: Call) -> bool:
+        """Return whether the client could copy each znode at some moment between the request and its reply.
+
+        The tree changes while a server builds a slice. A znode that is closed meanwhile must not be in that slice, but
+        if it lies elsewhere, only the next slice has to be refused.
+        """
+        calls = call.connection.calls
+        seen_zxids = [each.zxid for each in calls[: calls.index(call)] if 0 <= each.returned_us <= call.called_us]
+        earliest_zxid = max([self._request.zxid, *seen_zxids])
+        zxids = [earliest_zxid, *(zxid for zxid, _ in self._txns if earliest_zxid < zxid <= call.zxid)]
+        return all(
+            any(self._may_copy(then, self._states.get(path, zxid)) for zxid in zxids)
+            for path, then in self._then().znodes()
+        )
 
     def _image(self) -> bytes:
         record = self._then().get(self._path) or b""
@@ -137,6 +159,8 @@ class _RequestCheck:
         rows = [(path, record) for path, record in found["rows"]]
         if rows != expected[: len(rows)] or found["is_last"] != (len(rows) == len(expected)):
             return f"{len(rows)} znodes, last: {found['is_last']}; expected are {len(expected)}, and as they were"
+        if not self._may_copy_today(rows):
+            return "there are znodes in it that are closed or gone today"
         sessions = found.get("sessions", {})
         if not self._is_super and any(password for _, password in sessions.values()):
             return "there are passwords in it"

@@ -145,3 +145,26 @@ def test_the_copy_of_a_close_may_be_refused_but_not_applied(codes: tuple[int, ..
     for code in codes:
         story.commit(ErrorTxn(ERROR, *header, code) if code else CloseSessionTxn(CLOSE_SESSION, *header, ()))
     assert {violation.rule for violation in story.verdict().violations} == rules
+
+
+@pytest.mark.parametrize(
+    ("is_in_slice", "is_deleted_before", "violated"),
+    [(False, False, []), (True, False, ["past"]), (False, True, ["past"])],
+)
+def test_a_slice_may_overlook_only_a_concurrent_delete_outside_it(
+    is_in_slice: bool, is_deleted_before: bool, violated: list[str]
+) -> None:
+    story = Story()
+    writer, reader = story.session(), story.session()
+    writer.create(b"/x")
+    zxid = story.tree.zxid
+    after = b"/a" if is_in_slice else b"/y"
+    allowed = reader.look_back(Kind.SLICE, zxid, b"/", after)
+    if is_deleted_before:
+        writer.delete(b"/x")
+        reader.sync()
+    call = reader.ask(allowed.opcode, allowed.request)
+    if not is_deleted_before:
+        writer.delete(b"/x")
+    reader.answer(call, story.tree.zxid, 0, allowed.body)
+    assert [violation.rule for violation in story.verdict().violations] == violated
