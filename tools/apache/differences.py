@@ -156,6 +156,15 @@ DIFFERENCES: Final = {
         "Apache ZooKeeper 3.9.4 allows them too.",
         is_in_3_9=True,
     ),
+    "logins without a user": KnownDifference(
+        "If a digest login had no user or no password, getACL shows its entry as `(no user):x` to clients without the "
+        "admin permission. Apache's server shows the name.",
+        "That name is all that it takes to log in.",
+    ),
+    "super in ACLs": KnownDifference(
+        "The superuser may set an ACL with the scheme `super`. Apache's server refuses that with -114.",
+        "Nobody else can set such an ACL, so it proves that a limit, or a request to forget, is the superuser's.",
+    ),
     "long ACLs": KnownDifference(
         "An ACL of more than 1,024 entries gets InvalidACL. Apache's server has no limit.",
         "Each znode stores its own copy of its ACL, which is rewritten whenever the znode changes.",
@@ -217,11 +226,6 @@ CONFIGURATION: Final = (
     KnownDifference(
         "Without a leader, the admin commands snapshot, restore and shed answer with the status 503.",
         "With 200, a script would take the error for a backup.",
-    ),
-    KnownDifference(
-        "If a digest login had no user or no password, getACL shows its entry as `(no user):x` to clients without the "
-        "admin permission. Apache's server shows the name.",
-        "That name is all that it takes to log in.",
     ),
     KnownDifference(
         "Once an ACL protects /, admin commands that show more than statistics need a login. While / is open, they "

@@ -172,6 +172,7 @@ class Bodies:
             Opcode.ADD_WATCH: lambda: AddWatchRequest(b"~/nobody", 0),
             Opcode.CHECK_WATCHES: lambda: RemoveWatchesRequest(b"~", 3),
             Opcode.REMOVE_WATCHES: lambda: RemoveWatchesRequest(b"~", 3),
+            Opcode.GET_ALL_CHILDREN_NUMBER: lambda: PathRequest(self.path() or b"~"),  # Apache miscounts "".
             Opcode.PING: lambda: b"",
             Opcode.WHO_AM_I: lambda: b"",
         }

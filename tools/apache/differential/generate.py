@@ -87,7 +87,7 @@ class Generator:
             *((weight, partial(self._read, opcode)) for opcode, weight in path_reads.items()),
             (6, self._set_acl),
             (10, lambda: request(Opcode.MULTI, bodies.multi())),
-            (2, lambda: request(Opcode.GET_ALL_CHILDREN_NUMBER, PathRequest(bodies.path() or b"~"))),
+            (2, lambda: request(Opcode.GET_ALL_CHILDREN_NUMBER, bodies.sample(Opcode.GET_ALL_CHILDREN_NUMBER))),
             (2, lambda: request(Opcode.WHO_AM_I, b"")),
             (2, lambda: request(Opcode.PING, b"", xid=XID_PING)),
             (3, lambda: request(Opcode.MULTI_READ, bodies.multi_read())),

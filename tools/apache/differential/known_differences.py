@@ -14,6 +14,7 @@ from tools.apache.differences import DIFFERENCES
 from tools.apache.differential.lockstep import Log
 from tools.apache.differential.replies import CLOSED, Bytes, Seen, SeenEvent, SeenReply, results_of
 from tools.apache.differential.script import SendRequest, Step
+from tools.apache.differential.values import CREDENTIALS
 from zkstore.errors import MarshallingError, NoAuthError, NoWatcherError
 from zkstore.model.watches import WatchKind
 from zkstore.protocol.multi import MultiResponse, Result
@@ -28,6 +29,7 @@ _ABOVE_GUARDED = (b"/", b"~")  # the ancestors of the only guarded znode that ge
 _KINDS_SINCE_39 = frozenset({WatchKind.PERSISTENT, WatchKind.PERSISTENT_RECURSIVE})
 
 _LOGINS = (Opcode.AUTH, Opcode.SASL)
+_BARE_PASSWORDS = [f"{each.decode()}:x" for each in CREDENTIALS if b":" not in each]  # as Apache's getACL shows them
 _NOT_ASCII = re.compile(rb"[\x80-\xff]+")
 
 Masking = Callable[[Seen, SendRequest | None], Seen | None]
@@ -104,6 +106,16 @@ def _with_old_created_results(seen: Seen, request: SendRequest | None) -> Seen:
     return seen._replace(body=MultiResponse(tuple(results)))
 
 
+def _without_bare_passwords(seen: Seen, request: SendRequest | None) -> Seen:
+    if not isinstance(seen, SeenReply) or not isinstance(seen.body, AclResponse):
+        return seen
+    acl = tuple(
+        (perms, scheme, "(no user):x" if acl_id in _BARE_PASSWORDS else acl_id)
+        for perms, scheme, acl_id in seen.body.acl or ()
+    )
+    return seen._replace(body=seen.body._replace(acl=acl))
+
+
 def _with_sorted_acls(seen: Seen, request: SendRequest | None) -> Seen:
     if isinstance(seen, SeenReply) and isinstance(seen.body, AclResponse):
         return seen._replace(body=seen.body._replace(acl=tuple(sorted(seen.body.acl or (), key=repr))))
@@ -166,6 +178,7 @@ DELIBERATE: tuple[DeliberateDifference, ...] = (
     DeliberateDifference(
         "order of ephemerals", "the order of the events is not compared in a step that closes a session"
     ),
+    DeliberateDifference("logins without a user", "the name is not compared", _without_bare_passwords),
     DeliberateDifference(
         "order of identities", "the entries of getACL are compared without their order", _with_sorted_acls
     ),
@@ -174,6 +187,7 @@ DELIBERATE: tuple[DeliberateDifference, ...] = (
     DeliberateDifference("watches at the empty path", "not sent"),
     DeliberateDifference("odd reconfigs", "not sent"),
     DeliberateDifference("IPv6 in ACLs", "not sent"),
+    DeliberateDifference("super in ACLs", "not sent"),
     DeliberateDifference("long ACLs", "not sent"),
     DeliberateDifference("long queues", "no script is that long"),
     DeliberateDifference("declined sasl", "each connection sends at most one SASL request"),
