@@ -38,17 +38,27 @@ def with_slowness(case: Case) -> Case:
         return case
     if random.random() < 0.3:
         case = _slowed(case, random)
-    planned = list(case.faults)
     if random.random() < 0.08:
-        planned += _suspend(case, random)
+        case = _with_faults(case, _suspend(case, random))
     if not case.is_grouped and random.random() < 0.15:
         case = replace(case, tick_ms=random.choice((case.tick_ms, 500, 500)))  # Sessions end well within syncLimit.
-        for at_ms in range(random.randrange(1_500, 2_500), case.calm_ms - 2_000, 4_000):
-            planned += _missed_change(case, at_ms, random)
-            # A client that writes is soon sent away from a server that is cut off. One that only pings stays.
-            idle_ms = at_ms + _CUT_MS // 2, at_ms + _CUT_MS + case.tick_ms * case.sync_limit
-            case = replace(case, idle_phases_ms=tuple(sorted((*case.idle_phases_ms, idle_ms))))
-    return replace(case, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
+        case = with_missed_changes(case, random)
+    return _with_faults(case, [])
+
+
+def with_missed_changes(case: Case, random: Random) -> Case:
+    """Return the case with a change of voters every four seconds, which one follower misses."""
+    for at_ms in range(random.randrange(1_500, 2_500), case.calm_ms - 2_000, 4_000):
+        case = _with_faults(case, _missed_change(case, at_ms, random))
+        # A client that writes is soon sent away from a server that is cut off. One that only pings stays.
+        idle_ms = at_ms + _CUT_MS // 2, at_ms + _CUT_MS + case.tick_ms * case.sync_limit
+        case = replace(case, idle_phases_ms=tuple(sorted((*case.idle_phases_ms, idle_ms))))
+    return case
+
+
+def _with_faults(case: Case, added: list[Fault]) -> Case:
+    """Return the case with these faults too, and with all faults in order of time."""
+    return replace(case, faults=tuple(sorted([*case.faults, *added], key=lambda fault: fault.at_ms)))
 
 
 def _slowed(case: Case, random: Random) -> Case:

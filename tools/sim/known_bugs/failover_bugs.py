@@ -11,7 +11,7 @@ from typing import Any
 from tools.harness.plans.case import Case
 from tools.harness.plans.failover import clean_changes
 from tools.harness.plans.faults import LEADER, Crash, Offer, OneWay, Partition, Pause, Reconfigure
-from tools.harness.plans.slowness import ALWAYS_LATE, DISTANT, STALLS
+from tools.harness.plans.slowness import ALWAYS_LATE, DISTANT, STALLS, with_missed_changes
 from tools.sim.known_bugs.mutant import Patches, mutant
 from zkstore.consensus.state import PeerState
 from zkstore.consensus.suspicion import Suspicion
@@ -58,6 +58,12 @@ def _has_leases(case: Case) -> bool:
 
 def _has(kind: str) -> Callable[[Case], bool]:
     return lambda case: _has_leases(case) and any((each.kind, each.server) == (kind, LEADER) for each in case.slowness)
+
+
+def _observers_promoted(case: Case, random: Random) -> Case:
+    """Give votes to two observers while a follower is cut off. Only about one ordinary seed in 100 shows the harm."""
+    case = replace(clean_changes(case, random), voters=(1, 2, 3), observers=(4, 5), spares=(), drifts_ppm=(0,) * 5)
+    return with_missed_changes(replace(case, faults=(), is_grouped=False, weights=(), calm_ms=6_000), random)
 
 
 def _misses_change(case: Case) -> bool:
@@ -139,7 +145,12 @@ def no_time_to_move(patches: Patches) -> None:
     patches.set(Expiry, "restart_timeouts", lambda self, at_ms: None)
 
 
-@_slow("a follower that misses a change of voters renews leases", violates={"S3"}, needs=_misses_change)
+@_slow(
+    "a follower that misses a change of voters renews leases",
+    violates={"S3"},
+    needs=_misses_change,
+    bias=_observers_promoted,
+)
 def lease_by_old_voters(patches: Patches) -> None:
     """A quorum of the old voters renewed the lease. Meanwhile the new voters agreed to the session's expiry."""
     patches.set(PeerState, "newest_config_version", 0)

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
+from random import Random
 
 from tools.harness.plans import slips, starts
+from tools.harness.plans.case import Case
+from tools.harness.plans.faults import Partition, Resign, Slip
 from tools.sim.known_bugs.mutant import Patches, mutant
 from zkstore.consensus import forks, own_writes
 from zkstore.consensus.core import Core
@@ -17,6 +21,14 @@ from zkstore.consensus.peer import Peer
 def _trust_epochs(patches: Patches) -> None:
     patches.set(Core, "is_forked_from", lambda *arguments, **options: False)
     patches.set(Leader, "_is_behind", lambda self, other: False)
+
+
+def _survivor_misses_commits(case: Case, random: Random) -> Case:
+    """Cut the survivor off before the others are lost. Unless they commit meanwhile, they simply follow it later."""
+    case = slips.erring_operator(case, random, slips.LOST_RETURN)
+    [slip] = [fault for fault in case.faults if isinstance(fault, Slip)]
+    cut_off = Partition(at_ms=slip.at_ms - 400, for_ms=500, servers=(slip.server,))
+    return replace(case, faults=(Resign(slip.at_ms - 500), cut_off, slip))
 
 
 @mutant(
@@ -71,7 +83,7 @@ def restored_member_unseats(patches: Patches) -> None:
     violates={"F3"},
     seeds_max=20,
     is_bare=False,
-    bias=partial(slips.erring_operator, kind=slips.LOST_RETURN),
+    bias=_survivor_misses_commits,
 )
 def lost_servers_go_on(patches: Patches) -> None:
     """The last server of three went on alone. The other two came back, did not learn of that, and formed a quorum, so

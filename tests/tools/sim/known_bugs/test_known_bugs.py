@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import cache
 
 import pytest
@@ -11,6 +12,7 @@ from tools.harness.plans import plan as planning
 from tools.sim import simulation
 from tools.sim.known_bugs import SERVER_MUTANTS, Mutant
 from tools.sim.known_bugs.biased_plans import Bias
+from tools.sim.known_bugs.failover_bugs import lease_by_old_voters
 from tools.sim.known_bugs.mutant import Patches, case_of, mutant, violated_invariant
 
 ELSEWHERE = 10_000
@@ -38,6 +40,11 @@ def test_a_known_bug_is_found_and_its_seed_passes_without_it(bug: Mutant) -> Non
 @pytest.mark.parametrize("bug", SERVER_MUTANTS, ids=by_name)
 def test_other_seeds_find_it_as_well(bug: Mutant) -> None:
     assert bug.search(range(ELSEWHERE, ELSEWHERE + bug.seeds_max)) is not None
+
+
+@pytest.mark.python_alone
+def test_ordinary_plans_also_find_a_lease_by_old_voters() -> None:
+    assert replace(lease_by_old_voters, bias=None).search() is not None
 
 
 def test_every_mutant_has_an_origin_and_a_description() -> None:
