@@ -6,6 +6,7 @@ import pytest
 
 from tests.consensus.harness import World
 from tests.consensus.peer.slow_disks import ensemble, recover, warnings, write
+from zkstore.consensus.evidence import Evidence
 from zkstore.consensus.progress import CatchUpMeter, StallKind
 from zkstore.protocol import messages
 from zkstore.protocol.messages import FOLLOWING, LEADING, LOOKING
@@ -128,3 +129,17 @@ def test_the_time_left_for_the_log_allows_for_the_writes_meanwhile() -> None:
     assert meter.read(1_000)[:3] == (3_000_000, 12_000_000, 9_000)
     meter.set_left(1_100, 2_000)
     assert meter.read(2_000).left_ms is None
+
+
+@pytest.mark.parametrize(
+    ("worked_ms", "silent_ms", "stuck"), [(5, TICK_MS, {1}), (TICK_MS, TICK_MS, set()), (5, 100, set())]
+)
+def test_a_link_that_ends_during_a_new_leaders_sync_is_stuck_only_if_it_was_silent_from_the_start(
+    worked_ms: int, silent_ms: int, stuck: set[int]
+) -> None:
+    evidence = Evidence(ensemble()[3].peer.state.settings, running_ms=0)
+    link, lost_ms = 7, worked_ms + silent_ms
+    evidence.link_heard_ms[link] = worked_ms
+    evidence.on_link_lost(link, follower=1, running_ms=lost_ms)
+    evidence.on_sync_abandoned(follower=1, began_ms=0)
+    assert evidence.stuck_links(lost_ms) == stuck

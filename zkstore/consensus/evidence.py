@@ -78,14 +78,16 @@ class Evidence:
         if follower is not None:
             self._lost[follower] = running_ms, running_ms - heard_ms
 
-    def on_sync_abandoned(self, follower: int) -> None:
+    def on_sync_abandoned(self, follower: int, began_ms: int) -> None:
         """After `on_link_lost`, record that the follower still lacked the history of a leader that is not established.
 
-        Even a short silence then counts as a stuck link, because followers wait only for a tick; see `suspicion`.
-        Otherwise a leader that cannot send its last txn would win every election with that txn, and never commit.
+        If the link fell silent as soon as the transfer began, even a short silence counts as stuck, because followers
+        wait only for a tick; see `suspicion`. Otherwise a leader that cannot send its last txn would win every election
+        with that txn, and never commit. In a transfer that is only slow, short silences are normal.
         """
         at_ms, silent_ms = self._lost[follower]
-        if silent_ms >= self._settings.ping_ms:
+        worked_ms = at_ms - silent_ms - began_ms
+        if worked_ms < self._settings.ping_ms <= silent_ms:
             self._stuck_ms[follower] = at_ms
 
     def on_joined(self, server_id: int, running_ms: int) -> None:

@@ -74,6 +74,7 @@ class LearnerHandler:
         epoch: The epoch sent in NewEpoch, or 0 before that.
         point: The end of the learner's log, as last reported in EpochAck or Position.
         awaits_log: Whether the leader's log is still being read, to compare it with `point`.
+        placed_ms: When the leader began to send it what follows `point`.
         sent: The end of the last segment sent to it.
         sent_committed: The last commit point sent to it.
         takes_leader_acks: Whether its release understands LeaderAck.
@@ -97,7 +98,7 @@ class LearnerHandler:
 
     __slots__ = (
         "_last_ack_ms", "acked_zxid", "acks_ms", "awaits_log", "claims", "enrol_above", "epoch", "has_adopted",
-        "has_vote", "is_enrolled", "is_up_to_date", "join", "link", "new_leader", "pings_ms", "point",
+        "has_vote", "is_enrolled", "is_up_to_date", "join", "link", "new_leader", "pings_ms", "placed_ms", "point",
         "sent", "sent_committed", "sent_leader_ack", "serve_from_zxid", "server_id", "stage", "takes_leader_acks",
         "unacked", "unacked_bytes", "unacked_since_ms",
     )  # fmt: skip
@@ -110,6 +111,7 @@ class LearnerHandler:
         self.epoch = 0
         self.point = BEGINNING
         self.awaits_log = False
+        self.placed_ms = 0
         self.sent = BEGINNING
         self.sent_committed = 0
         self.takes_leader_acks = False

@@ -102,7 +102,7 @@ class Synchronisation:
         handle.awaits_log = not core.history.prefetch(zxid, _READ_BYTES)
         if handle.awaits_log:
             return None
-        self._progress_ms = core.running_ms
+        self._progress_ms = handle.placed_ms = core.running_ms
 
         own_end = self._end_at_or_before(zxid)
         is_prefix = own_end == point  # Each CRC covers the one before it, so all earlier segments match too.
