@@ -34,3 +34,8 @@ def test_a_redacted_acl_is_recognised_whichever_server_has_sent_it(shown_id: str
     shown = (Acl(ALL, "digest", shown_id),)
     assert acls.may_be_redacted(shown, (Acl(ALL, "digest", digest_id(b"secret")),))
     assert acls.redact(shown) == shown
+
+
+@pytest.mark.parametrize("credential", [b"", b"secret"])
+def test_a_redacted_acl_hides_a_login_without_a_user(credential: bytes) -> None:
+    assert acls.redact((Acl(ALL, "digest", digest_id(credential)),)) == (Acl(ALL, "digest", "(no user):x"),)
