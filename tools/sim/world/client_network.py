@@ -170,6 +170,7 @@ class ClientNetwork:
             if is_power:
                 del self._sockets[socket.number]
                 socket.down.data.clear()
+                socket.down.is_open = True  # A close in flight is lost too, so the later reset must get through.
             else:
                 self.hang_up(socket.number)
 
