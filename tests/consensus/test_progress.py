@@ -140,6 +140,5 @@ def test_a_link_that_ends_during_a_new_leaders_sync_is_stuck_only_if_it_was_sile
     evidence = Evidence(ensemble()[3].peer.state.settings, running_ms=0)
     link, lost_ms = 7, worked_ms + silent_ms
     evidence.link_heard_ms[link] = worked_ms
-    evidence.on_link_lost(link, follower=1, running_ms=lost_ms)
-    evidence.on_sync_abandoned(follower=1, began_ms=0)
+    evidence.on_link_lost_in_sync(link, follower=1, began_ms=0, running_ms=lost_ms)
     assert evidence.stuck_links(lost_ms) == stuck

@@ -78,17 +78,18 @@ class Evidence:
         if follower is not None:
             self._lost[follower] = running_ms, running_ms - heard_ms
 
-    def on_sync_abandoned(self, follower: int, began_ms: int) -> None:
-        """After `on_link_lost`, record that the follower still lacked the history of a leader that is not established.
+    def on_link_lost_in_sync(self, link: int, follower: int, began_ms: int, running_ms: int) -> None:
+        """Record the end of a link whose follower still lacked the history of a leader that is not established.
 
         If the link fell silent as soon as the transfer began, even a short silence counts as stuck, because followers
         wait only for a tick; see `suspicion`. Otherwise a leader that cannot send its last txn would win every election
         with that txn, and never commit. In a transfer that is only slow, short silences are normal.
         """
-        at_ms, silent_ms = self._lost[follower]
-        worked_ms = at_ms - silent_ms - began_ms
+        heard_ms = self.link_heard_ms[link]
+        worked_ms, silent_ms = heard_ms - began_ms, running_ms - heard_ms
         if worked_ms < self._settings.ping_ms <= silent_ms:
-            self._stuck_ms[follower] = at_ms
+            self._stuck_ms[follower] = running_ms
+        self.on_link_lost(link, follower, running_ms)
 
     def on_joined(self, server_id: int, running_ms: int) -> None:
         """Record a Join. A silent server that is back at once was alive, so its link was stuck."""

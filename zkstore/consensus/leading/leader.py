@@ -157,11 +157,14 @@ class Leader:
 
     def on_link_broken(self, link: int) -> None:
         """Remove a broken link."""
-        if (handle := self._handles.pop(link, None)) is not None:
+        handle = self._handles.pop(link, None)
+        if handle is None:
+            return
+        if self.phase == SYNCING and self._is_syncing_voter(handle):
+            self.core.evidence.on_link_lost_in_sync(link, handle.server_id, handle.placed_ms, self.core.running_ms)
+        else:
             votes = handle.has_vote and self.core.is_voter(handle.server_id)
             self.core.evidence.on_link_lost(link, handle.server_id if votes else None, self.core.running_ms)
-            if self.phase == SYNCING and self._is_syncing_voter(handle):
-                self.core.evidence.on_sync_abandoned(handle.server_id, handle.placed_ms)
 
     def _drop(self, handle: LearnerHandler, reason: str) -> None:
         self.on_link_broken(handle.link)
