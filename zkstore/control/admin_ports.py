@@ -200,8 +200,8 @@ class AdminClient:
         if not port.is_secure:
             return HTTPConnection(*port.address, timeout=self.timeout_s)
         tls = self.tls
-        # The certificate need not be verified if the port has a token or is public. A port has a token only if the
-        # kernel shows that the server's process holds it, and a public port is sent no login.
+        # The certificate need not be verified if the port has a token or is anonymous. A port has a token only if the
+        # kernel shows that the server's process holds it, and an anonymous port is sent no login.
         if (port.token or port.is_anonymous) and tls is None:
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             tls.check_hostname = False

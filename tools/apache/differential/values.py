@@ -85,7 +85,7 @@ BAD_ACLS: tuple[Any, ...] = (
     ((31, "digest", None),),
     ((31, None, "x"),),
     ((31, "bogus", "x"),),
-    ((31, "Super", ""),),
+    ((31, "Super", ""),),  # Not "super": zkstore accepts that scheme, and Apache does not.
     ((31, "sasl", "ann"),),
     ((31, "x509", "CN=ann"),),
     ((31, "digest", "nocolon"),),

@@ -43,7 +43,7 @@ def with_slowness(case: Case) -> Case:
     if not case.is_grouped and random.random() < 0.15:
         case = replace(case, tick_ms=random.choice((case.tick_ms, 500, 500)))  # Sessions end well within syncLimit.
         case = with_missed_changes(case, random)
-    return _with_faults(case, [])
+    return _in_order_of_time(case)
 
 
 def with_missed_changes(case: Case, random: Random) -> Case:
@@ -57,8 +57,11 @@ def with_missed_changes(case: Case, random: Random) -> Case:
 
 
 def _with_faults(case: Case, added: list[Fault]) -> Case:
-    """Return the case with these faults too, and with all faults in order of time."""
-    return replace(case, faults=tuple(sorted([*case.faults, *added], key=lambda fault: fault.at_ms)))
+    return _in_order_of_time(replace(case, faults=(*case.faults, *added)))
+
+
+def _in_order_of_time(case: Case) -> Case:
+    return replace(case, faults=tuple(sorted(case.faults, key=lambda fault: fault.at_ms)))
 
 
 def _slowed(case: Case, random: Random) -> Case:
