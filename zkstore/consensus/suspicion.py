@@ -38,6 +38,8 @@ class Suspicion:
     def __init__(self, core: Core, election: FastLeaderElection) -> None:
         self.session_timeout_ms_max = 0
         self._announce_ms = core.running_ms
+        # What a leader reads until this time may have waited in its sockets through a silence of `sync_ms`.
+        self._stale_until_ms = 0
         self._core = core
         self._election = election
 
@@ -105,6 +107,7 @@ class Suspicion:
             if isinstance(role, Leader) and silent_ms >= core.settings.sync_ms:
                 # Even patient followers do not wait this long, so the leader's patience ends.
                 core.evidence.patient_until_ms = 0
+                self._stale_until_ms = core.running_ms + core.settings.suspicion_ms
             elif isinstance(role, Leader) and silent_ms >= core.settings.suspicion_ms and was_patient:
                 # This silence makes the followers stay patient for longer. The leader extends its own deadline too,
                 # because it tells each server that joins how long to stay patient.
@@ -127,14 +130,19 @@ class Suspicion:
         if not is_silent or not core.keeps_connections or core.leaving is not None:
             return
         if newest is not None and newest.adopted_epoch > role.epoch > 0:
-            away_ms = core.running_ms - core.evidence.led_ms + core.evidence.paused_ms
-            if isinstance(role, Leader) and away_ms < core.settings.sync_ms:
+            if isinstance(role, Leader) and self._has_led_lately():
                 # This leader was replaced although it was only slow, so it becomes patient. A patient leader tells each
                 # server that joins to be patient too, but the new leader may not be patient yet.
                 self._be_patient()
             core.leave(Reason.LATER_LEADER, newest.sender, newest.adopted_epoch)
         elif isinstance(role, Learner) and self.suspects(role):
             self._ask_voters(role)
+
+    def _has_led_lately(self) -> bool:
+        """Return whether this leader was in touch with a quorum within the last `sync_ms`, in real time."""
+        core, evidence = self._core, self._core.evidence
+        away_ms = core.running_ms - evidence.led_ms + evidence.paused_ms
+        return away_ms < core.settings.sync_ms and evidence.led_ms >= self._stale_until_ms
 
     def _ask_voters(self, learner: Learner) -> None:
         """Tell the other voters that the leader is silent, and leave it if a quorum has recently said the same."""

@@ -14,7 +14,7 @@ from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble
 from tests.replica.member.expiry import is_gone, ms_until
 from tests.replica.reconfiguring import line, reconfig
 from zkstore.consensus import effects as fx
-from zkstore.protocol.messages import LOOKING, TOUCH, Touch
+from zkstore.protocol.messages import LOOKING, TOUCH, Pong, Touch
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.versions import DEFAULT_SUPPORT, RELEASE_0_7
 
@@ -280,6 +280,21 @@ def test_a_silent_leader_that_restarts_makes_nobody_patient_who_misses_its_first
         ensemble.start(LEADER)
         ensemble.pass_time(TICK_MS)
     assert [each.peer.state.evidence.is_patient for each in ensemble.followers()] == [False, False]
+
+
+@pytest.mark.parametrize(("stall_ms", "is_patient"), [(3_000, True), (15_000, False)])
+def test_what_a_leader_reads_after_a_stall_does_not_make_the_stall_seem_short(
+    ensemble: Ensemble, stall_ms: int, is_patient: bool
+) -> None:
+    ensemble.pass_time(TICK_MS)
+    link = next(link for (server_id, link), far in ensemble.ends.items() if (server_id, far[0]) == (LEADER, FOLLOWER))
+    pong = next(each for sender, _, each in reversed(ensemble.log) if sender == FOLLOWER and isinstance(each, Pong))
+    list(stall(ensemble, LEADER, stall_ms))
+    ensemble[LEADER].call("on_message", link, pong)  # It has waited in the socket, ahead of the link's end.
+    ensemble[LEADER].call("tick")
+    ensemble.pass_time(2 * TICK_MS)
+    assert ensemble[LEADER].peer.state.epoch == 2
+    assert ensemble[LEADER].peer.state.evidence.is_patient is is_patient
 
 
 def test_a_quorum_that_is_lost_again_and_again_keeps_no_dead_clients_session(ensemble: Ensemble) -> None:
