@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import call, patch
 
 import pytest
 
@@ -14,6 +16,7 @@ from tools.harness.load import Address, parse_addresses
 from tools.harness.load_requests import MODES
 from tools.harness.servers import under_test
 from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
+from tools.harness.servers.process import ServerProcess
 from tools.harness.servers.under_test import CHECKOUT
 
 
@@ -45,6 +48,18 @@ def test_three_servers_elect_take_writes_and_lose_their_leader(tmp_path: Path) -
         assert failover.change_leader(ensemble, failover.KILL)[0] > 0
         ensemble.wait_until_serving()
         assert ensemble.memory().resident_mib > 0
+
+
+@pytest.mark.heavy
+def test_waiting_for_a_server_does_not_cut_its_shutdown_short(tmp_path: Path) -> None:
+    with EnsembleUnderTest(under_test.zkstore(), tmp_path) as ensemble:
+        leader = ensemble.wait_until_serving()
+        with patch.object(ServerProcess, "send", autospec=True, side_effect=ServerProcess.send) as send:
+            ensemble.kill(leader, signal.SIGTERM)
+            ensemble.wait_for_exit(leader)
+        process = send.call_args.args[0]
+        assert send.call_args_list.count(call(process, signal.SIGTERM)) == 1
+        assert process.exit_code == 0
 
 
 @pytest.mark.heavy

@@ -63,7 +63,7 @@ class EnsembleMember:
         """Wait for the server to exit after it was signalled."""
         running, self.running = self.running, None
         if running is not None:
-            running.stop()
+            running.wait_or_kill()  # A second SIGTERM would make zkstore exit at once, as in a crash.
 
     def kill(self) -> None:
         """Send SIGKILL, and wait."""

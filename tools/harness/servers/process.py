@@ -72,6 +72,10 @@ class ServerProcess(ChildServer):
     def stop(self) -> None:
         """Send SIGTERM, and wait for the process to exit. Kill it if that takes too long."""
         self.send(signal.SIGTERM)
+        self.wait_or_kill()
+
+    def wait_or_kill(self) -> None:
+        """Wait for the process to exit after a signal. Kill it if that takes too long."""
         give_up_s = time.monotonic() + _STOP_S_MAX
         while self.is_running and time.monotonic() < give_up_s:
             time.sleep(POLL_INTERVAL_S)

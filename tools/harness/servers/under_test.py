@@ -346,3 +346,7 @@ class RunningServer:
     def stop(self) -> None:
         """Stop the server with SIGTERM, and kill it if that takes too long."""
         self._process.stop()
+
+    def wait_or_kill(self) -> None:
+        """Wait for the server to exit after a signal. Kill it if that takes too long."""
+        self._process.wait_or_kill()
