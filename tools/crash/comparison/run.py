@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import cycle
 from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
@@ -186,16 +187,24 @@ class _FaultRun:
             del self._holders[client]
 
     async def _keep_writing(self) -> None:
-        """Let the busy clients write twice a tick, as programs do that have a pool of threads."""
-        while not self._is_over.is_set():
-            for client, create in self._holders.items():
-                log = self._logs[client]
-                waiting = len(log.sent) - len(log.succeeded) - len(log.failed)
-                if client.activity == BUSY and log.state != EXPIRED and waiting < _THREADS:
-                    path = f"{self._writes}/{client.name}-{len(log.sent)}"
-                    log.sent[path] = time.time()
-                    create(path, False)
-            await trio.sleep(self._scene.tick_s / 2)
+        """Let the busy clients write twice a tick, as programs do that have a pool of threads.
+
+        They take turns. If all wrote at once, a fault would catch either every client's write in flight or none.
+        """
+        busy = [client for client in self._live if client.activity == BUSY]
+        Random(self._seed).shuffle(busy)
+        next_s = trio.current_time()
+        for client in cycle(busy):
+            if self._is_over.is_set():
+                return
+            log = self._logs[client]
+            waiting = len(log.sent) - len(log.succeeded) - len(log.failed)
+            if log.state != EXPIRED and waiting < _THREADS:
+                path = f"{self._writes}/{client.name}-{len(log.sent)}"
+                log.sent[path] = time.time()
+                self._holders[client](path, False)
+            next_s += self._scene.tick_s / 2 / len(busy)
+            await trio.sleep_until(next_s)
 
     async def _call_the_dead(self, socks: Sequence[socket.socket], frames: Iterable[bytes]) -> None:
         """Send each a request that has one reply, and then read the replies."""
