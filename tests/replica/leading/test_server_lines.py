@@ -242,6 +242,28 @@ def test_lines_without_lost_servers_count_only_when_nobody_has_heard_them_for_lo
     ensemble.check()
 
 
+@pytest.mark.parametrize("is_committed", [True, False], ids=["committed", "pending"])
+@pytest.mark.parametrize("leaving", ["1", "3"])
+def test_survivors_go_on_although_one_has_missed_the_last_reconfiguration(leaving: str, is_committed: bool) -> None:
+    ensemble = Ensemble(1, 2, 3, 4, 5, reconfig_enabled=True, skip_acl=True)
+    client = ensemble[5].client()
+    ensemble.settle()
+    for server_id in (1,) if is_committed else (1, 2, 3):
+        ensemble.mute(server_id)
+    client.request(Opcode.RECONFIG, ReconfigRequest(None, leaving, None, -1).encode())
+    ensemble.pass_time(100)
+    assert ensemble[5].peer.state.newest_config_version > ensemble[1].peer.state.newest_config_version
+    for server_id in range(1, 6):
+        ensemble.crash(server_id)
+    ensemble.heal()
+    for server_id in (1, 5):
+        restart(ensemble, server_id, harness.members(1, 5))
+    ensemble.pass_time(30_000)
+    assert members_of(ensemble) == {1, 5}
+    assert ensemble[1].client().create(b"/a").code == 0
+    assert not any(ensemble[server_id].peer.state.forked.by_id for server_id in (1, 5))
+
+
 @pytest.mark.parametrize(
     ("voters", "data_of"),
     [

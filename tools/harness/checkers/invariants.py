@@ -109,6 +109,7 @@ class InvariantChecker:
         committed: the end of each committed segment, in the order in which they were first applied.
         config: the membership after the last committed reconfig.
         on_reconfig: what is called when that has changed.
+        edited_voters: the voters of each set of `server.N` lines that an operator has rolled out.
     """
 
     def __init__(self, config: Membership) -> None:
@@ -117,8 +118,10 @@ class InvariantChecker:
         self.committed: list[LogPosition] = [BEGINNING]
         self.config = config
         self.on_reconfig: Callable[[], None] = lambda: None
+        self.edited_voters: set[frozenset[int]] = set()
         self.disks: dict[int, DiskState] = {}
         self.leaders: dict[int, int] = {}
+        self._has_forced_lines = False
         self._index: dict[int, int] = {0: 0}
         self._position: dict[int, int] = {}
         self._proposed: dict[int, tuple[int, int]] = {}
@@ -201,7 +204,8 @@ class InvariantChecker:
 
     def found_fork(self, server_id: int, other: int, kind: str) -> None:
         """Check a server that takes another one's history for a fork."""
-        self._check("F1", other in self._forked, server_id, 0, f"takes server {other} for a fork: {kind}")
+        is_by_operator = other in self._forked or (self._has_forced_lines and kind == "FORCED")
+        self._check("F1", is_by_operator, server_id, 0, f"takes server {other} for a fork: {kind}")
 
     def enrolled(self, server_id: int) -> None:
         """Record that a server may vote, for the first time or after a wipe."""
@@ -273,6 +277,22 @@ class InvariantChecker:
             self._check("R3", epoch >= epoch_of(zxid), server_id, zxid, f"{message} is of a later epoch than it says")
 
     # --- roles ------------------------------------------------------------------------------------
+
+    def leads_by_lines(self, lines: Membership, given_up_zxid: int) -> None:
+        """Accept a leader's forced members if a reconfiguration has left the operator's edited lines without a quorum.
+
+        To the servers, that looks like an order to continue without lost voters. They then ignore the reconfigurations
+        up to `given_up_zxid`. Unlike after `forced`, every committed txn must survive.
+        """
+        committed_zxid, _ = self.committed[-1]
+        pending = [point for point in self._configs if committed_zxid < point.zxid <= given_up_zxid]
+        configs = [self.config, *(self._configs[point] for point in pending)]
+        lacks_quorum = not all(config.has_quorum(set(lines.by_id)) for config in configs)
+        if lacks_quorum and lines.voters in self.edited_voters:
+            for point in pending:
+                del self._configs[point]
+            self.config, self._has_forced_lines = lines, True
+            self.on_reconfig()
 
     def led(self, server_id: int, epoch: int) -> None:
         """Check a server that becomes the leader of `epoch`."""

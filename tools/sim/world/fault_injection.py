@@ -219,6 +219,7 @@ def _new_lines(world: NodeWorld, server_id: int, fault: fx.NewLines) -> bool:
     except ConfigError:
         return False
 
+    world.observer.edited_voters.add(lines.voters)
     site = world.site
 
     def start_again(node: Node) -> None:

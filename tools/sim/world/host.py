@@ -61,6 +61,7 @@ class ObservedReplica(Replica):
     """A replica that reports what it proposes and applies, and the resulting digests."""
 
     observer: InvariantChecker
+    before_commit: Callable[[], None]
 
     def add_pending(self, segment: Segment, proposals: list[Proposal]) -> None:
         if isinstance(self.role, LeaderRole):
@@ -69,6 +70,7 @@ class ObservedReplica(Replica):
 
     def commit_to(self, zxid: int) -> None:
         """Commit one segment at a time, and report each."""
+        self.before_commit()
         for segment in [segment for segment, _ in self.pending if segment.last_zxid <= zxid]:
             super().commit_to(segment.last_zxid)
             self.report_applied(segment)
@@ -115,7 +117,14 @@ class ObservedMember(Member):
         self.observer.confirmed(self.server_id, self.life, effect.ticket, self.replica.learned_zxid)
         super()._confirmed(effect)
 
+    def report_forced_members(self) -> None:
+        """Tell the checker if this server leads members that it has forced and not yet committed."""
+        state = self.peer.state
+        if state.leader is not None and state.given_up_zxid >= 0 and not state.config.version:
+            self.observer.leads_by_lines(state.config, state.given_up_zxid)
+
     def _lead(self, effect: Lead) -> None:
+        self.report_forced_members()
         self.observer.led(self.server_id, effect.epoch)
         super()._lead(effect)
 
@@ -180,6 +189,8 @@ class SimulatedHost:
         settings = settings._replace(epoch_counter_max=self._settings.epoch_counter_max)  # For a standalone server too.
         member = self.member_type(settings, *arguments, **options)
         member.observer, member.server_id, member.life = self._node.observer, self.server_id, self._node.life
+        # A new leader commits its history before it reports its role.
+        self.replica.before_commit = member.report_forced_members
         return member
 
     def _make_ensemble_host(self, configured: startup.Configured) -> EnsembleHost:

@@ -320,6 +320,21 @@ def test_a_reconfiguration_needs_both_quorums(stage: Stage) -> None:
     assert stage.observer.config.voters == {1, 4, 5}
 
 
+@pytest.mark.parametrize(
+    ("is_edited", "pending", "voters"),
+    [(True, (1, 2), {2, 3}), (False, (1, 2), {1, 2, 3}), (True, (2, 3, 4), {1, 2, 3})],
+)
+def test_a_leader_may_force_only_edited_lines_that_lack_a_quorum(
+    stage: Stage, is_edited: bool, pending: tuple[int, ...], voters: set[int]
+) -> None:
+    lines = members(2, 3)
+    if is_edited:
+        stage.observer.edited_voters.add(lines.voters)
+    stage.observer.proposed(1, ONE, members(*pending))
+    stage.observer.leads_by_lines(lines, ONE.last_zxid)
+    assert stage.observer.config.voters == voters
+
+
 def test_showing_clients_an_uncommitted_write_is_detected(stage: Stage) -> None:
     stage.observer.acknowledged(1, make(1, 1))
     assert stage.broken() == ["I4"]
