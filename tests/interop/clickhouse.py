@@ -63,10 +63,6 @@ def engine(directory: Path, hosts: str, more: str = "", **zookeeper: object) -> 
     settings = {
         "logger": _xml({"level": "debug", "console": 1, "async": 0}),
         "keeper_map_path_prefix": "/maps",
-        # It polls so rarely that only a watch can show it a change.
-        "named_collections_storage": _xml(
-            {"type": "zookeeper", "path": "/collections", "update_timeout_ms": 3_600_000}
-        ),
         "zookeeper": _zookeeper(hosts, zookeeper),
     }
     config.write_text(_xml({"clickhouse": _xml(settings) + more}))

@@ -26,6 +26,12 @@ pytestmark = pytest.mark.thorough
 
 MAP = "CREATE TABLE map (k UInt64, v String) ENGINE = KeeperMap('/map') PRIMARY KEY k"
 REPLICATED = "CREATE TABLE replicated (k UInt64) ENGINE = ReplicatedMergeTree('/tables/replicated', 'one') ORDER BY k"
+# The engine polls so rarely that only a watch can show it a change. With this setting, it connects before it has chosen
+# its UUID. Its first insert then checks a znode that it never created, and it ends its session.
+SHARED_COLLECTIONS = (
+    "<named_collections_storage><type>zookeeper</type><path>/collections</path>"
+    "<update_timeout_ms>3600000</update_timeout_ms></named_collections_storage>"
+)
 XID_SIZES = pytest.mark.parametrize("use_xid_64", ["false", "true"])
 
 
@@ -201,10 +207,10 @@ def test_clickhouse_gets_watch_events_below_a_root_and_with_an_identity(
         client.create("/root")
     settings = {"use_xid_64": use_xid_64, "root": "/root", "identity": "ch:secret"}
     with ExitStack() as engines:
-        one = engines.enter_context(engine(tmp_path / "one", server.hosts, **settings))
+        one = engines.enter_context(engine(tmp_path / "one", server.hosts, SHARED_COLLECTIONS, **settings))
         # All engines have the same server UUID. Two that start at once both try to create its znode, and one fails.
         assert one.query("SELECT name FROM system.named_collections") == ""
-        two = engines.enter_context(engine(tmp_path / "two", server.hosts, **settings))
+        two = engines.enter_context(engine(tmp_path / "two", server.hosts, SHARED_COLLECTIONS, **settings))
         assert two.query("SELECT name FROM system.named_collections") == ""
         one.query("CREATE NAMED COLLECTION shared AS a = 1")
         wait_until(lambda: two.query("SELECT name FROM system.named_collections") == "shared")
@@ -245,7 +251,9 @@ def test_clickhouse_does_without_compression(server: ServerProcess, tmp_path: Pa
 
 @pytest.mark.long
 def test_both_sides_say_that_trace_contexts_are_declined(server: ServerProcess, tmp_path: Path) -> None:
-    with engine(tmp_path / "clickhouse", server.hosts, pass_opentelemetry_tracing_context="true") as clickhouse:
+    with engine(
+        tmp_path / "clickhouse", server.hosts, SHARED_COLLECTIONS, pass_opentelemetry_tracing_context="true"
+    ) as clickhouse:
         wait_until(lambda: "Unexpected protocol version with opentelemetry tracing" in clickhouse.log())
         wait_until(lambda: server.logged("pass_opentelemetry_tracing_context"))
 
