@@ -12,7 +12,7 @@ from zkstore.cli.shell.commands import execute
 from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.shell import Settings
 from zkstore.cli.shell.syntax import split
-from zkstore.client import keeper_requests
+from zkstore.client import digest_acl, keeper_requests
 from zkstore.client.restoring import recursive, sending
 from zkstore.model import acl as acls
 from zkstore.model import client_limits
@@ -121,6 +121,14 @@ async def test_deleteall_asks_for_no_more_than_a_server_takes_at_once(live, run,
     assert await run("deleteall /a") == 0
     assert all(len("".join(paths).encode()) < limits.FRAME_BYTES_MAX for paths in transactions)
     assert (len(transactions), acls_below(live)) == (2, {})
+
+
+async def test_the_preview_of_deleteall_does_not_promise_to_spare_an_unreadable_znode(live, run, capsys):
+    await live.client.set_acl("/a/b", digest_acl("other", "secret"))
+    assert await run("deleteall /a --dry-run") == 0
+    out = capsys.readouterr().out
+    assert "/a/b: you may not read it" in out and "left out" not in out
+    assert out.endswith(" and what you may not read, or nothing if an ACL forbids that; nothing was done\n")
 
 
 async def test_deleteall_names_a_held_lock_first(live, run, capsys):

@@ -47,7 +47,7 @@ async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_ru
         outline = await recursive.read_outline(client, top, progress, with_acls=False)
         plan = await rate_limits.with_cautions(client, recursive.plan_delete(outline, checks_versions=False))
         if is_dry_run:
-            return _dry_run(plan, f"would delete {counted(len(plan.steps), 'znode')}")
+            return _preview_delete(plan)
         _warn(shell, [sentence for sentence in preview.of(plan).sentences if sentence not in warned])
         try:
             outcome = await recursive.delete(client, plan, progress, steps_max=batch or sending.STEPS_MAX, merges=True)
@@ -60,6 +60,13 @@ async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_ru
             f" others got new children meanwhile, and are not deleted. {executor.RUN_AGAIN}, once the writers stop"
         )
     return CommandResult(value=outcome.written)
+
+
+def _preview_delete(plan: Plan) -> CommandResult:
+    summary = f"would delete {counted(len(plan.steps), 'znode')}"
+    if plan.omissions:  # Unlike other commands, this one never leaves a part out.
+        summary += " and what you may not read, or nothing if an ACL forbids that"
+    return _dry_run(plan, [escape_line(str(omission)) for omission in plan.omissions], summary)
 
 
 async def _warn_of_nearby_ephemerals(shell: LiveShell, top: str) -> list[str]:
@@ -97,7 +104,8 @@ async def preview_set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...]) -> C
     with _reporting(shell) as progress:
         outline = await recursive.read_outline(shell.client, top, progress, with_acls=True)
         plan = recursive.plan_set_acl(shell.client, top, outline, acl)
-    return _dry_run(plan, f"would change {counted(len(plan.steps), 'ACL')}")
+    shortfall = planned_writes.shortfall_text(Outcome(len(plan.steps), plan.omissions))
+    return _dry_run(plan, _lines(plan.omissions), f"would change {counted(len(plan.steps), 'ACL')}{shortfall}")
 
 
 async def set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...], version: int, *, shows_stat: bool) -> CommandResult:
@@ -114,11 +122,10 @@ async def set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...], version: int
     return CommandResult(text, formatting.stat_value(stat), failure=failure)
 
 
-def _dry_run(plan: Plan, summary: str) -> CommandResult:
+def _dry_run(plan: Plan, omission_lines: list[str], summary: str) -> CommandResult:
     shown = preview.of(plan)
     expected = Outcome(len(plan.steps), plan.omissions)
-    last_line = f"{summary}{planned_writes.shortfall_text(expected)}; nothing was done"
-    text = "\n".join([*map(escape_line, shown.sentences), *_lines(plan.omissions), last_line])
+    text = "\n".join([*map(escape_line, shown.sentences), *omission_lines, f"{summary}; nothing was done"])
     return CommandResult(text, {"count": len(plan.steps), **planned_writes.effects_value(shown, expected)})
 
 
