@@ -33,6 +33,7 @@ _BUSY_WRITES: Final = 25
 _PRINTED_COMMAND: Final = re.compile(r"(?:run|make these writes): zkstore (.+)")
 _AGAIN: Final = re.compile(r"(?:run it|open the undo) again(?: with (-.+?) to finish)?", re.IGNORECASE)
 _NEEDS_MORE_RIGHTS: Final = re.compile("First remove that cause|with logins that have")
+_FORBIDDEN: Final = re.compile(r"Insufficient permission : \S+\nnothing was deleted")
 _UNLESS: Final = re.compile(r"again, unless (?P<path>\S+) (?P<state>exists|is gone)")
 _STALE_COPY: Final = re.compile(r"delete the copy (\S+),")
 _MOVE_BY_HAND: Final = re.compile(
@@ -132,9 +133,14 @@ class Operator:
             if not outcome.is_success and (action := advised_by(outcome)):
                 self._prepare(outcome)
                 outcome = action()
-        if not (outcome.is_success or outcome.has_omissions):
+        if not (outcome.is_success or outcome.has_omissions or self._is_refused_anyway(outcome)):
             self.ensemble.require_none([Violation(Law.TRUTH, "the printed way to go on does not work")])
         return outcome
+
+    def _is_refused_anyway(self, outcome: Outcome) -> bool:
+        """Return whether an ACL forbids the whole deletion, so that the interruption has only delayed the refusal."""
+        task = self.ensemble.task
+        return self.user != SUPER and bool(_FORBIDDEN.search(outcome.text)) and not task.own_changes(task.began_zxid)
 
     def _prepare(self, outcome: Outcome) -> None:
         """Do what the advice says to do first."""

@@ -19,7 +19,9 @@ from tools.harness.in_use.replay import SYSTEM
 Start = Callable[[Layout], EnsembleInUse]
 
 NAMES = list(LARGE_WRITES)
-FIXED_SEEDS = (71, 117, 130, 170, 1043, 1092, 2016, 5010, 5155, 5194, 5210, 5419, 5440, 5498, 6234, 7095, 7134)
+FIXED_SEEDS = (
+    71, 117, 130, 170, 1043, 1092, 2016, 5010, 5155, 5194, 5210, 5419, 5440, 5498, 6234, 7095, 7134, 1549615261482,
+)  # fmt: skip
 SEEDS = range(*map(int, os.environ.get("TESTS_IN_USE_SEEDS", "0:100").split(":")))
 
 
