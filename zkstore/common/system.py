@@ -272,9 +272,9 @@ def _c_function(name: str) -> Callable[..., int] | None:
 
 def drop_cache(descriptor: int) -> None:
     """Ask the system to forget a file's cached pages, if it can, so that the next reads reach the disk."""
-    if hasattr(os, "posix_fadvise"):
+    if hasattr(os, "posix_fadvise") and (advice := getattr(os, "POSIX_FADV_DONTNEED", None)) is not None:
         with suppress(OSError):
-            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+            os.posix_fadvise(descriptor, 0, 0, advice)
 
 
 def open_direct(path: Path, mode: int = os.O_WRONLY) -> int | None:
