@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import random
 import re
 import shlex
@@ -16,6 +17,7 @@ from tools.harness.in_use.laws import Law, Violation
 from tools.harness.in_use.stepping import Interruption
 from tools.harness.in_use.task import Outcome
 from tools.harness.in_use.users import ALICE, ANYONE, BOB, CLERK, SUPER, User
+from zkstore.model.acl import DELETE, READ
 
 _USERS_BY_TOP: Final = {
     "/shop": (SUPER, SUPER, ALICE, CLERK),
@@ -33,7 +35,7 @@ _BUSY_WRITES: Final = 25
 _PRINTED_COMMAND: Final = re.compile(r"(?:run|make these writes): zkstore (.+)")
 _AGAIN: Final = re.compile(r"(?:run it|open the undo) again(?: with (-.+?) to finish)?", re.IGNORECASE)
 _NEEDS_MORE_RIGHTS: Final = re.compile("First remove that cause|with logins that have")
-_FORBIDDEN: Final = re.compile(r"Insufficient permission : \S+\nnothing was deleted")
+_FORBIDDEN: Final = re.compile(r"Insufficient permission : (?P<path>\S+)\nnothing was deleted")
 _UNLESS: Final = re.compile(r"again, unless (?P<path>\S+) (?P<state>exists|is gone)")
 _STALE_COPY: Final = re.compile(r"delete the copy (\S+),")
 _MOVE_BY_HAND: Final = re.compile(
@@ -139,8 +141,12 @@ class Operator:
 
     def _is_refused_anyway(self, outcome: Outcome) -> bool:
         """Return whether an ACL forbids the whole deletion, so that the interruption has only delayed the refusal."""
-        task = self.ensemble.task
-        return self.user != SUPER and bool(_FORBIDDEN.search(outcome.text)) and not task.own_changes(task.began_zxid)
+        task, tree = self.ensemble.task, self.ensemble.replay.tree
+        refused = _FORBIDDEN.search(outcome.text)
+        if refused is None or self.user == SUPER or task.own_changes(task.began_zxid):
+            return False
+        znode, parent = tree[refused["path"]], tree[posixpath.dirname(refused["path"])]
+        return not (self.user.perms(znode.acl) & READ and self.user.perms(parent.acl) & DELETE)
 
     def _prepare(self, outcome: Outcome) -> None:
         """Do what the advice says to do first."""
