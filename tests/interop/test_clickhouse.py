@@ -251,6 +251,7 @@ def test_clickhouse_does_without_compression(server: ServerProcess, tmp_path: Pa
 
 @pytest.mark.long
 def test_both_sides_say_that_trace_contexts_are_declined(server: ServerProcess, tmp_path: Path) -> None:
+    """The shared collections make the engine connect as it starts."""
     with engine(
         tmp_path / "clickhouse", server.hosts, SHARED_COLLECTIONS, pass_opentelemetry_tracing_context="true"
     ) as clickhouse:

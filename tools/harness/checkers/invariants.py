@@ -278,7 +278,7 @@ class InvariantChecker:
 
     # --- roles ------------------------------------------------------------------------------------
 
-    def leads_by_lines(self, lines: Membership, given_up_zxid: int) -> None:
+    def accept_forced_lines(self, lines: Membership, given_up_zxid: int) -> None:
         """Accept a leader's forced members if a reconfiguration has left the operator's edited lines without a quorum.
 
         To the servers, that looks like an order to continue without lost voters. They then ignore the reconfigurations

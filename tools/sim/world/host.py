@@ -121,7 +121,7 @@ class ObservedMember(Member):
         """Tell the checker if this server leads members that it has forced and not yet committed."""
         state = self.peer.state
         if state.leader is not None and state.given_up_zxid >= 0 and not state.config.version:
-            self.observer.leads_by_lines(state.config, state.given_up_zxid)
+            self.observer.accept_forced_lines(state.config, state.given_up_zxid)
 
     def _lead(self, effect: Lead) -> None:
         self.report_forced_members()

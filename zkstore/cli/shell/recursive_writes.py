@@ -64,7 +64,7 @@ async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_ru
 
 def _preview_delete(plan: Plan) -> CommandResult:
     summary = f"would delete {counted(len(plan.steps), 'znode')}"
-    if plan.omissions:  # Unlike other commands, this one never leaves a part out.
+    if plan.omissions:  # Unlike other commands, this one does not skip unreadable znodes.
         summary += " and what you may not read, or nothing if an ACL forbids that"
     return _dry_run(plan, [escape_line(str(omission)) for omission in plan.omissions], summary)
 

@@ -331,7 +331,7 @@ def test_a_leader_may_force_only_edited_lines_that_lack_a_quorum(
     if is_edited:
         stage.observer.edited_voters.add(lines.voters)
     stage.observer.proposed(1, ONE, members(*pending))
-    stage.observer.leads_by_lines(lines, ONE.last_zxid)
+    stage.observer.accept_forced_lines(lines, ONE.last_zxid)
     assert stage.observer.config.voters == voters
 
 
