@@ -614,6 +614,11 @@ class Core:
             self.enrolment = FRESH
 
     @property
+    def has_forced_members(self) -> bool:
+        """Whether the configuration comes from `force_members`, and is not committed yet."""
+        return self.given_up_zxid >= 0 and not self.config.version
+
+    @property
     def local_members_crc(self) -> int:
         """The CRC of the locally configured members, for the Join message; 0 if there are none."""
         return self.local_members.members_crc if self.local_members is not None else 0

@@ -753,8 +753,7 @@ class Peer:
         pause_ms = RETRY_MS * ((1 << min(self._failures - 1, 10)) - 1)
         # A server that has just forced new members may be the only one with data. During a long pause, the empty
         # servers would elect one of themselves again and again.
-        has_forced_members = state.given_up_zxid >= 0 and not state.config.version
-        return min(pause_ms, RETRY_MS if has_forced_members else state.settings.tick_ms)
+        return min(pause_ms, RETRY_MS if state.has_forced_members else state.settings.tick_ms)
 
     def _announce_leadership(self, leader: Leader) -> None:
         """Repeat the leader's vote, once a tick, to the members that are not in sync.

@@ -120,7 +120,7 @@ class ObservedMember(Member):
     def report_forced_members(self) -> None:
         """Tell the checker if this server leads members that it has forced and not yet committed."""
         state = self.peer.state
-        if state.leader is not None and state.given_up_zxid >= 0 and not state.config.version:
+        if state.leader is not None and state.has_forced_members:
             self.observer.accept_forced_lines(state.config, state.given_up_zxid)
 
     def _lead(self, effect: Lead) -> None:
