@@ -1,6 +1,7 @@
 """`deleteall` and `setAcl -R` on a real server."""
 
 import io
+import json
 
 import pytest
 
@@ -34,8 +35,13 @@ async def live(tmp_path):
 
 
 @pytest.fixture
-async def run(live, nursery):
-    settings = Settings(servers="unused:1", timeout_ms=1, read_only=False, wait=False, as_json=False)
+def as_json():
+    return False
+
+
+@pytest.fixture
+async def run(live, nursery, as_json):
+    settings = Settings(servers="unused:1", timeout_ms=1, read_only=False, wait=False, as_json=as_json)
     shell = LiveShell(settings, nursery, prints_states=False)
     shell._client = live.client
     return lambda line: execute(shell, split(line))
@@ -129,6 +135,15 @@ async def test_the_preview_of_deleteall_does_not_promise_to_spare_an_unreadable_
     out = capsys.readouterr().out
     assert "/a/b: you may not read it" in out and "left out" not in out
     assert out.endswith(" and what you may not read, or nothing if an ACL forbids that; nothing was done\n")
+
+
+@pytest.mark.parametrize("as_json", [True])
+async def test_the_json_preview_of_deleteall_lists_an_unreadable_znode_as_a_caution(live, run, capsys):
+    await live.client.set_acl("/a/b", digest_acl("other", "secret"))
+    assert await run("deleteall /a --dry-run") == 0
+    shown = json.loads(capsys.readouterr().out)
+    assert shown["omissions"] == []
+    assert shown["preview"]["cautions"] == ["/a/b: you may not read it, so it is unknown what is there"]
 
 
 async def test_deleteall_names_a_held_lock_first(live, run, capsys):

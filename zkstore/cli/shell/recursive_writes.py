@@ -66,7 +66,8 @@ def _preview_delete(plan: Plan) -> CommandResult:
     summary = f"would delete {counted(len(plan.steps), 'znode')}"
     if plan.omissions:  # Unlike other commands, this one does not skip unreadable znodes.
         summary += " and what you may not read, or nothing if an ACL forbids that"
-    return _dry_run(plan, [escape_line(str(omission)) for omission in plan.omissions], summary)
+        plan = plan._replace(omissions=(), cautions=[*plan.cautions, *map(str, plan.omissions)])
+    return _dry_run(plan, summary)
 
 
 async def _warn_of_nearby_ephemerals(shell: LiveShell, top: str) -> list[str]:
@@ -104,8 +105,7 @@ async def preview_set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...]) -> C
     with _reporting(shell) as progress:
         outline = await recursive.read_outline(shell.client, top, progress, with_acls=True)
         plan = recursive.plan_set_acl(shell.client, top, outline, acl)
-    shortfall = planned_writes.shortfall_text(Outcome(len(plan.steps), plan.omissions))
-    return _dry_run(plan, _lines(plan.omissions), f"would change {counted(len(plan.steps), 'ACL')}{shortfall}")
+    return _dry_run(plan, f"would change {counted(len(plan.steps), 'ACL')}")
 
 
 async def set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...], version: int, *, shows_stat: bool) -> CommandResult:
@@ -122,10 +122,11 @@ async def set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...], version: int
     return CommandResult(text, formatting.stat_value(stat), failure=failure)
 
 
-def _dry_run(plan: Plan, omission_lines: list[str], summary: str) -> CommandResult:
+def _dry_run(plan: Plan, summary: str) -> CommandResult:
     shown = preview.of(plan)
     expected = Outcome(len(plan.steps), plan.omissions)
-    text = "\n".join([*map(escape_line, shown.sentences), *omission_lines, f"{summary}; nothing was done"])
+    last_line = f"{summary}{planned_writes.shortfall_text(expected)}; nothing was done"
+    text = "\n".join([*map(escape_line, shown.sentences), *_lines(plan.omissions), last_line])
     return CommandResult(text, {"count": len(plan.steps), **planned_writes.effects_value(shown, expected)})
 
 
