@@ -152,6 +152,12 @@ def verdict(reached: bool | None) -> str:
     return {True: "reached", False: "NOT reached", None: "–"}[reached]
 
 
+def rounded_text(value: float, digits: int) -> str:
+    """Format a number with at most this many significant digits."""
+    rounded = float(f"{value:.{digits}g}")
+    return f"{rounded:,.0f}" if rounded.is_integer() else f"{rounded:,}"
+
+
 def ratio_text(ratio: float | None, decimals: int = 2) -> str:
     """Format a ratio, or a dash if there is none."""
     return "–" if ratio is None else f"{ratio:.{decimals}f}"
@@ -183,11 +189,12 @@ def load_cells(result: LoadResult | None) -> list[str]:
 
 def latency_table(rows: Sequence[ValueRow], theirs: str = "Apache") -> str:
     """Format latencies beside their physical limits."""
-    cells = [
-        [row.name, f"{row.limit:g}", *(f"{median(each):.1f}" if each else "–" for each in (row.ours, row.theirs))]
-        for row in rows
-    ]
+    cells = [[row.name, f"{row.limit:g}", *(_latency_text(each) for each in (row.ours, row.theirs))] for row in rows]
     return table(["median latency, ms", "physical limit", "zkstore", theirs], cells)
+
+
+def _latency_text(latencies_ms: Sequence[float]) -> str:
+    return rounded_text(median(latencies_ms), digits=2) if latencies_ms else "–"
 
 
 def value_table(rows: Sequence[ValueRow], theirs: str = "Apache") -> str:
@@ -207,12 +214,9 @@ def value_table(rows: Sequence[ValueRow], theirs: str = "Apache") -> str:
     return table(head, cells)
 
 
-def value_text(values: Sequence[float], unit: str) -> str:
-    """Format the median with three significant digits, or as an integer from 100 up."""
-    if not values:
-        return "–"
-    value = median(values)
-    return f"{value:,.0f} {unit}" if value >= 100 else f"{value:.3g} {unit}"
+def value_text(values: Sequence[float], unit: str, digits: int = 3) -> str:
+    """Format the median with its unit, or a dash if there are no values."""
+    return f"{rounded_text(median(values), digits)} {unit}" if values else "–"
 
 
 # --- the chart ------------------------------------------------------------------------------------

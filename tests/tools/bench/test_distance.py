@@ -34,20 +34,20 @@ def test_a_run_replaces_the_results_of_the_manuals_page_and_nothing_else(tmp_pat
     before = (CHECKOUT / "zkstore/manual/performance.md").read_text()
     (page := tmp_path / "page.md").write_text(before)
     loads = [row for row in rows({"large 12x1": 0.5}) if row.name in {each.name for each in manual_page.LOADS}]
-    latency = ValueRow("regions: one writer", "ms", None, [63.0], [64.0], limit=62)
-    rate = LoadRow("regions: insert 6x16", NOT_SLOWER, [result(30)], [result(20)])
+    latency = ValueRow("regions: one writer", "ms", None, [63.2], [63.9], limit=62)
+    rate = LoadRow("regions: insert 6x16", NOT_SLOWER, [result(17_502)], [result(9_043)])
     wait, lost = failover.CHANGES[2].rows()
-    wait.ours, wait.theirs, lost.ours, lost.theirs = [0.1, 0.2, 0.9], [0.5], [0], [100]
+    wait.ours, wait.theirs, lost.ours, lost.theirs = [0.01, 0.0184, 0.9], [10.6], [0], [100]
     text = manual_page.text({1: loads, 3: [*loads, latency, rate, wait, lost]}, "Apache", "Two cores")
     manual_page.write(read_options([f"--page={page}"]).page, text)
     head, tail = page.read_text().split(text)
     assert head == before[: before.index("## Results")] + "## Results\n\n"
     assert tail == before[before.index("\n\n## Real programs") :]
     words = " ".join(text.split())
-    assert "| regions: one writer | 62 | 63.0 | 64.0 |" in words
-    assert "| regions: insert 6x16 | 30 | 20 | 1.5 |" in words
+    assert "| regions: one writer | 62 | 63 | 64 |" in words
+    assert "| regions: insert 6x16 | 18,000 | 9,000 | 1.9 |" in words
     assert "with three servers on `large 12x1` (0.5)." in words
-    assert "| `kill -9` | 0.2 s | 0.5 s | 0 % | 100 % |" in words
+    assert "| `kill -9` | 0.018 s | 11 s | 0 % | 100 % |" in words
 
 
 def test_the_page_names_each_ratio_that_has_not_repeated() -> None:

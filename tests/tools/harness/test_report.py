@@ -82,7 +82,7 @@ def test_values_show_their_unit_and_a_missed_goal() -> None:
     ]
     memory, fill = value_table(rows).splitlines()[-2:]
     assert [cell.strip() for cell in memory.strip("|").split("|")] == [
-        "memory", "1,234 MiB", "2,000 MiB", "0.62", "≤ 0.5 ×", "NOT reached",
+        "memory", "1,230 MiB", "2,000 MiB", "0.62", "≤ 0.5 ×", "NOT reached",
     ]  # fmt: skip
     assert [cell.strip() for cell in fill.strip("|").split("|")] == ["fill", "1.23 s", "–", "–", "–", "–"]
 

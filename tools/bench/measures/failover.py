@@ -157,7 +157,7 @@ def _lead(address: load.Address) -> None:
 
 def table(rows: Sequence[ValueRow], theirs: str) -> str:
     """Format those of the rows that `measure` has made, with one line for each kind of change."""
-    cells = {row.name: [report.value_text(each, row.unit) for each in (row.ours, row.theirs)] for row in rows}
+    cells = {row.name: [report.value_text(each, row.unit, digits=2) for each in (row.ours, row.theirs)] for row in rows}
     lines = [[each.name, *(cell for row in each.rows() for cell in cells.get(row.name, "––"))] for each in CHANGES]
     head = ["change of leader", "longest wait, zkstore", theirs, "connections lost, zkstore", theirs]
     return report.table(head, lines)

@@ -54,7 +54,9 @@ def text(results: Mapping[int, Rows], theirs: str, labels: Mapping[str, str] = L
 
 def cells(row: LoadRow, decimals: int = 2) -> list[str]:
     """Return both servers' cycles per second, and their quotient. A cycle of a plain load is one request."""
-    return [*(f"{rate:,.0f}" if rate else "–" for rate in row.rates()), report.ratio_text(row.ratio(), decimals)]
+    digits = decimals + 1  # A rate is no more exact than the ratio.
+    rates = [report.rounded_text(rate, digits) if rate else "–" for rate in row.rates()]
+    return [*rates, report.ratio_text(row.ratio(), decimals)]
 
 
 def ahead_text(results: Mapping[int, Rows], theirs: str, decimals: int) -> str:
