@@ -79,13 +79,20 @@ class Health:
             self._is_sound(node) and (one in self._stalled or not node.is_paused) for one, node in up.items()
         )
         is_quiet = is_quiet and not any(route.has_fault for route in world.network.routes.values())
-        is_quiet = is_quiet and config.has_quorum(set(up)) and not self._clients.blocked
+        is_quiet = is_quiet and self._can_commit(set(up)) and not self._clients.blocked
         state = config, [(one, node.life) for one, node in up.items()]
         if not is_quiet or now_us < self._unknown_until_us:
             self.on_fault()
         elif state != self._quiet[0]:
             self._quiet = state, now_us
         return self._quiet[1]
+
+    def _can_commit(self, servers: set[int]) -> bool:
+        """Return whether these servers are a quorum of the committed members, and of any that they know as pending."""
+        hosts = (self._world.nodes[one].host for one in servers)
+        pending = (host.peer.state.pending_config for host in hosts if host is not None)
+        configs = [self._world.observer.config, *pending]
+        return all(config.has_quorum(servers) for config in configs if config is not None)
 
     def _absent(self) -> Iterator[tuple[int, str]]:
         for one, node in self._world.nodes.items():
