@@ -408,6 +408,18 @@ def test_local_standalone_servers_are_found_and_checked_separately(
     assert by_http["disk_bytes"] > 0
 
 
+def test_each_of_several_servers_outside_an_ensemble_keeps_its_faults_and_notes(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Server(tmp_path / "a") as one, Server(tmp_path / "b") as other:
+        one.run(lambda service: setattr(service.view.own_facts, "exposes_znodes", True))
+        other.run(lambda service: setattr(service.view.own_facts, "refusal", lambda: "maxCnxns"))
+        assert program.main([f"{one.address},{other.address}"]) == 1
+        shown = capsys.readouterr().out
+        assert f"warning: {one.address}: the HTTP port" in shown
+        assert f"{other.address}: it refuses new clients" in shown and f"{one.address}: it refuses" not in shown
+
+
 def test_a_second_ensemble_is_waited_out_but_never_guessed_past(monkeypatch: pytest.MonkeyPatch) -> None:
     counts = iter([2, 2, 1])
     monkeypatch.setattr(program, "survey_all", lambda *_, **__: [Survey(trio_of(), [])] * next(counts))

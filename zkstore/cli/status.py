@@ -224,6 +224,7 @@ def as_text(surveyed: Survey, *, with_versions: bool = False, columns: int | Non
         *_unlisted(surveyed),
         *_whitelist_advice(surveyed.servers),
         *(f"warning: {note}" for note in (() if health is None else health.notes)),
+        *(f"warning: {address}: {note}" for address, own in surveyed.apart.items() for note in own.notes),
         *_warnings(surveyed),
         *_events(surveyed),
         *_versions(surveyed.servers, is_asked=with_versions),
@@ -386,7 +387,7 @@ def _whitelist_advice(servers: Sequence[MemberStatus]) -> Iterator[str]:
 def _warnings(surveyed: Survey) -> Iterator[str]:
     """Yield each warning once. If only some of the servers report it, name those servers."""
     servers = surveyed.servers
-    faults = () if surveyed.health is None else surveyed.health.faults
+    faults = surveyed.faults
     has_fork = any(fault.kind is FaultKind.FORK for fault in faults)
     # Maps a warning's kind and subject to its message and the addresses of the servers that have it.
     reports: dict[tuple[str, str], tuple[str, list[str]]] = {}

@@ -18,7 +18,7 @@ from zkstore.control.admin_ports import WRONG_PASSWORD, AdminClient, AdminError,
 from zkstore.control.status.findings import Finding, Kind
 from zkstore.control.status.member_status import WORDS, Fields, MemberStatus, from_report, from_words, parse_word
 from zkstore.server.health.facts import OPTIONAL, PROBE, PROBE_S_MAX, PUBLIC, WORD
-from zkstore.server.health.judgement import judge_reports
+from zkstore.server.health.judgement import Health, judge_reports
 
 ONLY_TLS: Final = Finding(Kind.UNREACHABLE, "this port speaks only TLS; add --tls, or --ca and --cert")
 
@@ -78,6 +78,14 @@ class Query:
     def own_report(self) -> Fields | None:
         """The server's report on itself."""
         return next((each for each in self.reports if each["is_own"]), None)
+
+    def own_health(self) -> Health | None:
+        """Judge the server by its own report alone, without the faults of other members. None if it gave no report."""
+        own = self.own_report
+        if own is None:
+            return None
+        health = judge_reports([own])
+        return health._replace(faults=[each for each in health.faults if each.server_id in (None, own["server_id"])])
 
     async def run(self) -> None:
         """Ask in every way that the server allows, and set the attributes."""

@@ -26,7 +26,7 @@ from zkstore.control.status.member_status import Fields, MemberStatus, Said, com
 from zkstore.control.status.query import Access, Query
 from zkstore.errors import ConfigError
 from zkstore.net import local_sockets
-from zkstore.server.health.judgement import Health, judge_reports, lags_of
+from zkstore.server.health.judgement import Fault, Health, judge_reports, lags_of
 
 DEFAULT_ADDRESS: Final = Address("localhost", 2181)
 DEFAULT_TLS_ADDRESS: Final = Address("localhost", TLS_PORT)
@@ -42,12 +42,20 @@ class Survey(NamedTuple):
         findings: all problems, including the faults of `health`.
         health: the judgement of the ensemble, or None if no server has reported.
         reports: the health reports on which that judgement rests, by server id.
+        apart: the judgement of each server that `health` does not cover, by address. Such a server follows Apache's
+            leader, runs standalone, or shares its id with another.
     """
 
     servers: list[MemberStatus]
     findings: list[Finding]
     health: Health | None = None
     reports: Mapping[int, Fields] = {}
+    apart: Mapping[str, Health] = {}
+
+    @property
+    def faults(self) -> list[Fault]:
+        """The faults of `health` and of `apart`."""
+        return [fault for each in (self.health, *self.apart.values()) if each is not None for fault in each.faults]
 
     @property
     def contradictions(self) -> list[str]:
@@ -101,7 +109,8 @@ async def survey(group: Mapping[Address, RunningServer | None], access: Access, 
         servers += rows
         reports = reports or {key: old_members.get(key, {}) | each for key, each in of_upgraded.items()}
 
-    found = Survey(servers, [], judge_reports(list(reports.values())) if reports else None, reports)
+    health = judge_reports(list(reports.values())) if reports else None
+    found = Survey(servers, [], health, reports, _judged_apart(queries, health))
     found.findings.extend(_findings(found, queries, may_lack_leader=shows_all))
     _add_reported_lags(servers, reports)
     if access.tls is None and _may_need_tls(servers, queries):
@@ -166,6 +175,17 @@ def _merged(queries: Iterable[Query]) -> dict[int, Fields]:
     for each in sorted((each for query in queries for each in query.reports), key=_fullness):
         by_id[each["server_id"]] = by_id.get(each["server_id"], {}) | each
     return dict(sorted(by_id.items()))
+
+
+def _judged_apart(queries: Sequence[Query], health: Health | None) -> dict[str, Health]:
+    """Judge each server whose own report is not among those of `health`. Ids can repeat, but run ids cannot."""
+    covered = set() if health is None else {each.run_id for each in health.facts.values()}
+    apart = {}
+    for query in queries:
+        own = query.own_health()
+        if own is not None and covered.isdisjoint(each.run_id for each in own.facts.values()):
+            apart[query.server.address] = own
+    return apart
 
 
 def _fullness(report: Fields) -> tuple[bool, ...]:
@@ -262,34 +282,35 @@ def _clones(queries: Sequence[Query]) -> Iterator[Finding]:
 
 def _findings(found: Survey, queries: Sequence[Query], *, may_lack_leader: bool) -> Iterator[Finding]:
     health = found.health
-    servers = found.servers
-    symptoms = [symptom._replace(server=each.address) for each in servers for symptom in each.symptoms]
-    if health is None:
-        yield from (*compare(servers, may_lack_leader=may_lack_leader), *symptoms)
-        return
+    yield from _unexplained_findings(found, queries, may_lack_leader=may_lack_leader or health is not None)
 
-    yield from _unexplained_findings(servers, health, queries)
-
-    for server_id, kind, cause, cure in health.faults:
-        if server_id is None:
-            name = ""
-        else:
-            # `votings` holds the quorum rules. It is empty if the server is not a member of an ensemble.
-            name = member_text(found, server_id) if health.votings else servers[0].address
-        yield Finding(kind, cause, name, cure)
-    yield from (*_clones(queries), *symptoms)
+    if health is not None:
+        for server_id, kind, cause, cure in health.faults:
+            if server_id is None:
+                name = ""
+            else:
+                # `votings` holds the quorum rules. It is empty if the server is not a member of an ensemble.
+                name = member_text(found, server_id) if health.votings else found.servers[0].address
+            yield Finding(kind, cause, name, cure)
+    for address, own in found.apart.items():
+        yield from (Finding(fault.kind, fault.cause, address, fault.cure) for fault in own.faults)
+    yield from _clones(queries)
+    yield from (symptom._replace(server=each.address) for each in found.servers for symptom in each.symptoms)
     yield from _port_findings(queries)
 
 
-def _unexplained_findings(
-    servers: Sequence[MemberStatus], health: Health, queries: Sequence[Query]
-) -> Iterator[Finding]:
-    """Compare the servers, but leave out the findings that a fault in `health` already reports with their cause."""
-    at_fault = {fault.server_id for fault in health.faults}
-    silent = {each.server.address for each in queries if each.port_trouble and not each.reports}
-    explained = {each.address for each in servers if each.server_id in at_fault or not health.votings} - silent
-    for finding in compare(servers, may_lack_leader=True):
-        if finding.kind is Kind.NONE_LEADS and (health.faults or health.leader_id is not None):
+def _unexplained_findings(found: Survey, queries: Sequence[Query], *, may_lack_leader: bool) -> Iterator[Finding]:
+    """Compare the servers, but leave out the findings that a fault already reports with their cause."""
+    health = found.health
+    explained = {address for address, own in found.apart.items() if own.faults}
+    if health is not None:
+        at_fault = {fault.server_id for fault in health.faults if fault.server_id is not None}
+        explained |= {each.address for each in found.servers if each.server_id in at_fault or not health.votings}
+    explained -= {each.server.address for each in queries if each.port_trouble and not each.reports}
+
+    has_leader = health is not None and health.leader_id is not None
+    for finding in compare(found.servers, may_lack_leader=may_lack_leader):
+        if finding.kind is Kind.NONE_LEADS and (found.faults or has_leader):
             continue
         if finding.kind is Kind.TREE_DIFFERS or finding.server not in explained:
             yield finding
