@@ -110,7 +110,7 @@ def _write_apache(
     if epoch:
         notes.append(
             "stop and disable this ensemble before clients can reach ZooKeeper on this data. Try the export only at"
-            " unused addresses: zkstore stops if the servers that it took over from run on it"
+            " unused addresses: clients that still know the old ones would use two different trees"
         )
     return {
         "out": str(written.snapshot),

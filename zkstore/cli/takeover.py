@@ -26,8 +26,8 @@ from zkstore.control.takeover.plan import NewServer
 from zkstore.control.takeover.preflight import Ensembles, NotReadyError
 from zkstore.control.takeover.remote_script import ProcessLocator
 from zkstore.errors import ZkStoreError
+from zkstore.server.health.judgement import KEEP_ONE_SIDE
 from zkstore.server.takeover.coordinator import Step
-from zkstore.server.takeover.old_ensemble import ADVICE, Age
 from zkstore.server.takeover.participant_state import TakeoverStage
 
 _FIRST_COMMIT_S_MAX: Final = 30.0
@@ -53,8 +53,8 @@ for the server's host and number, also in --pid-file, --service and --container.
 --hold-ms at most, and resumes automatically if this command dies. The automatic restart of a service or container is
 switched off. With --pid-file you must make sure that nothing restarts the process.
 
-If this machine cannot run commands on the others, give --listen HOST:PORT. The command then prints a line for you to
-run on each old machine, and continues when all of them have connected to that port.
+If this machine cannot run commands on the others, give --listen HOST:PORT. The command then prints a script for you
+to paste on each old machine, and continues when all of them have connected to that port.
 
 IF SOMETHING FAILS
   it takes too long     the old ensemble continues; try again when the machines are less busy
@@ -70,7 +70,8 @@ An election in the old ensemble can take as long as initLimit, with or without a
 servers with -Dzookeeper.leader.maxTimeToWaitForEpoch=2000, and under a service manager that restarts them.
 
 Exit code 0: all checks have passed or are accepted (plan), the new ensemble commits and no old server runs (start,
-status), or the takeover is cancelled (abort); 1: anything else; 2: wrong usage.
+status), or the takeover is cancelled (abort); 1: anything else; 2: wrong usage. With zkstore.oldServersRetired, old
+servers do not count.
 
 examples:
   zkstore takeover plan new1:2181,new2:2181,new3:2181 --run 'ssh root@{host}' --service zookeeper
@@ -160,7 +161,7 @@ def _plan_text(ensembles: Ensembles, locator: ProcessLocator, hold_ms: int) -> s
         *(f"{host}  disable it:  {remote_script.disable_instructions(there)}" for host, there in places),
         "",
         "To return to ZooKeeper after step 3, give the old servers the data from `zkstore export --format apache`, and",
-        "disable the new ones (`zkstore manual migrate`). Only then start the old ones, or they serve an old tree:",
+        "stop, disable and reset the new ones (`zkstore manual migrate`). Only then start the old ones:",
         "",
         *(f"{host}  way back:    {remote_script.restart_instructions(there)}" for host, there in places),
         "",
@@ -225,15 +226,13 @@ async def _require_commits(servers: NewServers, timeout_s: float) -> None:
 
 async def _status(_: argparse.Namespace, servers: NewServers) -> int:
     new_servers = await servers.fresh_reports()
-    running: dict[str, Age] = {}  # the old servers that still run, and how old their data is
     for each in new_servers:
         terminal.print_text(f"{each.address}  {each.trouble or _status_text(each)}")
-        ages = each.report.get("old_server_ages", {})
-        for address in each.report.get("old_servers", ()):
-            if running.get(address, Age.UNKNOWN) is Age.UNKNOWN:
-                running[address] = Age(ages.get(address, Age.UNKNOWN.value))
+    running = {address for each in new_servers for address in each.report.get("old_servers", ())}
     for address in sorted(running):
-        terminal.print_error(f"AN OLD SERVER RUNS at {address}. {ADVICE[running[address]]}")
+        terminal.print_error(f"AN OLD SERVER RUNS at {address}")
+    if running:
+        terminal.print_error(f"  -> {KEEP_ONE_SIDE}.")
     # The epoch is 0 while a server has no leader in the old ensemble.
     if all(each.stage is TakeoverStage.FOLLOWING and each.report["epoch"] for each in new_servers):
         raise ZkStoreError("zkstore has not taken over: the old ensemble serves, and all new servers follow it")
@@ -244,7 +243,10 @@ async def _status(_: argparse.Namespace, servers: NewServers) -> int:
         raise ZkStoreError("the new ensemble commits, but old servers run too")
     if any(each.trouble for each in new_servers):
         raise ZkStoreError("the new ensemble commits, but not all servers have said whether old ones run; try again")
-    terminal.print_text("the new ensemble commits, and finds no old server")
+    if all(each.ignores_old_servers for each in new_servers):
+        terminal.print_text("the new ensemble commits; it does not look for old servers (zkstore.oldServersRetired)")
+    else:
+        terminal.print_text("the new ensemble commits, and finds no old server")
     return 0
 
 
@@ -287,14 +289,19 @@ def _parser() -> Parser:
     parser.add_argument("action", metavar="plan|start|status|abort", help="see below")
     parser.add_argument("--run", metavar="PREFIX", help="how to run a program on an old machine: 'ssh {host}'")
     parser.add_argument(
-        "--listen", metavar="HOST:PORT", help="print lines to run by hand on the old machines, and wait for them"
+        "--listen", metavar="HOST:PORT", help="print scripts to paste on the old machines, and wait for them"
     )
     process = parser.add_mutually_exclusive_group()
     process.add_argument("--pid-file", metavar="FILE", help="the file on each old machine that holds ZooKeeper's pid")
     process.add_argument("--service", metavar="UNIT", help="ZooKeeper's systemd service on each old machine")
     process.add_argument("--container", metavar="NAME", help="ZooKeeper's container, as the command docker knows it")
     parser.add_argument(
-        "--accept", metavar="NAME", action="append", default=[], help="go on despite this check; may be repeated"
+        "--accept",
+        metavar="NAME,...",
+        action="extend",
+        type=lambda names: names.split(","),
+        default=[],
+        help="go on despite these checks; may be repeated",
     )
     parser.add_timeout(
         "--hold-ms",

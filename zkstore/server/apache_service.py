@@ -30,9 +30,8 @@ from zkstore.server.host import boot
 from zkstore.server.host.peers import Peers
 from zkstore.server.runtime import late_imports
 from zkstore.server.service import Service
-from zkstore.server.takeover import client_settings, first_segment
+from zkstore.server.takeover import client_settings, first_segment, old_ensemble
 from zkstore.server.takeover.apache_epochs import EpochReader
-from zkstore.server.takeover.old_ensemble import OldEnsemble, require_none_running
 from zkstore.server.takeover.participant import TakeoverParticipant, has_succeeded_elsewhere
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
@@ -149,8 +148,9 @@ async def check_start(config: Config, auth: Authentication, store: Store) -> Non
                 " succeeded. Put zkstore.observe back and start it again; it then waits for the outcome"
             )
         store.log.set_takeover_state(record._replace(has_succeeded=True))
+    old_ensemble.check_marker(record, store.directory.root)
     reader = EpochReader(ensemble.successor or ensemble, auth.peer_certificates)
-    await OldEnsemble(record, reader, store.directory.root).check_start(ensemble)
+    await old_ensemble.check_start(record, ensemble, reader)
 
 
 async def check_start_after_reset(config: Config, auth: Authentication, former: Path) -> None:
@@ -158,11 +158,9 @@ async def check_start_after_reset(config: Config, auth: Authentication, former: 
     ensemble = config.ensemble
     if ensemble is None or ensemble.is_apaches:
         return
-    if await trio.to_thread.run_sync(boot.listening_voters, ensemble):
-        return  # This server will get the tree from the voters that are running.
     record = await trio.to_thread.run_sync(first_segment.read_former_record, former)
     if record is not None:
-        await require_none_running(record, EpochReader(ensemble, auth.peer_certificates), former)
+        await old_ensemble.check_empty_start(record, ensemble, EpochReader(ensemble, auth.peer_certificates), former)
 
 
 def _client_tls(config: Config) -> ssl.SSLContext | None:

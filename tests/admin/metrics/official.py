@@ -54,6 +54,7 @@ OWN: Final[dict[str, dict[str, str]]] = {
     "ZkstoreCertificateExpires": {'zkstore_warnings{kind="certificate"}': "1x60"},
     "ZkstoreDamageFound": {'zkstore_warnings{kind="damage"}': "1x60"},
     "ZkstoreDamageUnrepaired": {"zkstore_damaged_files": "1x60"},
+    "ZkstoreOldServerRuns": {"zkstore_old_servers": "1x60"},
     "ZkstoreFork": {'zkstore_warnings{kind="fork"}': "1x60"},
     "ZkstoreBackupOld": {'zkstore_warnings{kind="backup"}': "1x60"},
     "ZkstoreStalls": {'zkstore_stall_seconds{quantile="0.99"}': "0.6x60"},

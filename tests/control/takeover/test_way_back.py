@@ -99,4 +99,4 @@ def test_the_old_servers_are_disabled_and_come_back_with_every_write(tmp_path: P
             assert acknowledged <= set(re.findall(r"order-\d+", listed))
 
         code, said = machine.attempt("timeout 60 zkstore serve new1.cfg 2>&1", "root")
-        assert code == 2 and "ZooKeeper is the newer side" in said
+        assert code == 2 and "runs on an export" in said

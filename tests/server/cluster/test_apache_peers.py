@@ -123,7 +123,11 @@ def test_a_difference_that_is_found_while_catching_up_is_healed_too(
 
 
 def test_an_observer_that_cannot_keep_up_stays_away_and_says_so(
-    voter: Voter, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    voter: Voter,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(apache_peers, "next_pause_ms", lambda *_: 3_600_000)
     with Server(tmp_path, observe=voter.address, tick_ms=400, init_limit=5) as server:
@@ -131,6 +135,8 @@ def test_an_observer_that_cannot_keep_up_stays_away_and_says_so(
         wait_until(lambda: server.run(lambda service: service.view.facts().rejoins_in_ms))
         calls = voter.calls
         wait_until(lambda: main(["status", server.address]) == 1 and "could not keep up" in capsys.readouterr().out)
+        assert main(["status", server.address]) == 1
+        assert "raise --init-limit" in capsys.readouterr().out and "raise --init-limit" in caplog.text
         figures = server.run(lambda service: for_mntr(service.view))
         assert figures["lag_zkstore_faults"] == 1 and figures["zkstore_apache_lag_seconds"] >= 1
         assert voter.calls == calls

@@ -56,6 +56,13 @@ def test_a_new_server_that_the_leader_does_not_list_yet_is_told_so() -> None:
     assert fault.cause == "it has no leader: server 1 leads, but this one is no member of that ensemble"
 
 
+def test_an_old_server_that_any_member_finds_is_one_fault_and_takes_no_server_out_of_service() -> None:
+    health = judged({2: {"old_servers": 1}, 3: {"old_servers": 2}})
+    (fault,) = health.faults
+    assert fault.kind is FaultKind.OLD_SERVER and "at 2 of" in fault.cause
+    assert (health.unready, stoppable(health)) == ({}, {1, 2, 3})
+
+
 def test_any_one_of_three_healthy_servers_may_stop() -> None:
     health = judged({})
     assert (health.faults, health.unready, stoppable(health)) == ([], {}, {1, 2, 3})

@@ -35,7 +35,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.server import apache_service, assembly
 from zkstore.server.access import authentication
 from zkstore.server.host import boot
-from zkstore.server.takeover import apache_epochs, participant, rpc
+from zkstore.server.takeover import apache_epochs, old_ensemble, participant, rpc
 from zkstore.server.takeover import first_segment as foundings
 from zkstore.server.takeover.apache_epochs import Answer, EpochReader
 from zkstore.server.takeover.participant_state import Founding, Place, TakeoverRequest
@@ -290,7 +290,9 @@ def test_status_succeeds_only_while_the_new_ensemble_commits(
     with socket.create_server(new_servers.order.held[0]):
         monkeypatch.setattr(apache_epochs, "_REPLY_TIMEOUT_S", 0.1)
         assert main(status) == 1
-    assert "it is not known which side is newer" in capsys.readouterr().err
+        assert "AN OLD SERVER RUNS" in capsys.readouterr().err
+        assert main(["status", status[-1]]) == 1
+        assert "answers at 1 of ZooKeeper's old addresses" in capsys.readouterr().out
 
     first, *others = new_servers.servers
     for server in others:
@@ -299,6 +301,34 @@ def test_status_succeeds_only_while_the_new_ensemble_commits(
     monkeypatch.setattr(command, "_COMMIT_S_MAX", 0.3)
     assert main(["takeover", "status", first.address]) == 1
     assert "COMMITTED NOTHING" in capsys.readouterr().err
+
+
+def test_status_and_plan_pass_on_the_fault_of_one_server_among_three(
+    new_servers: Participants, capsys: pytest.CaptureFixture[str]
+) -> None:
+    addresses = ",".join(each.address for each in new_servers.servers)
+    wait_until(lambda: main(["status", addresses]) == 0)
+    last = new_servers.servers[-1]
+    last.run(lambda service: setattr(service.view.own_facts, "refusal", lambda: "maxCnxns"))
+    for words in (["status"], ["takeover", "plan", "--accept", "clients,settings"]):
+        assert main([*words, addresses]) == 1
+        assert "".join(capsys.readouterr()).count(f"{last.address}: it refuses new clients: maxCnxns") == 1
+
+
+def test_retired_servers_are_not_looked_for_and_both_plan_and_status_say_so(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(old_ensemble, "_WATCH_EVERY_S", 0)
+    monkeypatch.setattr(command, "_COMMIT_S_MAX", DEADLINE_S)
+    with ExitStack() as stack:
+        new_servers = Participants(tmp_path, stack, old_servers_retired="true")
+        addresses = ",".join(each.address for each in new_servers.servers)
+        assert main(["takeover", "plan", addresses]) == 1
+        assert "remove zkstore.oldServersRetired" in capsys.readouterr().err
+        new_servers.take_over()
+        assert main(["takeover", "status", addresses]) == 0
+        assert "does not look for old servers" in capsys.readouterr().out
+        assert [each["looks_begun"] for each in new_servers.reach("succeeded")] == [0, 0, 0]
 
 
 def test_local_sessions_have_apaches_passwords_until_the_takeover_and_then_random_ones(tmp_path: Path) -> None:

@@ -180,7 +180,7 @@ class TakeoverDriver:
         try:
             report = await self._servers.send(number, message)
             if action.verb is TakeoverVerb.PREPARE and report.stage is TakeoverStage.PREPARED:
-                await self._check_reachability(number)
+                await self._await_reachability(number)
             takeover.reported(number, report)
             while takeover.step is step and step in (Step.PREPARING, Step.PASSING, Step.ARMING):
                 await trio.sleep(_POLL_INTERVAL_S)
@@ -188,13 +188,8 @@ class TakeoverDriver:
         except (OSError, ProtocolError) as error:
             takeover.fail(f"{self._servers.addresses[number]}: {connect_errors.describe(error)}")
 
-    async def _check_reachability(self, number: int) -> None:
-        """Warn if a new server cannot reach the old voters, and so could not learn the outcome if this command died."""
+    async def _await_reachability(self, number: int) -> None:
+        """Give a new server a moment to reach the old voters, so that it sees them end even if this command dies."""
         with trio.move_on_after(_REACHABILITY_TIMEOUT_S):
             while await self._servers.reachable_voters(number) < len(self._held):
                 await trio.sleep(_POLL_INTERVAL_S)
-            return
-        self._say(
-            f"{self._servers.addresses[number]} does not reach the old servers' election ports. If this command dies"
-            " now, that server must learn the outcome from another new server"
-        )

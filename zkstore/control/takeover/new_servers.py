@@ -58,12 +58,29 @@ class NewServers:
                     lines.append(f"{address}: it refuses takeover commands; {report.reason}")
         return lines
 
+    async def faults(self, servers: Sequence[plan.NewServer]) -> list[str]:
+        """Return a message for each fault that one of these servers reports of itself, if it follows Apache."""
+        lines = []
+        for server in servers:
+            if server.stage is not TakeoverStage.FOLLOWING:
+                continue
+            query = Query(server.address, Access(self.tls, _COMMAND_TIMEOUT_S))
+            await query.run()
+            if (health := query.own_health()) is None:
+                lines.append(f"{server.address}: it has not reported on its health; see `zkstore status`")
+            else:
+                lines += [f"{server.address}: {fault.cause}. {fault.cure}" for fault in health.faults]
+        return lines
+
     async def fresh_reports(self) -> list[plan.NewServer]:
-        """Return the reports, once each server that has taken over has looked for old servers again."""
+        """Return the reports, once each server that looks for old servers has done so again."""
         servers = []
         for server in await plan.fetch_reports(self.addresses, self.tls):
             looks_begun = server.report.get("looks_begun")  # Releases before 0.9.0 do not report this field.
-            servers.append(server if looks_begun is None else await self._after_look(server, looks_begun))
+            if looks_begun is None or server.ignores_old_servers:
+                servers.append(server)
+            else:
+                servers.append(await self._after_look(server, looks_begun))
         return servers
 
     async def _after_look(self, server: plan.NewServer, looks_begun: int) -> plan.NewServer:

@@ -50,6 +50,11 @@ class NewServer:
         return TakeoverStage(self.report["stage"]) if "stage" in self.report else None
 
     @property
+    def ignores_old_servers(self) -> bool:
+        """Whether it has zkstore.oldServersRetired."""
+        return bool(self.report.get("old_servers_retired"))
+
+    @property
     def is_in_new_ensemble(self) -> bool:
         """Whether it has taken over, and has applied the new ensemble's first txn.
 
@@ -95,6 +100,11 @@ def find_problems(servers: Sequence[NewServer]) -> list[str]:
             )
         elif not report["epoch"]:
             problems.append(f"{each.address}: it has no leader in the old ensemble yet")
+        elif each.ignores_old_servers:
+            problems.append(
+                f"{each.address}: it would not notice old servers that come back; remove zkstore.oldServersRetired,"
+                " and restart it"
+            )
         if "first_zxid" not in report:
             problems.append(f"{each.address}: its release cannot make the checks; upgrade it to this command's release")
         if report["digests_differing"]:

@@ -38,7 +38,7 @@ class NotReadyError(ZkStoreError):
 async def find_ensembles(servers: NewServers) -> Ensembles:
     """Check the new servers, and learn the old ones from them. Raises NotReadyError."""
     new = await plan.fetch_reports(servers.addresses, servers.tls)
-    if problems := plan.find_problems(new) or await servers.problems():
+    if problems := [*plan.find_problems(new), *await servers.faults(new)] or await servers.problems():
         raise NotReadyError(problems)
     report = new[0].report
     try:
@@ -116,7 +116,7 @@ def _judge_new_servers(reports: Mapping[Address, Mapping[str, Any]]) -> list[Che
         *checks.from_problems(
             "servers",
             plan.find_problems([plan.NewServer(address, report) for address, report in reports.items()]),
-            f"all {len(reports)} new servers follow the old leader; {digests}",
+            f"all {len(reports)} new servers follow the old leader, and report no fault; {digests}",
         ),
         *checks.from_problems("handshakes", peers, "each new server has dialled every other one, and was admitted"),
         *checks.from_problems("election-ports", old_voters, "each new server reaches every old voter", may_accept=True),

@@ -47,6 +47,7 @@ from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.config.observed_ensemble import unused_id
 from zkstore.server.events import Events
 from zkstore.server.health.facts import LATE_MS, Facts
+from zkstore.server.health.judgement import HOW_TO_KEEP_UP
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.disk_tasks import Task
 from zkstore.server.host.role_metrics import RoleMetrics
@@ -230,10 +231,11 @@ class ApachePeers:
         self._was_too_slow = self._lag.has_proved_too_slow
         logger.warning(
             "this server was %.0f s behind %s, which holds the backlog in its heap. It stays away for %.0f s, and then"
-            " fetches the whole tree. Check its disk, its processor and its link to the leader",
+            " fetches the whole tree. %s",
             self._lag.lag_ms / 1000,
             self._leader,
             self._pause_ms / 1000,
+            HOW_TO_KEEP_UP,
         )
         await trio.sleep(self._pause_ms / 1000)
 

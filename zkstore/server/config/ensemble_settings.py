@@ -27,6 +27,8 @@ class EnsembleSettings:
         "user name for an observed ensemble that has quorum.auth.enableSasl")
     observe_password: str | None = setting(None, "zkstore.observePassword", str,
         "password of zkstore.observeUser", secret=True)
+    old_servers_retired: bool = setting(False, "zkstore.oldServersRetired", plain.boolean,
+        "after `zkstore takeover`, no longer look for Apache ZooKeeper at the old addresses")
 
     # Members of an ensemble.
     my_id: int | None = setting(None, "zkstore.myId", plain.whole_number(0, SERVER_ID_MAX),

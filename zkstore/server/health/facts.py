@@ -113,6 +113,7 @@ class Facts(NamedTuple):
         commit_wait_ms: how long it has committed nothing as a leader.
         apache_lag_ms: how far it is behind Apache's leader, if it observes one; see `apache.lag`.
         rejoins_in_ms: how long it will wait before it reconnects to Apache's leader, after it was too slow.
+        old_servers: at how many addresses of the Apache servers that it has taken over from something answers.
         commit_age_ms: how long ago it has last committed a txn, if it leads.
         disk_error, disk_error_age_ms: why its last write has failed, and how long ago.
         full_disk: a sentence about a disk on which the next writes may fail.
@@ -159,6 +160,7 @@ class Facts(NamedTuple):
     commit_wait_ms: int = 0
     apache_lag_ms: int | None = None
     rejoins_in_ms: int = 0
+    old_servers: int = 0
     commit_age_ms: int | None = None
     disk_error: str = ""
     disk_error_age_ms: int = 0

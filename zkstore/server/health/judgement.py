@@ -24,6 +24,16 @@ HOW_TO_JOIN: Final = (
     "Start the servers that have the data, with all server.N lines, and open the quorum port both ways. For a first"
     " installation, start all voters. If all data is lost, restore a backup, or add this server to zkstore.founders"
 )
+KEEP_ONE_SIDE: Final = (
+    "Stop and disable ZooKeeper there, or zkstore if you have returned to ZooKeeper on purpose. Keep the data of both"
+    " sides, because each may have writes that the other lacks. If the old hosts now serve another purpose, set"
+    " zkstore.oldServersRetired=true instead. See `zkstore manual migrate`"
+)
+HOW_TO_KEEP_UP: Final = (
+    "Check its disk, its processor and its link to the leader. If the leader has heap to spare, raise --init-limit"
+    " (initLimit) for more time to fetch the tree, or --sync-limit (syncLimit) for longer bursts."
+    " See `zkstore manual observe`"
+)
 _ASK_THERE: Final = "Run `zkstore status` on its machine, and read its log"
 _CHECK_LINK: Final = "Check the network between the servers: its speed, its losses, and that large packets pass (MTU)"
 _REPLACE_DISK: Final = "Check that disk, or replace the server: `zkstore manual ensemble`"
@@ -413,6 +423,12 @@ class _Judge:
                 yield FaultKind.NETWORK, _because(f"it cannot reach server {other_id}", why), _cure_of_link(why)
 
     def _of_ensemble(self) -> Iterator[Fault]:
+        if count := max(each.old_servers for each in self._facts.values()):
+            cause = (
+                f"a server answers at {count} of ZooKeeper's old addresses, so clients may use two different trees;"
+                " the log and `zkstore takeover status` say where"
+            )
+            yield Fault(None, FaultKind.OLD_SERVER, cause, KEEP_ONE_SIDE)
         if self._best.refuses_growth and not any(each.memory for each in self._facts.values()):
             cause = "writes that grow the tree are refused: a voter is at its memory limit; the leader's log names it"
             yield Fault(None, FaultKind.MEMORY, cause, _MORE_MEMORY)
@@ -494,7 +510,7 @@ def _of_progress(facts: Facts) -> _Finding | None:
         return None  # The missing quorum explains any lag, and is reported instead.
     if facts.rejoins_in_ms:
         cause = f"it could not keep up with Apache's leader, and joins again in {_seconds(facts.rejoins_in_ms)}"
-        return FaultKind.LAG, cause, "Check its disk, its processor and its link: `zkstore manual observe`"
+        return FaultKind.LAG, cause, HOW_TO_KEEP_UP
     if facts.commit_wait_ms:
         cause = f"it has committed nothing for {_seconds(facts.commit_wait_ms)}, and has stepped down as the leader"
         return FaultKind.NO_COMMITS, cause, f"{_CHECK_LINK}. Check the followers' disks too"

@@ -34,6 +34,7 @@ class FaultKind(StrEnum):
     DUPLICATE_ID = "duplicate_id"
     FORK = "fork"
     ACCESS = "access"
+    OLD_SERVER = "old_server"
 
 
 class AccessRule(Enum):

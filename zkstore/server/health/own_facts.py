@@ -82,6 +82,7 @@ class OwnFacts:
             # A refusal of all clients (a /0 network) goes first, so that the shortened list still has it.
             refused_addresses=sorted(refused, key=lambda text: not text.endswith("/0"))[:_REFUSED_MAX],
             expired=self._warnings.expired(),
+            old_servers=replica.stats.old_servers,
         )
 
     def _with_progress(self, facts: Facts) -> Facts:

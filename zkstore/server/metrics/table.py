@@ -204,7 +204,7 @@ _OWN: Final = (
            lambda server: int(server.observes_apache)),
     Metric("zkstore_apache_lag_seconds", GAUGE, "how far an observer is behind Apache ZooKeeper's leader",
            lambda server: None if server.facts.apache_lag_ms is None else server.facts.apache_lag_ms / 1000),
-    Metric("zkstore_old_servers", GAUGE, "Apache servers that still run after `zkstore takeover`; stop them",
+    Metric("zkstore_old_servers", GAUGE, "Apache's old addresses at which a server answers after `zkstore takeover`",
            lambda server: server.requests.old_servers),
     Metric("zkstore_learner_lag_txns", GAUGE, "txns that each learner is behind; only the leader reports it",
            _lags, label="server"),

@@ -128,8 +128,7 @@ class TakeoverParticipant:
         self._replica.words[rpc.WORD] = self._word
         self._client_settings = client_settings
         self._rehearsal = Rehearsal(self._own, peer_certificates)
-        self._epoch_reader = EpochReader(self._own, peer_certificates)
-        self._old_ensemble: OldEnsemble | None = None
+        self._old_ensemble = OldEnsemble(EpochReader(self._own, peer_certificates))
 
     # --- events of the leader's link: see `apache_peers.TakeoverHooks` --------------------------------
 
@@ -228,9 +227,6 @@ class TakeoverParticipant:
         config = tree.records.get(CONFIG)
         # The digest is a sum of checksums. Take out that of /zookeeper/config, which differs between Apache's servers.
         digest = tree.digest - (0 if config is None else crc32(config, crc32(CONFIG)))
-        old = self._old_ensemble
-        running = {} if old is None else old.running
-        ages = {host_and_port(*place): age.value for place, age in running.items()}
         return {
             "stage": state.stage.value,
             "name": state.name,
@@ -250,10 +246,10 @@ class TakeoverParticipant:
             "znodes": len(tree.records),
             "free_bytes": shutil.disk_usage(self._store.directory.root).free,
             "sees": state.reachable_count,
-            "old_servers": sorted(ages),
-            "old_server_ages": ages,
-            "looks_begun": 0 if old is None else old.looks_begun,
-            "looks_finished": 0 if old is None else old.looks_finished,
+            "old_servers": sorted(host_and_port(*place) for place in self._old_ensemble.running),
+            "old_servers_retired": self._own.settings.old_servers_retired,
+            "looks_begun": self._old_ensemble.looks_begun,
+            "looks_finished": self._old_ensemble.looks_finished,
             "first_zxid": 0 if state.founding is None else state.founding.zxid,
         }
 
@@ -348,13 +344,9 @@ class TakeoverParticipant:
                 state.succeed(order.name)
 
     async def watch_old_servers(self) -> None:
-        """Watch for Apache's servers after the takeover. Raises ConfigError if they have replaced this ensemble."""
-        founding = self.state.founding
-        order = self.state.request
-        if founding is not None and order is not None:
-            record = TakeoverRecord(founding, has_succeeded=True, order=order)
-            self._old_ensemble = OldEnsemble(record, self._epoch_reader, self._store.directory.root)
-            await self._old_ensemble.watch(self._replica.stats)
+        """Watch for Apache's servers after the takeover, unless they are retired."""
+        if self.state.request is not None and not self._own.settings.old_servers_retired:
+            await self._old_ensemble.watch(self.state.request, self._replica.stats)
 
     # --- the new ensemble -----------------------------------------------------------------------------
 

@@ -84,7 +84,7 @@ groups:
           action: "Free space on that disk, or enlarge it. Never delete files in the data directory. See `zkstore manual sizing`."
 
       - alert: ZkstoreFault
-        expr: zkstore_faults{kind!~"disk|fork|no_leader"} > 0
+        expr: zkstore_faults{kind!~"disk|fork|no_leader|old_server"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -119,6 +119,15 @@ groups:
           summary: "The tree of {{ $labels.instance }} differed from that of the leader it observes"
           description: "The observer's tree differed from Apache ZooKeeper's, so the observer fetched the tree again."
           action: "Find the first differing transaction in the observer's log. Do not migrate until you know the cause."
+
+      - alert: ZkstoreOldServerRuns
+        expr: max by (job) (zkstore_old_servers) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "A server answers at an address that {{ $labels.job }} has taken over from"
+          description: "A server answers at one of ZooKeeper's old addresses, so clients may use two different trees."
+          action: "Run `zkstore status`. Stop and disable the side that you have left, and keep its data. See `zkstore manual migrate`."
 
       - alert: ZkstoreEndedBroken
         expr: unrecoverable_error_count > 0 and on (job, instance) zkstore_serving
