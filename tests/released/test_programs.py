@@ -29,47 +29,7 @@ class Change(NamedTuple):
     lines: dict[str, list[str]]
 
 
-INTENDED: dict[str, list[Change]] = {
-    "bb949c85": [
-        Change(
-            "A shield now also holds under `gather`, `create_task` and `wait_for`",
-            {
-                "asyncio_shielded_flush": [
-                    "gather: ['flushed', 'lost']",
-                    "create_task: ['flushed', 'lost']",
-                    "wait_for: ['flushed', 'lost']",
-                ]
-            },
-        ),
-        Change(
-            "it now stores your change, and warns of each key that it drops",
-            {
-                "pydantic_settings": [
-                    "inner comment, move_hooks: {'pageSize': 20, 'token': 'none', 'admins': [],"
-                    " 'hooks': [{'url': 'https://a.example/v2', 'timeout': 'PT5S'}]}"
-                ]
-            },
-        ),
-        Change(
-            "Callbacks keep one thread for the client's life",
-            {
-                "several_feeds": ["background threads: apply_level in one, reload_routes in one"],
-                "sqlite_index": [
-                    "/hosts/a (2,)",
-                    "/hosts/b (3,)",
-                    "/hosts/c (4,)",
-                    "background threads: database in one, index in one",
-                ],
-                "thread_local_sessions": [
-                    "event 1 is use 2",
-                    "event 2 is use 3",
-                    "value 1 is use 2",
-                    "value 2 is use 3",
-                ],
-            },
-        ),
-    ],
-}
+INTENDED: dict[str, list[Change]] = {}
 """The differences from each release. Only those from the last release count, so none is excused for ever."""
 
 

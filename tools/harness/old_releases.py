@@ -18,7 +18,17 @@ ROOT: Final = Path(__file__).parents[2]
 SAMPLES: Final = ROOT / "data" / "samples" / "released"
 """This has one directory per release, named after its commit."""
 
-RELEASES: Final = ("82d0f0f", "be0b7510", "735a9d00", "74e34755", "dc6ee43d", "c1625a32", "da9ba56c", "bb949c85")
+RELEASES: Final = (
+    "82d0f0f",
+    "be0b7510",
+    "735a9d00",
+    "74e34755",
+    "dc6ee43d",
+    "c1625a32",
+    "da9ba56c",
+    "bb949c85",
+    "d5bcaa95",
+)
 """The released commits, oldest first."""
 _EXTENSION_PACKAGES: Final = ("native", "quick")
 """The package of the C extension. Release 735a9d00 has it under the second name."""
