@@ -28,6 +28,7 @@ TOP = "/my app's $HOME"
 
 FOLLOWED = """
 cli/undo.py | to make these writes | cli/test_advice.py | makes_the_previewed_writes
+cli/common/finishing.py | To finish, run | cli/test_advice.py | interrupted_undo_or_restore
 cli/undo.py | To finish, run | cli/test_advice.py | interrupted_undo_or_restore
 cli/common/put_back.py | all of it | cli/test_advice.py | undo_warns_of_an_empty_parent
 cli/inspect/deleted.py | zkstore restore | cli/test_advice.py | deleted_subtree_comes_back_whole
@@ -209,12 +210,13 @@ def test_an_interrupted_undo_or_restore_says_how_to_finish_the_same_writes(
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(executor._Run, "write", fail)
         copy = ["--subtree", TOP, "--as", "/copy", "--to", f"127.0.0.1:{server.port}"]
-        assert f"again with --at {zxid:#x} --merge to finish" in run("restore", server.data_dir, *copy, code=1)
+        finish = advice(run("restore", server.data_dir, *copy, code=1))
+        assert finish[-3:] == ["--at", hex(zxid), "--merge"]
         command = advice(run("undo", TOP, "--apply", code=1))
     client.create(f"{TOP}/order", b"paid")
     run(*command)
     assert tree(client) == before | {"/order": b"paid"}
-    run("restore", server.data_dir, *copy, "--at", hex(zxid), "--merge")
+    run(*finish)
     assert (sorted(client.children("/copy")), client.get("/copy/config")[0]) == (["config", "db"], b"spoilt")
 
 

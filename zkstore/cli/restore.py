@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 import argparse
+import shlex
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore.cli.common import planned_writes, put_back, server_options, terminal
-from zkstore.cli.common.connecting import client_of
+from zkstore.cli.common import finishing, planned_writes, put_back, server_options, terminal
 from zkstore.cli.common.copying import add_allow_stale, open_for_copy
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, step_text, step_value
+from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, step_value
 from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.start_advice import start_advice, tree_fields, tree_text
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client import Client
-from zkstore.client.restoring import executor, preview, rate_limits, subtrees
+from zkstore.client.restoring import preview, rate_limits, subtrees
 from zkstore.client.restoring.executor import Outcome
 from zkstore.client.restoring.planner import Plan, StepVerb
 from zkstore.control import live_plans
@@ -44,7 +44,7 @@ To restore an ensemble, stop all members, restore each from the same backup, and
 Never restore a single member: start it on a directory that has only its myid. See `zkstore manual recovery`.
 
 A live server (--to), which may be Apache's, gets one subtree: data, ACLs, containers, TTLs and the counters of
-sequential names. Ephemerals and forgotten values are left out, and Stats are reset. For a subtree, SOURCE may be
+sequential names. Ephemerals and forgotten values are left out, and versions begin at 0. For a subtree, SOURCE may be
 anything that `zkstore inspect` opens, such as the data directory of an Apache server. If the path is in use, choose:
 
   --merge      creates what is missing, and fills znodes that were recreated empty. Other znodes stay, and are named.
@@ -54,7 +54,7 @@ anything that `zkstore inspect` opens, such as the data directory of an Apache s
 prints the command for each deletion.
 
 The command first says who gains or loses access. An ACL that would refuse the writes gets a temporary entry for you.
-A large subtree is written in several transactions; an interrupted command says how to finish.
+A large subtree is written in several transactions; the command that finishes an interrupted run is printed first.
 
 Exit code 0: it is done (or shown); 1: it could not be done, a znode was left out, or the new directory has forgotten
 values; 2: wrong usage.
@@ -73,14 +73,14 @@ class _Subtree(NamedTuple):
     """A subtree that was read from the source, to be restored into a live server.
 
     Attributes:
-        finish: the message that tells the user how to finish an interrupted restore.
+        finish: the arguments that take the place of --at in the command that finishes an interrupted restore.
         plan: compares the subtree with the server's, and returns the writes that restore it.
     """
 
     description: str
     zxid: int
     ephemerals: int
-    finish: str
+    finish: list[str]
     plan: Callable[[Client], Awaitable[Plan]]
 
 
@@ -101,6 +101,7 @@ def main(arguments: list[str]) -> int:
         parser.error("--merge keeps what is there, and --overwrite replaces it; choose one")
     if options.server is not None:
         server_options.log_in_as_owner_by_default(options)
+    options.words = finishing.repeatable(arguments, without=["--at"])
     return conclude("restore", partial(_restore, options), stopped="stopped")
 
 
@@ -137,9 +138,13 @@ def _into_server(
     else:
         subtree = _read_deletion(options, source, progress)
 
-    finish = "" if options.dry_run else subtree.finish
-    plan, outcome = planned_writes.run(partial(_restore_subtree, options, subtree, progress), lambda: finish)
+    writes = finishing.Writes("restore", options)
+    plan, outcome = writes.run(partial(_restore_subtree, options, subtree, progress, writes))
 
+    if options.dry_run:
+        if not options.json:
+            planned_writes.print_steps(plan.steps)
+        planned_writes.print_preview("restore", preview.of(plan))
     source.report.warn(*outcome.warnings)
     planned_writes.print_omissions("restore", outcome)
     code = 1 if outcome.omissions and not options.dry_run else 0
@@ -151,9 +156,6 @@ def _into_server(
         return Result(value=value | planned_writes.effects_value(preview.of(plan), outcome), code=code)
     if time_ms is not None:
         terminal.print_error(f"zkstore restore: in this tree, {LastWrite(time_ms)}")
-    if options.dry_run:
-        for step in plan.steps:
-            terminal.print_text(step_text(step))
     terminal.print_text(_summary(options, subtree.description, plan, outcome))
     note_ephemerals(subtree.ephemerals)
     return Result(planned_writes.shortfall_line(outcome), code=code)
@@ -182,7 +184,9 @@ def _read_subtree(
 
     # The advice names a zxid, because "1h ago" and "now" will mean another tree later. It adds --merge, because
     # programs may write to the part that is already restored.
-    finish = f"Run it again with --at {view.zxid:#x}{'' if options.overwrite else ' --merge'} to finish"
+    finish = ["--at", f"{view.zxid:#x}"]
+    if not (options.overwrite or options.merge):
+        finish.append("--merge")
     return _Subtree(f"{below} as of zxid {view.zxid:#x}", view.zxid, ephemerals, finish, plan)
 
 
@@ -203,7 +207,7 @@ def _read_deletion(options: argparse.Namespace, source: Source, progress: Callab
         deleted = deleted._replace(znodes=znodes, parents=parents)
     plan = partial(live_plans.for_deletion, deleted=deleted, progress=progress)
     description = f"what was deleted in {options.subtree} at {first_zxid:#x}..{last_zxid:#x}"
-    return _Subtree(description, view.zxid, deleted.ephemerals, "Run it again to finish", plan)
+    return _Subtree(description, view.zxid, deleted.ephemerals, [], plan)
 
 
 def _warn_of_missing(options: argparse.Namespace, source: Source, zxid: int) -> None:
@@ -241,14 +245,18 @@ def _counted(znodes: Iterator[tuple[bytes, bytes]], progress: Callable[[str], No
 
 
 async def _restore_subtree(
-    options: argparse.Namespace, subtree: _Subtree, progress: Callable[[str], None]
+    options: argparse.Namespace,
+    subtree: _Subtree,
+    progress: Callable[[str], None],
+    writes: finishing.Writes,
+    client: Client,
 ) -> tuple[Plan, Outcome]:
-    async with client_of(options.server, options) as client:
-        plan = await rate_limits.with_cautions(client, await subtree.plan(client))
-        planned_writes.print_preview("restore", preview.of(plan))
-        if options.dry_run:
-            return plan, Outcome(len(plan.steps), plan.omissions)
-        return plan, await executor.execute(client, plan, progress, advance_max=options.advance_max, merges=True)
+    plan = await rate_limits.with_cautions(client, await subtree.plan(client))
+    if options.dry_run:
+        return plan, Outcome(len(plan.steps), plan.omissions)
+    planned_writes.print_preview("restore", preview.of(plan))
+    finish = shlex.join(["zkstore", "restore", *options.words, *subtree.finish])
+    return plan, await writes.execute(client, plan, progress, finish=finish, merges=True)
 
 
 def _parser() -> Parser:

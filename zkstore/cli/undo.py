@@ -13,16 +13,15 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from zkstore.cli.common import credentials, planned_writes, put_back, server_options, terminal
-from zkstore.cli.common.connecting import client_of
+from zkstore.cli.common import credentials, finishing, planned_writes, put_back, server_options, terminal
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, step_text, step_value
+from zkstore.cli.common.planned_writes import add_advance_max, note_ephemerals, step_value
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.screen import path_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
-from zkstore.client import connect_string
-from zkstore.client.restoring import executor, preview, rate_limits
+from zkstore.client import Client, connect_string
+from zkstore.client.restoring import preview, rate_limits
 from zkstore.client.restoring.executor import Outcome
 from zkstore.control import live_plans, local_servers, remote_history
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
@@ -41,7 +40,7 @@ super. Or name a SOURCE: a data directory (its server may be running), or a back
 Without --apply, the command only shows the writes, and the command that makes exactly those. `undo PATH --apply` takes
 the change that is the last one when it runs, which need not be the one that you saw. With --apply, every znode is first
 compared with the server, and nothing is written if one has changed after the txns that are reverted. The writes are one
-transaction if they fit in one request, and otherwise several. An interrupted command says how to finish.
+transaction if they fit in one request, and otherwise several. The command that finishes them is printed first.
 
 The command first says who gains or loses access. Sequential names continue where they were. If an ACL in the subtree
 refuses the writes and you may change it, the ACL gets a temporary entry for you. Ephemeral znodes belong to their
@@ -76,19 +75,21 @@ def main(arguments: list[str]) -> int:
 
     try:
         reverted = None if options.source is None else _plan_from_files(options)
+        if reverted is None and (chroot := connect_string.parse(options.server).chroot):
+            raise ConfigError(f"history has the server's own paths; name the servers without {chroot}")
         if reverted is None or options.server is not None:
-            work = partial(_run_on_server, options, reverted)
-            reverted, outcome = planned_writes.run(work, partial(_how_to_finish, options))
+            writes = finishing.Writes("undo", options)
+            reverted, outcome = writes.run(partial(_run_on_server, options, reverted, writes))
         else:
-            outcome = _show_preview(reverted)
+            outcome = Outcome(len(reverted.plan.steps), reverted.plan.omissions)
         _print(options, reverted, outcome)
         return 1 if options.apply and outcome.omissions else 0
     except (StorageError, ConfigError, RequestError, ClientError, ProtocolError) as error:
         credentials.print_failure("undo", error)
         return 1
     except KeyboardInterrupt:
-        rest = f"; some of the writes may be made already. {_how_to_finish(options)}"
-        terminal.print_error(f"zkstore undo: stopped{rest if _how_to_finish(options) else ''}")
+        rest = f"; some of the writes may be made already. To finish, run: {_finishing_command(options)}"
+        terminal.print_error(f"zkstore undo: stopped{rest if options.apply and options.pinned else ''}")
         return 1
 
 
@@ -110,18 +111,8 @@ def _selects_last_change(options: argparse.Namespace) -> bool:
 
 def _without_selection(arguments: list[str], options: argparse.Namespace) -> list[str]:
     """Return the arguments that name the source, the server and the login. A password is left for the user to add."""
-    kept = []
-    words = iter(arguments)
-    for word in words:
-        name, equals, _ = word.partition("=")
-        if name in (*_SELECTORS, "--auth"):
-            if name == "--auth":
-                kept += ["--auth", "..."]
-            if not equals:
-                next(words, None)
-        elif word not in ("--apply", "--json", "--") and str(Path(word)) != options.znode:
-            kept.append(word)
-    return kept
+    words = finishing.repeatable(arguments, without=_SELECTORS)
+    return [word for word in words if word != "--apply" and str(Path(word)) != options.znode]
 
 
 def _deletion(options: argparse.Namespace) -> Selection:
@@ -143,15 +134,13 @@ def _command(options: argparse.Namespace, *words: str) -> str:
     return shlex.join(["zkstore", "undo", *options.words, *words])
 
 
-def _how_to_finish(options: argparse.Namespace) -> str:
-    """Return advice on how to finish an interrupted undo.
+def _finishing_command(options: argparse.Namespace) -> str:
+    """Return the command that finishes an interrupted undo.
 
-    The suggested command has --merge, because other programs may meanwhile change the znodes that are already restored.
+    It has --merge, because other programs may meanwhile change the znodes that are already restored.
     """
-    if not (options.apply and options.pinned):
-        return ""
     flags = ["--apply"] if options.merge else ["--merge", "--apply"]
-    return f"To finish, run: {_command(options, *options.pinned, *flags)}"
+    return _command(options, *options.pinned, *flags)
 
 
 def _take_znode(options: argparse.Namespace) -> None:
@@ -209,44 +198,49 @@ def _until(options: argparse.Namespace) -> int | None:
     return None if options.until is None else time_parsing.require_zxid(options.until)
 
 
-async def _run_on_server(options: argparse.Namespace, reverted: undo.Undo | None) -> tuple[undo.Undo, Outcome]:
+async def _run_on_server(
+    options: argparse.Namespace, reverted: undo.Undo | None, writes: finishing.Writes, client: Client
+) -> tuple[undo.Undo, Outcome]:
     """Make or update the plan on the live server, and execute it if --apply is given."""
-    if reverted is None and (chroot := connect_string.parse(options.server).chroot):
-        raise ConfigError(f"history has the server's own paths; name the servers without {chroot}")
-    async with client_of(options.server, options) as client:
-        if _selects_last_change(options):
-            options.txn = zxids.text(await remote_history.last_change(client, path_of(options.subtree)))
-        if reverted is None and options.txn is not None:
-            reverted = await remote_history.of_txn(client, time_parsing.require_zxid(options.txn))
-        elif reverted is None and options.deleted is not None:
-            reverted = await remote_history.of_deletion(client, _deletion(options))
-        elif reverted is None:
-            reverted = await remote_history.since(client, path_of(options.subtree), options.since, _until(options))
-        _pin(options, reverted)
+    if _selects_last_change(options):
+        options.txn = zxids.text(await remote_history.last_change(client, path_of(options.subtree)))
+    if reverted is None and options.txn is not None:
+        reverted = await remote_history.of_txn(client, time_parsing.require_zxid(options.txn))
+    elif reverted is None and options.deleted is not None:
+        reverted = await remote_history.of_deletion(client, _deletion(options))
+    elif reverted is None:
+        reverted = await remote_history.since(client, path_of(options.subtree), options.since, _until(options))
+    _pin(options, reverted)
 
-        progress = progress_to_stderr("zkstore undo")
-        if reverted.deleted is not None:
-            plan = await live_plans.for_deletion(client, reverted.deleted, progress)
-        else:
-            plan = await live_plans.for_undo(client, reverted.plan, merges=options.merge)
-        reverted = reverted._replace(plan=await rate_limits.with_cautions(client, plan))
-        outcome = _show_preview(reverted)
-        if options.apply:
-            outcome = await executor.execute(
-                client, plan, progress, advance_max=options.advance_max, merges=options.merge or reverted.merges
-            )
-        return reverted, outcome
+    progress = progress_to_stderr("zkstore undo")
+    if reverted.deleted is not None:
+        plan = await live_plans.for_deletion(client, reverted.deleted, progress)
+    else:
+        plan = await live_plans.for_undo(client, reverted.plan, merges=options.merge)
+    reverted = reverted._replace(plan=await rate_limits.with_cautions(client, plan))
+    if not options.apply:
+        return reverted, Outcome(len(plan.steps), plan.omissions)
+    _show_preview(reverted)
+    merges = options.merge or reverted.merges
+    return reverted, await writes.execute(client, plan, progress, finish=_finishing_command(options), merges=merges)
 
 
-def _show_preview(reverted: undo.Undo) -> Outcome:
-    """Say whom the undo affects, and return the outcome that is expected."""
+def _show_preview(reverted: undo.Undo) -> None:
+    """Say whom the undo affects."""
     planned_writes.print_preview("undo", preview.of(reverted.plan))
     for warning in reverted.quota_warnings:
         terminal.print_error(f"zkstore undo: warning: {warning}")
-    return Outcome(len(reverted.plan.steps), reverted.plan.omissions)
 
 
 def _print(options: argparse.Namespace, reverted: undo.Undo, outcome: Outcome) -> None:
+    if not options.json:
+        # Both are set only if the user has named a path, and this command has looked up the last txn there.
+        if options.txn and options.subtree:
+            path = path_text(path_of(options.subtree))
+            terminal.print_text(f"the last change at or below {path} is --txn {options.txn}")
+        planned_writes.print_steps(reverted.plan.steps)
+    if not options.apply:
+        _show_preview(reverted)
     planned_writes.print_omissions("undo", outcome)
     warnings = list(outcome.warnings)
     back_to = zxids.text(reverted.back_to_zxid)
@@ -255,8 +249,7 @@ def _print(options: argparse.Namespace, reverted: undo.Undo, outcome: Outcome) -
     warnings += put_back.warnings_of(
         reverted.missing, reverted.back_to_zxid, "preview", lambda selection: _command(options, *selection)
     )
-    for warning in warnings:
-        terminal.print_error(f"zkstore undo: warning: {warning}")
+    terminal.print_warnings("undo", warnings)
 
     command = None if options.apply or not steps else _command(options, *options.pinned, "--apply")
     if options.json:
@@ -266,11 +259,6 @@ def _print(options: argparse.Namespace, reverted: undo.Undo, outcome: Outcome) -
         terminal.print_json({**value, **applied, **effects}, indent=2, is_ascii=True)
         return
 
-    # Both are set only if the user has named a path, and this command has looked up the last txn there.
-    if options.txn and options.subtree:
-        terminal.print_text(f"the last change at or below {path_text(path_of(options.subtree))} is --txn {options.txn}")
-    for step in steps:
-        terminal.print_text(step_text(step))
     if options.apply:
         done = "done"
     elif steps:

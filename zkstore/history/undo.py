@@ -67,6 +67,7 @@ class Undo(NamedTuple):
 
 def last_change(source: History, top: bytes) -> int:
     """Return the zxid of the newest txn that changed a znode at or below `top`. Raises StorageError."""
+    _check_finished(source, top)
     start_zxid = source.info.start.zxid
     up_to_zxid = source.info.end.zxid
     span = _FIRST_SPAN_TXNS
@@ -79,6 +80,18 @@ def last_change(source: History, top: bytes) -> int:
         up_to_zxid = after_zxid
         span = 4 * span
     raise StorageError(f"the history has no change at or below {text_of(top)}{source.archive_hint}")
+
+
+def _check_finished(source: History, top: bytes) -> None:
+    """Raise StorageError if a temporary ACL is left. To undo the last change would not finish the run that left it."""
+    for rows in source.view().slices(top):
+        for path, record in rows:
+            if planner.has_interim_acl(record):
+                raise StorageError(
+                    f"{text_of(path)} has the temporary ACL of an unfinished undo or restore, so nothing was written",
+                    advice="Finish that with the command that it has printed, or see `zkstore manual troubleshooting`."
+                    " To undo another change meanwhile, name its znode or its --txn",
+                )
 
 
 def of_txn(source: History, zxid: int) -> Undo:

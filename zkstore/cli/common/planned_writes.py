@@ -3,63 +3,64 @@
 from __future__ import annotations
 
 import argparse
-from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
-
-import trio
+import sys
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeVar
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.acl_format import acl_text, acl_value
 from zkstore.cli.common.screen import data_value, path_text, preview
 from zkstore.client.restoring.counters import ADVANCE_MAX
-from zkstore.client.restoring.executor import RUN_AGAIN, Outcome
-from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
+from zkstore.client.restoring.executor import Outcome
+from zkstore.client.restoring.planner import Omission, StepVerb, SubtreeWrite
 from zkstore.client.restoring.preview import Preview, listed
-from zkstore.errors import StorageError, ZkStoreError
 from zkstore.model.escaping import escape_line
 
 T = TypeVar("T")
 
+_STEPS_SHOWN_MAX: Final = 8
+_SENTENCES_SHOWN_MAX: Final = 4
 
-def run(work: Callable[[], Awaitable[T]], way_to_finish: Callable[[], str]) -> T:
-    """Run the writes. If they fail halfway, the error's notes tell the user how to finish them.
 
-    `way_to_finish` returns that advice, or "" for a preview, which writes nothing. Ctrl-C raises StorageError. The
-    interrupt reaches only the main task, so the connection stays open. `work` can therefore still put back the ACLs
-    that it has changed temporarily.
-    """
+def _capped(items: Sequence[T], text_of: Callable[[T], str], what: str, count_max: int) -> list[str]:
+    """Return a line for each item. On a terminal, count the rest of a long list, so that no warning scrolls away."""
+    if not sys.stdout.isatty() or len(items) <= count_max + 1:
+        return list(map(text_of, items))
+    rest = f"and {len(items) - count_max:,} more {what}; a preview lists all in a pipe, or with --json"
+    return [*map(text_of, items[:count_max]), rest]
 
-    async def explained() -> T:
-        try:
-            return await work()
-        except (KeyboardInterrupt, BaseExceptionGroup) as interrupt:
-            if isinstance(interrupt, BaseExceptionGroup) and not interrupt.subgroup(KeyboardInterrupt):
-                raise
-            stopped = StorageError("stopped")
-            stopped.__notes__ = getattr(interrupt, "__notes__", [])
-            # Without a note, the interrupt came before the first write or after the last.
-            if not stopped.__notes__ and way_to_finish():
-                stopped.add_note(f"the writes so far stay. {RUN_AGAIN}")
-            raise stopped from None
 
-    try:
-        return trio.run(explained, restrict_keyboard_interrupt_to_checkpoints=True)
-    except ZkStoreError as error:
-        # The notes contain the general advice `RUN_AGAIN`. Replace it with this command's own advice.
-        error.__notes__ = [note.replace(RUN_AGAIN, way_to_finish()) for note in getattr(error, "__notes__", ())]
-        raise
+def preview_lines(shown: Preview) -> list[str]:
+    """Say whom the writes affect. The warnings come last."""
+    return [
+        *_capped(shown.new_access, escape_line, "grants on new znodes", _SENTENCES_SHOWN_MAX),
+        *_capped(shown.access, escape_line, "changes of access", _SENTENCES_SHOWN_MAX),
+        *map(escape_line, shown.ephemerals),
+        *_capped(shown.cautions, escape_line, "cautions", 2 * _SENTENCES_SHOWN_MAX),
+    ]
+
+
+def omission_lines(omissions: Sequence[Omission]) -> list[str]:
+    """Name the znodes that are left out."""
+    return _capped(omissions, lambda each: f"left out {escape_line(str(each))}", "are left out", _SENTENCES_SHOWN_MAX)
+
+
+def print_steps(steps: Sequence[SubtreeWrite]) -> None:
+    """List the writes on stdout."""
+    for line in _capped(steps, step_text, "writes", _STEPS_SHOWN_MAX):
+        terminal.print_text(line)
 
 
 def print_preview(command: str, shown: Preview) -> None:
     """Say on stderr whom the writes affect. Call this before the first write."""
-    for sentence in shown.sentences:
-        terminal.print_error(f"zkstore {command}: {escape_line(sentence)}")
+    for line in preview_lines(shown):
+        terminal.print_error(f"zkstore {command}: {line}")
 
 
 def print_omissions(command: str, outcome: Outcome) -> None:
-    """Name on stderr each znode that is left out."""
-    for omission in outcome.omissions:
-        terminal.print_error(f"zkstore {command}: left out {escape_line(str(omission))}")
+    """Name on stderr the znodes that are left out."""
+    for line in omission_lines(outcome.omissions):
+        terminal.print_error(f"zkstore {command}: {line}")
 
 
 def shortfall_text(outcome: Outcome) -> str:

@@ -7,7 +7,7 @@ leave out, with the reason.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
@@ -19,7 +19,7 @@ from zkstore.cli.shell.formatting import CommandResult
 from zkstore.client import keeper_requests
 from zkstore.client.restoring import executor, preview, rate_limits, recursive, sending
 from zkstore.client.restoring.executor import Outcome, Progress
-from zkstore.client.restoring.planner import Omission, Plan, is_ephemeral
+from zkstore.client.restoring.planner import Plan, is_ephemeral
 from zkstore.errors import BadArgumentsError, ClientError, NotEmptyError, RequestError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line
@@ -117,7 +117,7 @@ async def set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...], version: int
     failure = ""
     if outcome.omissions:
         summary = f"set {counted(outcome.written, 'ACL')}{planned_writes.shortfall_text(outcome)}"
-        failure = "\n".join([*_lines(outcome.omissions), summary])
+        failure = "\n".join([*planned_writes.omission_lines(outcome.omissions), summary])
     text = formatting.stat_block(stat) if shows_stat else None
     return CommandResult(text, formatting.stat_value(stat), failure=failure)
 
@@ -126,12 +126,8 @@ def _dry_run(plan: Plan, summary: str) -> CommandResult:
     shown = preview.of(plan)
     expected = Outcome(len(plan.steps), plan.omissions)
     last_line = f"{summary}{planned_writes.shortfall_text(expected)}; nothing was done"
-    text = "\n".join([*map(escape_line, shown.sentences), *_lines(plan.omissions), last_line])
+    text = "\n".join([*planned_writes.preview_lines(shown), *planned_writes.omission_lines(plan.omissions), last_line])
     return CommandResult(text, {"count": len(plan.steps), **planned_writes.effects_value(shown, expected)})
-
-
-def _lines(omissions: Sequence[Omission]) -> list[str]:
-    return [f"left out {escape_line(str(omission))}" for omission in omissions]
 
 
 def _error_text(error: ZkStoreError) -> str:

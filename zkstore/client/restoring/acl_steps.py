@@ -75,7 +75,7 @@ class AclSteps:
     @property
     def are_untouched(self) -> bool:
         """Whether every existing znode surely has the ACL that it would have without this run."""
-        return not self._original and not self._inherited.has_changed_acls
+        return not (self._original or self.interim or self._inherited.has_changed_acls)
 
     async def open(self) -> None:
         """Give the existing znodes the ACLs under which they are written."""

@@ -40,7 +40,6 @@ Progress: TypeAlias = Callable[[str], None]
 """A callback that is called often with a progress message."""
 
 RUN_AGAIN: Final = "Run it again to finish"
-"""The advice after an interrupted run. A caller replaces it if the same command might plan other writes next time."""
 NOT_EMPTY: Final = "it is not deleted, because a znode below it was created or changed meanwhile"
 
 _CONFLICTS: Final = (
@@ -76,6 +75,31 @@ class Outcome(NamedTuple):
         if len(messages) > _LISTED_MAX:
             messages[_LISTED_MAX:] = [f"and {len(messages) - _LISTED_MAX:,} more"]
         return messages
+
+
+class Stop(NamedTuple):
+    """How far a run had got when it failed or was interrupted.
+
+    Attributes:
+        is_refused: the server has refused a write, or is expected to. The same run would then fail again.
+        written: how many of the plan's `total` steps are surely made.
+    """
+
+    is_refused: bool
+    may_have_written: bool
+    may_have_skipped_numbers: bool
+    written: int
+    total: int
+
+    def text(self, advice: str = RUN_AGAIN) -> str:
+        """Say what is written. `advice` is a sentence on how to finish."""
+        if self.may_have_written:
+            made = f"some of the writes may be made already (at least {self.written:,} of {self.total:,})"
+            return f"{made}. First remove that cause. {advice}" if self.is_refused else f"{made}. {advice}"
+        result = "nothing was written"
+        if self.may_have_skipped_numbers:
+            result += ", but sequence numbers may have been skipped"
+        return result if self.is_refused else f"{result}. {advice}"
 
 
 class _Schedule(NamedTuple):
@@ -148,10 +172,11 @@ async def execute(
     steps_max: int | None = None,
     merges: bool = False,
     is_indivisible: bool = False,
+    explain: Callable[[Stop], str] = Stop.text,
 ) -> Outcome:
     """Execute the plan. A client without a login may get one; see `logins`.
 
-    Raises RequestError or ClientError. Any exception has a note if some of the writes may have been applied.
+    Raises RequestError or ClientError.
 
     Args:
         bytes_max: the server's request limit, as far as it is known. If it turns out lower, smaller requests are sent.
@@ -159,6 +184,7 @@ async def execute(
         merges: go on after a conflict even if nothing is written yet.
         is_indivisible: fail if the connection is lost during the transaction. Otherwise it could be resent in parts,
             of which only some might be applied. Set this only for a plan that `fits`.
+        explain: words the last note of any exception, which says how far the run got and how to go on.
     """
     schedule = await anyio.to_thread.run_sync(_schedule, plan, bytes_max, advance_max)
     if steps_max is None:
@@ -175,7 +201,13 @@ async def execute(
             await run.acls.roll_back(
                 has_written=run.may_have_written, is_refused=isinstance(error, errors.RequestError)
             )
-        run.explain(error)
+        if interim := run.acls.interim:
+            others = f" and {len(interim) - 1:,} more" if len(interim) > 1 else ""
+            error.add_note(
+                f"until you finish, {min(interim)}{others} may have a temporary ACL, which lets you write and can"
+                " refuse other clients"
+            )
+        error.add_note(explain(run.stop_by(error)))
         raise
 
 
@@ -335,23 +367,11 @@ class _Run:
         written = sum(step.path not in omitted for step in self._plan.steps)
         return Outcome(written, [*self._plan.omissions, *self._omissions], self._warnings, self._already_gone)
 
-    def explain(self, error: BaseException) -> None:
-        """Replace the notes of `error` with notes on how far the run got. The last note says how to go on."""
-        interim = sorted(self.acls.interim)
-        is_refused = isinstance(error, errors.RequestError) or self.acls.expects_refusal
-        if self.acls.are_untouched and not self.may_have_written and not interim:
-            result = "nothing was written"
-            if self._may_have_skipped_numbers:
-                result += ", but sequence numbers may have been skipped"
-            error.__notes__ = [result if is_refused else f"{result}. {RUN_AGAIN}"]
-            return
-        error.__notes__ = []
-        if interim:
-            others = f" and {len(interim) - 1:,} more" if len(interim) > 1 else ""
-            error.add_note(
-                f"until you finish, {interim[0]}{others} may have a temporary ACL, which lets you write and can refuse"
-                " other clients"
-            )
-        made = f"at least {self._written:,} of {len(self._plan.steps):,}"
-        advice = f"First remove that cause. {RUN_AGAIN}" if is_refused else RUN_AGAIN
-        error.add_note(f"some of the writes may be made already ({made}). {advice}")
+    def stop_by(self, error: BaseException) -> Stop:
+        return Stop(
+            is_refused=isinstance(error, errors.RequestError) or self.acls.expects_refusal,
+            may_have_written=self.may_have_written or not self.acls.are_untouched,
+            may_have_skipped_numbers=self._may_have_skipped_numbers,
+            written=self._written,
+            total=len(self._plan.steps),
+        )

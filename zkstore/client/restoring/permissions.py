@@ -98,4 +98,4 @@ async def ask_server(client: Client, step: SubtreeWrite) -> None:
             await client.delete(step.path, version=_UNUSED_VERSION)
     except errors.RequestError as error:
         if isinstance(error, errors.NoAuthError):
-            raise
+            raise errors.NoAuthError(step.path) from error

@@ -331,6 +331,12 @@ def own_acl(record: bytes) -> tuple[Acl, ...]:
     return interim_acls.lasting(acl_of(record))
 
 
+def has_interim_acl(record: bytes) -> bool:
+    """Return whether a run has changed the znode's ACL, and has yet to give it the final one."""
+    acl = acl_of(record)
+    return acl != OPEN_ACL and acl != interim_acls.lasting(acl)
+
+
 def is_ephemeral(record: bytes | None) -> bool:
     """Return whether the znode exists and is ephemeral."""
     return record is not None and bool(stat_of(record).ephemeral_owner)

@@ -18,7 +18,7 @@ from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.client.reply_errors import error_for
 from zkstore.client.restoring import executor, logins, permissions, pipelining, planner
-from zkstore.client.restoring.executor import Outcome, Progress
+from zkstore.client.restoring.executor import Outcome, Progress, Stop
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange
 from zkstore.client.session.frames import PlannedRequest
 from zkstore.model import acl as acls
@@ -32,6 +32,8 @@ from zkstore.model.stat import Stat
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import PathWatchRequest, SetAclRequest
 from zkstore.protocol.responses import Children2Response, StatResponse
+
+NOTHING_DELETED: Final = "nothing was deleted"
 
 _UNDELETABLE: Final = (ROOT, b"/zookeeper", CONFIG, QUOTA_ROOT)
 _MAY_NOT_LIST: Final = "you may not list its children, so the new ACL does not reach them"
@@ -138,15 +140,18 @@ async def delete(
     refused = plan.omissions[0].path if plan.omissions else await _find_refused_delete(client, plan)
     if refused is not None:
         error = errors.NoAuthError(refused)
-        error.add_note("nothing was deleted")
+        error.add_note(NOTHING_DELETED)
         raise error
-    try:
-        return await executor.execute(client, plan, progress, bytes_max=bytes_max, steps_max=steps_max, merges=merges)
-    except BaseException as failure:
+
+    def explain(stop: Stop) -> str:
+        if stop.is_refused and not stop.may_have_written:
+            return NOTHING_DELETED
         # If only the reply to the last transaction was lost, the subtree is already gone.
-        advice = f"Run it again, unless {escape_line(plan.steps[-1].path)} is gone"
-        failure.__notes__ = [note.replace(executor.RUN_AGAIN, advice) for note in getattr(failure, "__notes__", ())]
-        raise
+        return stop.text(f"Run it again, unless {escape_line(plan.steps[-1].path)} is gone")
+
+    return await executor.execute(
+        client, plan, progress, bytes_max=bytes_max, steps_max=steps_max, merges=merges, explain=explain
+    )
 
 
 async def _find_refused_delete(client: Client, plan: Plan) -> str | None:

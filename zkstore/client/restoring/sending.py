@@ -14,6 +14,7 @@ import anyio.lowlevel
 
 from zkstore import errors
 from zkstore.client.client import Client
+from zkstore.client.reply_errors import error_for
 from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
 from zkstore.model.acl import OPEN_ACL, Acl
 
@@ -112,7 +113,7 @@ def _leaves_a_trace(step: SubtreeWrite) -> bool:
     return step.verb in (StepVerb.CREATE, StepVerb.DELETE) or step.version is not None
 
 
-async def _send(client: Client, steps: Iterable[SubtreeWrite]) -> None:
+async def _send(client: Client, steps: Sequence[SubtreeWrite]) -> None:
     transaction = client.transaction()
     for step in steps:
         version = -1 if step.version is None else step.version
@@ -124,7 +125,11 @@ async def _send(client: Client, steps: Iterable[SubtreeWrite]) -> None:
             transaction.create(written_path(step), None, acl=OPEN_ACL).delete(written_path(step))
         else:
             transaction.delete(step.path, version=version)
-    await transaction.commit()
+    # `commit` would note on the error that no write was done, which is not true of the whole run.
+    ops = tuple(transaction._ops)
+    for op, path, result in zip(ops, transaction._paths, await transaction._send(ops), strict=True):
+        if result.code not in (0, errors.RuntimeInconsistencyError.code):
+            raise error_for(result.code, path, op.opcode, client._chroot.prefix)
 
 
 def written_path(step: SubtreeWrite) -> str:

@@ -20,7 +20,7 @@ from typing import Final
 from zkstore import errors
 from zkstore.client.client import Client
 from zkstore.client.restoring import executor, logins, planner, preview, refreshing, subtrees
-from zkstore.client.restoring.executor import Outcome
+from zkstore.client.restoring.executor import Outcome, Stop
 from zkstore.client.restoring.planner import Plan, RecordChange, own_acl
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.history.tree_at import TreeAt
@@ -96,7 +96,7 @@ class _Copy:
 
         is_one_step = not self.existing and self._is_one_transaction(whole)
         if not self.moves:
-            execute = partial(self._copy_at_once, plan=creates) if is_one_step else partial(self._execute, plan=creates)
+            execute = partial(self._write_at_once if is_one_step else self._copy_in_steps, plan=creates)
         else:
             move = self._move_at_once if is_one_step else self._move_in_steps
             execute = partial(move, creates=creates, deletes=deletes)
@@ -191,23 +191,23 @@ class _Copy:
 
     # --- writing ----------------------------------------------------------------------------------
 
-    async def _execute(self, client: Client, plan: Plan, *, merges: bool = False) -> Outcome:
-        return await executor.execute(client, plan, bytes_max=self.writer.bytes_max, merges=merges)
+    async def _copy_in_steps(self, client: Client, plan: Plan) -> Outcome:
+        return await executor.execute(client, plan, bytes_max=self.writer.bytes_max)
 
-    async def _copy_at_once(self, client: Client, plan: Plan) -> Outcome:
-        try:
-            return await executor.execute(client, plan, bytes_max=self.writer.bytes_max, is_indivisible=True)
-        except errors.ClientError as error:
-            error.__notes__ = [f"either everything was copied, or nothing. Run it again, unless {self.target} exists"]
-            raise
+    async def _write_at_once(self, client: Client, plan: Plan) -> Outcome:
+        def explain(stop: Stop) -> str:
+            if stop.is_refused:
+                return stop.text()
+            if self.moves:
+                return f"either everything was moved, or nothing. Run it again, unless {self.top} is gone"
+            return f"either everything was copied, or nothing. Run it again, unless {self.target} exists"
+
+        bytes_max = self.writer.bytes_max
+        return await executor.execute(client, plan, bytes_max=bytes_max, is_indivisible=True, explain=explain)
 
     async def _move_at_once(self, client: Client, creates: Plan, deletes: Plan) -> Outcome:
-        whole = _joined(creates, deletes)
         try:
-            outcome = await executor.execute(client, whole, bytes_max=self.writer.bytes_max, is_indivisible=True)
-        except errors.ClientError as error:
-            error.__notes__ = [f"either everything was moved, or nothing. Run it again, unless {self.top} is gone"]
-            raise
+            outcome = await self._write_at_once(client, _joined(creates, deletes))
         except (errors.BadVersionError, errors.NoNodeError, errors.NotEmptyError) as error:
             raise ConflictError(
                 f"somebody has changed {error.path} meanwhile, so nothing was moved. Stop the programs that write to"
@@ -216,22 +216,21 @@ class _Copy:
         return self._report(outcome, outcome.already_gone)
 
     async def _move_in_steps(self, client: Client, creates: Plan, deletes: Plan) -> Outcome:
-        copied = await self._execute(client, creates)
+        copied = await self._copy_in_steps(client, creates)
         if copied.omissions:
             raise ConflictError(
                 f"somebody has written to {self.target} meanwhile, so the copy is not exact ({copied.omissions[0]})."
                 f" This run has deleted nothing from {self.top}. Compare the two before you delete either"
             )
+        half_done = f"the copy is made, but some of {self.top} may be left. Run it again, unless {self.top} is gone"
         try:
             current = await self._verify_source(client, deletes)
-            deleted = await self._execute(client, await report_thread.run(planner.plan, current), merges=True)
         except (errors.RequestError, errors.ClientError) as error:
-            error.__notes__ = [
-                # The executor's last note is its own advice. Replace it with advice about the move.
-                *getattr(error, "__notes__", [])[:-1],
-                f"the copy is made, but some of {self.top} may be left. Run it again, unless {self.top} is gone",
-            ]
+            error.add_note(half_done)
             raise
+        rest = await report_thread.run(planner.plan, current)
+        bytes_max = self.writer.bytes_max
+        deleted = await executor.execute(client, rest, bytes_max=bytes_max, merges=True, explain=lambda _: half_done)
         taken = [*(change.path.decode() for change in current if change.now is None), *deleted.already_gone]
         return self._report(deleted._replace(warnings=copied.warnings), taken)
 
