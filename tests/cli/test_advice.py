@@ -31,6 +31,7 @@ cli/undo.py | to make these writes | cli/test_advice.py | makes_the_previewed_wr
 cli/common/finishing.py | To finish, run | cli/test_advice.py | interrupted_undo_or_restore
 cli/undo.py | To finish, run | cli/test_advice.py | interrupted_undo_or_restore
 cli/common/put_back.py | all of it | cli/test_advice.py | undo_warns_of_an_empty_parent
+cli/inspect/deleted.py | to list them | cli/test_advice.py | without_the_finished_jobs
 cli/inspect/deleted.py | zkstore restore | cli/test_advice.py | deleted_subtree_comes_back_whole
 control/live_plans.py | replace it with --overwrite | cli/test_advice.py | refused_restore_names_ways
 storage/recovery.py | --repair-to NEWDIR | cli/test_advice.py | commands_of_a_refused_start
@@ -260,8 +261,8 @@ def test_a_deletion_is_put_back_beside_its_program_without_the_finished_jobs(
     asked = ["inspect", server.data_dir, "deleted", "--from", since]
     listed = run(*asked)
     assert "5 znodes, 2 recreated since" in listed
-    assert "--all also lists 1 routine delete" in listed
-    assert f"{done}  1 znode, routine" in run(*asked, "--all")
+    assert f"1 znode below it in 1 routine deletion ({done})" in listed
+    assert f"{done}  1 znode, routine" in run(*shlex.split(listed.partition("to list them: zkstore ")[2]))
     run(*advice(listed))
     assert tree(client) == before | {"/order": b"paid"}
     assert client.create(f"{TOP}/db/job-", sequential=True) > waiting

@@ -64,8 +64,8 @@ def test_a_deletion_is_what_one_session_deleted_without_a_pause(words: str, expe
         (f"{QUEUE} -{JOB_1} -{JOB_2} -/q", "/q 2"),
         (f"{QUEUE} ~/q/lock | -{JOB_1} -{JOB_2} -/q/lock -/q", "/q 2"),
         (f"{QUEUE} +/q/config -{JOB_1} -/q/config -{JOB_2}", f"{JOB_2} 1 routine, /q/config 1, {JOB_1} 1 routine"),
-        (f"+/q +/q/config {TASKS} -/q/config", "/q/config 1, /q 40 routine"),
-        (f"+/q {TASKS} @2 +/q/t98 +/q/t99 @1 -/q/t98 -/q/t99 -/q", "/q 3, /q 40 routine"),
+        (f"+/q +{JOB_1} +{JOB_1}/config -{JOB_1}/config -{JOB_1}", f"{JOB_1} 2"),
+        (f"+/q +{JOB_1} -{JOB_1} @2 +{JOB_2} @1 -{JOB_2} -/q", f"/q 2, {JOB_1} 1 routine"),
         ("&/c +/c/1 -/c/1 @0 -/c", "/c 1 routine, /c/1 1"),
     ],
 )
@@ -73,9 +73,35 @@ def test_finished_jobs_are_routine_but_not_those_that_a_recursive_delete_took(wo
     assert text(listed(Log(words))) == expected
 
 
-@pytest.mark.parametrize(("count", "is_routine"), [(20, False), (60, True)])
-def test_a_fixed_name_is_routine_only_after_very_many_deletes(count: int, is_routine: bool) -> None:
-    assert {each.is_routine for each in listed(Log("+/a" + " +/a/flag -/a/flag 61s" * count))} == {is_routine}
+def test_no_name_becomes_routine_by_recurring() -> None:
+    assert not any(each.is_routine for each in listed(Log("+/a" + " +/a/flag -/a/flag 61s" * 60 + f" +/q {TASKS}")))
+
+
+@pytest.mark.parametrize(
+    ("accident", "expected"),
+    [("-/q/config", "/q/config 1"), ("@2 +/q/t98 +/q/t99 @1 -/q/t98 -/q/t99 -/q/config -/q", "/q 4")],
+)
+def test_a_workers_own_accident_holds_none_of_its_finished_tasks(accident: str, expected: str) -> None:
+    assert text(listed(Log(f"+/q +/q/config {TASKS} {accident}"))[:2]) == f"{expected}, /q/t19 2"
+
+
+def test_a_dropped_table_is_apart_from_the_work_that_its_session_does_meanwhile() -> None:
+    log = Log("+/t +/t/busy +/t/quiet +/t/quiet/old +/t/lost +/t/lost/a +/t/lost/b")
+    for number, path in enumerate(["lost/a", "quiet/old", "lost/b", "lost"]):
+        log.add(f"+/t/busy/p{number} -/t/busy/p{number} -/t/{path}")
+    assert records_of(log, listed(log)[0].selection).znodes.keys() == {b"/t/lost", b"/t/lost/a", b"/t/lost/b"}
+
+
+def test_a_deletion_names_its_largest_subtree_first_and_then_the_oldest() -> None:
+    (found,) = listed(Log("+/a +/a/old +/a/new +/a/z +/a/z/1 -/a/new -/a/old -/a/z/1 -/a/z"))
+    assert deletions.subtrees_text(found.subtrees, 2) == "/a/z with 1 below, /a/old, and 1 more"
+
+
+def test_the_search_for_an_earlier_attempt_does_not_read_the_selected_deletes() -> None:
+    log = Log("+/a +/a/1 " + " ".join(f"+/a/n{number}" for number in range(100)) + " | @2 -/a/1 @1")
+    log.add(" ".join(f"-/a/n{number}" for number in range(100)))
+    assert text(deletions.preceding(log, Selection(b"/a", 104, log.zxid), None)) == "/a/1 1"
+    assert log.read < 20
 
 
 def test_a_deletion_is_complete_however_far_it_reaches_beyond_the_range() -> None:

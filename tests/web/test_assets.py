@@ -117,5 +117,5 @@ def test_a_site_that_opens_the_page_keeps_no_hold_of_it() -> None:
 
 
 def test_the_page_is_small() -> None:
-    """This is the size without gzip; a browser gets a third of it."""
-    assert len(_answer("/", {}).content) + len(_answer("/web/page.js", {}).content) < 170_000
+    """This is what a browser downloads."""
+    assert sum(len(_answer(path, {}, accept_encoding="gzip").content) for path in ("/", "/web/page.js")) < 57_000

@@ -169,6 +169,25 @@ async def test_a_deletion_is_merged_into_recreated_paths_without_the_finished_jo
         assert await tree(live.client, "/app") == {"/app": b"setting", waiting: b"pay", "/app/new": b"stays"}
 
 
+async def test_a_flood_is_one_row_and_a_preview_names_the_subtrees_of_a_deletion(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        for path in ("/q", "/app", "/app/a", "/app/b"):
+            await live.client.create(path)
+        await live.client.transaction().delete("/app/a").delete("/app/b").commit()
+        for number in range(25):
+            await live.client.delete(await live.client.create(f"/q/task{number}"))
+        browser = live.browser()
+        await browser.order("login", **OWNER)
+
+        found = await browser.ask("gone", path="/")
+
+        assert [(each["path"], each["deletions"]) for each in found["folded"]] == [("/q", 25)]
+        assert len((await browser.ask("gone", path="/q", all="true"))["gone"]) == 25
+        (deleted,) = found["gone"]
+        plan = await browser.ask("plan", what="gone", path="/app", at=deleted["as_of"], until=deleted["zxid"])
+        assert plan["cautions"] == ["this deletion holds 2 subtrees: /app/a, /app/b"]
+
+
 async def test_batches_list_each_deletion_once_and_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("zkstore.web.deleted_znodes._SCANNED_MAX", 2)
     async with live_web_ui(tmp_path / "data") as live:

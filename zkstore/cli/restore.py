@@ -23,7 +23,7 @@ from zkstore.client.restoring.executor import Outcome
 from zkstore.client.restoring.planner import Plan, StepVerb
 from zkstore.control import live_plans
 from zkstore.errors import StorageError
-from zkstore.history import deleted_records, deletions
+from zkstore.history import deleted_records, deletions, floods
 from zkstore.model import paths
 from zkstore.offline.backup import restore
 from zkstore.offline.inspection.last_write import LastWrite, last_write
@@ -174,7 +174,7 @@ def _read_subtree(
     if not wanted:
         advice = "Try another --at; `zkstore inspect SOURCE deleted` lists what was deleted, and when"
         raise StorageError(f"there is no {below} at {view.zxid:#x}", where=options.source, advice=advice)
-    _warn_of_missing(options, source, view.zxid)
+    _warn_of_missing(options, source, deletions.missing_at(source, below.encode(), view.zxid), view.zxid)
 
     async def plan(client: Client) -> Plan:
         if options.merge:
@@ -194,11 +194,13 @@ def _read_deletion(options: argparse.Namespace, source: Source, progress: Callab
     top: bytes = options.subtree.encode()
     first_zxid, last_zxid = options.deleted
     progress("reading the log")
-    _warn_of_missing(options, source, first_zxid - 1)
+    selection = deletions.Selection(top, first_zxid, last_zxid)
     view = source.whole_view(first_zxid - 1)
-    deleted = deleted_records.read(source, deletions.Selection(top, first_zxid, last_zxid), view)
+    deleted = deleted_records.read(source, selection, view)
     view.check()
     source.report.require()  # Raises if the reads have found damage that is not accepted.
+    _warn_of_missing(options, source, deletions.preceding(source, selection, deleted.znodes.get(top)), first_zxid - 1)
+    put_back.print_subtrees("restore", deleted)
     if options.target is not None:
         target = options.target.encode()
         inner_parents = ((path, record) for path, record in deleted.parents.items() if paths.is_at_or_below(path, top))
@@ -210,7 +212,7 @@ def _read_deletion(options: argparse.Namespace, source: Source, progress: Callab
     return _Subtree(description, view.zxid, deleted.ephemerals, [], plan)
 
 
-def _warn_of_missing(options: argparse.Namespace, source: Source, zxid: int) -> None:
+def _warn_of_missing(options: argparse.Namespace, source: Source, missing: list[deletions.Deletion], zxid: int) -> None:
     """Warn if the subtree at `zxid` is incomplete, because a deletion was under way or had just happened.
 
     The warning never suggests another --subtree, because the user's --as would then apply to a different znode.
@@ -222,8 +224,7 @@ def _warn_of_missing(options: argparse.Namespace, source: Source, zxid: int) -> 
     def advice(deletion: deletions.Deletion) -> str:
         return f"To bring that back, use --deleted {put_back.range_text(deletion.selection)} in place of {replaced}"
 
-    missing = deletions.missing_at(source, options.subtree.encode(), zxid)
-    source.report.warn(*deletions.warnings_of(missing, zxid, advice, put_back.LISTING))
+    source.report.warn(*floods.warnings_of(missing, zxid, advice, put_back.LISTING))
 
 
 def _summary(options: argparse.Namespace, what: str, plan: Plan, outcome: Outcome) -> str:

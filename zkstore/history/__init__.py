@@ -4,9 +4,10 @@
     copy_check      whether a caller may copy a whole past tree
     deletes         the deletes in the log, and which of them are routine
     deletions       deletes, grouped by session and subtree
+    floods          many deletions, folded into one row or warning
     deleted_records what each znode of a deletion held
     undo            the writes that would undo a change
-    live_undo       undo for the web UI, which can use the server's current tree
+    live_undo       checks an undo against a web user's rights and the current tree
     past            the interface of a log with its trees
     walk            scans of the log, forwards or backwards
     recent_origins  where sessions wrote from, kept between backward scans

@@ -1,41 +1,23 @@
 """Reads from the log the deletes that can be reverted, and tells which of them are routine.
 
-A znode counts as a job if its name is sequential, or if names like its own keep being created and deleted below its
-parent. Deleting a job is routine, unless it is a step of a recursive delete: the session goes on to delete the parent,
-or gets NotEmpty. The server's own deletes, of empty containers and TTL znodes, are routine too.
+A job is a leaf with a sequential name. Deleting one is routine, unless it is a step of a recursive delete: the session
+goes on to delete the parent, or gets NotEmpty. The server's own deletes, of containers and TTL znodes, are routine too.
 """
 
 from __future__ import annotations
 
-import re
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from zkstore.errors import NotEmptyError
 from zkstore.history.past import History
-from zkstore.model.paths import ROOT, is_at_or_below, is_reserved, name_of, parent_of, sequence_number_of
+from zkstore.model.paths import is_at_or_below, is_reserved, parent_of, sequence_number_of
 from zkstore.model.record import is_stored_only, stat_of
 from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, ErrorTxn, parts_of
 
 PAUSE_MS: Final = 60_000
 """Two deletes that are further apart than this do not belong together."""
-
-_ROUNDS_MIN: Final = 10
-"""Names that differ only in a number or id count as jobs once they were deleted in this many rounds.
-
-`recurring_names` defines a round.
-"""
-
-_ROUNDS_OF_ONE_NAME_MIN: Final = 50
-"""A name without a number or id counts as a job once it was deleted in this many rounds.
-
-This limit is higher, so that a setting which is replaced at each deployment does not count as a job.
-"""
-
-# A UUID, a long hex string or a number: the "42" in "job-42".
-_ID: Final = re.compile(rb"[0-9a-fA-F-]{8,}|[0-9]+")
 
 
 @dataclass(slots=True)
@@ -119,57 +101,39 @@ def _without_older_ephemerals(history: History, deletes: list[Delete]) -> list[D
     return kept
 
 
-def recurring_names(deletes: Iterable[Delete]) -> set[bytes]:
-    """Return the kinds of name (see `_kind_of`) that were deleted in many rounds.
+def of_newer_znodes(deletes: Sequence[Delete]) -> Iterator[Delete]:
+    """Yield one session's deletes of znodes that were created after it had begun to delete their siblings.
 
-    A delete begins a new round if its session has not deleted that kind before, or if its znode was created after the
-    current round began.
+    Such deletes show ongoing work, as of a queue's consumer. A recursive delete lists the children first, and looks
+    again only after NotEmpty. It may be repeated, so a path that a program has merely recreated does not count.
     """
-    recurring: set[bytes] = set()
-    rounds = Counter[bytes]()
-    began_zxids: dict[bytes, int] = {}
-    sessions = defaultdict[bytes, set[int]](set)
+    began_zxids: dict[bytes, int] = {}  # by parent
+    seen: set[bytes] = set()
     for each in deletes:
-        kind = _kind_of(each.path)
-        if kind not in recurring and (each.session_id not in sessions[kind] or each.czxid > began_zxids[kind]):
-            rounds[kind] += 1
-            began_zxids[kind] = each.zxid
-            sessions[kind].add(each.session_id)
-            has_id = kind != each.path
-            if rounds[kind] >= (_ROUNDS_MIN if has_id else _ROUNDS_OF_ONE_NAME_MIN):
-                recurring.add(kind)
-    return {kind for kind in recurring if parent_of(kind) != ROOT}  # Top-level znodes are too important to hide.
-
-
-def _kind_of(path: bytes) -> bytes:
-    """Return the path with a star for each number or id in its last name."""
-    name = name_of(path)
-    return path.removesuffix(name) + _ID.sub(b"*", name)
-
-
-def mark_routine(deletes: Sequence[Delete], recurring: set[bytes]) -> None:
-    """Set `is_routine` for the deletes that one session made without a pause."""
-    # The loop runs backwards in time. `later` has the deletes that it has passed, by path.
-    later: dict[bytes, Delete] = {}
-    newest_czxids: dict[bytes, int] = {}  # for each parent, the highest czxid of the children that were deleted later
-    has_failed = False  # whether the session got NotEmpty after this delete
-    for each in reversed(deletes):
+        began_zxid = began_zxids.setdefault(parent_of(each.path), each.zxid)
+        if each.czxid > began_zxid and (each.is_own or each.path not in seen):
+            yield each
+        seen.add(each.path)
+        began_zxids.pop(each.path, None)
         if each.precedes_not_empty:
-            has_failed = True
-            newest_czxids.clear()
+            began_zxids.clear()
+
+
+def mark_routine(deletes: Sequence[Delete]) -> None:
+    """Set `is_routine` for the deletes that one session made without a pause."""
+    # For each parent, the zxid before which no recursive delete can have listed its children.
+    listed_zxids = {parent_of(each.path): 0 for each in deletes}
+    for each in of_newer_znodes(deletes):
         parent = parent_of(each.path)
-        recurs = bool(recurring) and _kind_of(each.path) in recurring
-        newest_czxid = newest_czxids.get(parent, 0)
+        listed_zxids[parent] = max(listed_zxids[parent], each.czxid)
+
+    deleted_later: set[bytes] = set()
+    fails_later = False
+    for each in reversed(deletes):
+        fails_later |= each.precedes_not_empty
+        parent = parent_of(each.path)
+        is_step = (fails_later or parent in deleted_later) and each.zxid > listed_zxids[parent]
+        is_leaf = each.path not in listed_zxids
         is_by_server = not each.session_id
-        # A recursive delete lists the children first, so it began after the newest of them was created. A delete from
-        # before that creation cannot be a step of it.
-        precedes_new_sibling = each.zxid < newest_czxid
-        if is_by_server or (recurs and precedes_new_sibling):
-            each.is_routine = True
-        elif parent in later:
-            each.is_routine = later[parent].is_routine
-        else:
-            each.is_routine = not has_failed and (recurs or sequence_number_of(each.path) is not None)
-        later[each.path] = each
-        newest_czxids[parent] = max(newest_czxid, each.czxid)
-        newest_czxids.pop(each.path, None)  # That entry was for the children of a later znode with this path.
+        each.is_routine = is_by_server or (is_leaf and not is_step and sequence_number_of(each.path) is not None)
+        deleted_later.add(each.path)

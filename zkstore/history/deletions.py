@@ -1,8 +1,9 @@
 """Groups deletes into deletions, which a user can put back.
 
-A deletion is what one session deleted in one top-level subtree, until it paused for a minute or wrote one of those
-znodes anew. Routine deletes (see `deletes`) form deletions of their own. To put a deletion back, each znode is taken
-from just before its own delete (see `deleted_records`), and merged into the live tree.
+A deletion is what one session deleted in one top-level subtree, until it paused for a minute or went on to newer
+znodes. Routine deletes (see `deletes`) form deletions of their own. The log does not say which deletes belong together,
+so whatever shows a deletion names its subtrees. To put a deletion back, each znode is taken from just before its own
+delete (see `deleted_records`), and merged into the live tree.
 
 `info.reach` lists the ranges of zxids in which the history has no gap, oldest first. Here, a `ZxidRange` stands for the
 txns after its first zxid, up to its last.
@@ -12,10 +13,10 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property
-from itertools import groupby
+from itertools import groupby, islice
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -23,11 +24,11 @@ from zkstore.errors import StorageError
 from zkstore.history import deletes as deletes_
 from zkstore.history.deletes import PAUSE_MS, Delete
 from zkstore.history.past import History, PastTree, ignoring_damage
-from zkstore.model.paths import ROOT, is_at_or_below, parent_of, text_of
+from zkstore.model.paths import ROOT, ancestors, is_at_or_below, parent_of, text_of
+from zkstore.model.record import czxid_of, data_of
 from zkstore.offline.inspection.source_info import ZxidRange
 
 _NEARBY_MS: Final = 10 * 60_000  # How long somebody may take to repeat a recursive delete.
-_WARNINGS_MAX: Final = 5
 _ZXID: Final = attrgetter("zxid")
 
 
@@ -58,9 +59,14 @@ class Deletion:
         return {each.path for each in self.deletes}
 
     @property
-    def tops(self) -> list[bytes]:
-        """The deleted znodes whose parents stayed, sorted."""
-        return sorted(path for path in self.paths if parent_of(path) not in self.paths)
+    def parent(self) -> bytes:
+        """The lowest znode that lies above all deleted ones."""
+        return parent_of(self.path) if any(each.path == self.path for each in self.deletes) else self.path
+
+    @cached_property
+    def subtrees(self) -> dict[bytes, int]:
+        """See `subtrees_of`. Among subtrees of one size, the oldest comes first: it is least likely to be a job."""
+        return subtrees_of(each.path for each in sorted(self.deletes, key=attrgetter("czxid")))
 
     @property
     def selection(self) -> Selection:
@@ -87,6 +93,24 @@ class Deletion:
             return f"shortly before, at {self.last.zxid:#x}, another deletion took {znodes} at or below {path}"
         count = len({each.path for each in self.deletes if each.zxid <= zxid})
         return f"at {zxid:#x}, {path} was being deleted, and had already lost {count:,} of its {total:,} znodes"
+
+
+def subtrees_of(paths: Iterable[bytes]) -> dict[bytes, int]:
+    """Map the top of each subtree that these paths form to its number of znodes. The largest comes first."""
+    sizes = dict.fromkeys(paths, 1)
+    for path in sorted(sizes, reverse=True):  # children before their parents
+        if path != ROOT and (parent := parent_of(path)) in sizes:
+            sizes[parent] += sizes.pop(path)
+    return {top: sizes[top] for top in sorted(sizes, key=sizes.__getitem__, reverse=True)}
+
+
+def subtrees_text(subtrees: Mapping[bytes, int], named_max: int) -> str:
+    """Name the first subtrees with their sizes, and count the others."""
+    named = ", ".join(
+        f"{text_of(top)} with {size - 1:,} below" if size > 1 else text_of(top)
+        for top, size in islice(subtrees.items(), named_max)
+    )
+    return f"{named}, and {len(subtrees) - named_max:,} more" if len(subtrees) > named_max else named
 
 
 def common_ancestor(paths: Iterable[bytes]) -> bytes:
@@ -146,17 +170,22 @@ def missing_at(history: History, top: bytes, zxid: int) -> list[Deletion]:
     return []
 
 
-def warnings_of(missing: Sequence[Deletion], zxid: int, advice: Callable[[Deletion], str], listing: str) -> list[str]:
-    """Describe the result of `missing_at`. `listing` names the place where the user can see all deletions."""
-    unusual = [each for each in missing if not each.is_routine]
-    warnings = [f"{each.warning_for(zxid)}. {advice(each)}" for each in unusual[:_WARNINGS_MAX]]
-    if len(unusual) > _WARNINGS_MAX:
-        warnings.append(f"there were {len(unusual):,} such deletions in all; see {listing}")
-    if count := sum(len(each.deletes) for each in missing if each.is_routine):
-        warnings.append(
-            f"earlier deletes that look routine, such as finished jobs, are not reverted ({count:,}); see {listing}"
-        )
-    return warnings
+def preceding(history: History, selection: Selection, top_record: bytes | None) -> list[Deletion]:
+    """Return what was deleted in a selection's subtree shortly before it, as by a first attempt at a recursive delete.
+
+    Unlike `missing_at`, this does not read the selected deletes, which may be very many. `top_record` is what the
+    top of the subtree held, if it was deleted too. If the session had itself written it, the search begins there.
+    """
+    zxid = selection.first_zxid - 1
+    with ignoring_damage(history), suppress(StorageError):  # An older tree may be unreadable.
+        begin_ms = _time_ms_after(history, zxid) - _NEARBY_MS
+        after_zxid = _zxid_at(history, begin_ms, ZxidRange(history.info.start.zxid, zxid))
+        if top_record and data_of(top_record) and (czxid := czxid_of(top_record)) > after_zxid:
+            session_ids = {txn.session_id for at in (czxid, zxid + 1) for _, txn in history.txns(at - 1, at)}
+            if len(session_ids) == 1:
+                after_zxid = czxid
+        return between(history, selection.path, after_zxid, zxid, zxid)
+    return []
 
 
 def _before(current: list[Deletion], earlier: list[Deletion]) -> list[Deletion]:
@@ -232,27 +261,29 @@ def top_level_of(path: bytes) -> bytes:
 
 
 def _grouped(deletes: list[Delete]) -> Iterator[Deletion]:
-    recurring = deletes_.recurring_names(deletes)
     by_session_and_subtree = defaultdict[tuple[int, bytes], list[Delete]](list)
     for each in deletes:
         by_session_and_subtree[each.session_id, top_level_of(each.path)].append(each)
     for related in by_session_and_subtree.values():
+        busy = {path for each in deletes_.of_newer_znodes(related) for path in ancestors(each.path)}
         for run in _split_at_pauses(related):
-            deletes_.mark_routine(run, recurring)
-            yield from _deletions_in(run)
+            deletes_.mark_routine(run)
+            yield from _deletions_in(run, busy)
 
 
-def _deletions_in(run: list[Delete]) -> Iterator[Deletion]:
+def _deletions_in(run: list[Delete], busy: set[bytes]) -> Iterator[Deletion]:
     """Split the deletes that one session made without a pause into deletions, and yield the routine ones last."""
-    for unpaused in _split_at_pauses([each for each in run if not each.is_routine]):
-        for part in _split_at_rewrites(unpaused):
-            # What looks routine in the middle of a deletion, and within its subtree, is a part of it.
-            top = common_ancestor(each.path for each in part)
-            meanwhile = run[bisect_left(run, part[0].zxid, key=_ZXID) : bisect_right(run, part[-1].zxid, key=_ZXID)]
-            selected = [each for each in meanwhile if is_at_or_below(each.path, top)]
-            for each in selected:
-                each.is_routine = False
-            yield Deletion(selected, is_routine=False)
+    for branch in _split_by_branch(run, busy):
+        for related in _split_at_newer_znodes(branch):
+            for part in _split_at_pauses([each for each in related if not each.is_routine]):
+                # What looks routine in the middle of a deletion, and within its subtree, is a part of it.
+                top = common_ancestor(each.path for each in part)
+                start = bisect_left(related, part[0].zxid, key=_ZXID)
+                end = bisect_right(related, part[-1].zxid, key=_ZXID)
+                selected = [each for each in related[start:end] if is_at_or_below(each.path, top)]
+                for each in selected:
+                    each.is_routine = False
+                yield Deletion(selected, is_routine=False)
     for is_routine, adjacent in groupby(run, attrgetter("is_routine")):
         if is_routine:
             yield Deletion(list(adjacent), is_routine=True)
@@ -267,14 +298,28 @@ def _split_at_pauses(deletes: list[Delete]) -> list[list[Delete]]:
     return runs
 
 
-def _split_at_rewrites(deletes: list[Delete]) -> Iterator[list[Delete]]:
-    """Split where the session itself gave a deleted path a new value, which it then deleted too."""
-    seen: set[bytes] = set()
-    rewrite_zxids: list[int] = []
-    for each in deletes:
-        if each.is_own and each.path in seen:
-            rewrite_zxids.append(each.czxid)
-        seen.add(each.path)
-    rewrite_zxids.sort()
-    for _, part in groupby(deletes, lambda each: bisect_left(rewrite_zxids, each.zxid)):
+def _split_by_branch(run: list[Delete], busy: set[bytes]) -> Iterator[list[Delete]]:
+    """Keep a session's ongoing work in one subtree apart from its deletes in others.
+
+    `busy` has the znodes above that work. Deletes are joined at such a znode only if the session has tried to delete it
+    too, or if all are of its children.
+    """
+    pending = [run]
+    while pending:
+        deletes = pending.pop()
+        top = common_ancestor(each.path for each in deletes)
+        is_recursive = deletes[-1].precedes_not_empty or any(each.path == top for each in deletes)
+        if top not in busy or is_recursive or all(parent_of(each.path) == top for each in deletes):
+            yield deletes
+            continue
+        by_child = defaultdict[bytes, list[Delete]](list)
+        for each in deletes:
+            by_child[top_level_of(each.path.removeprefix(top))].append(each)
+        pending += by_child.values()
+
+
+def _split_at_newer_znodes(deletes: list[Delete]) -> Iterator[list[Delete]]:
+    """Split at the creation of each newer znode. No recursive delete that took it can have begun earlier."""
+    czxids = sorted(each.czxid for each in deletes_.of_newer_znodes(deletes))
+    for _, part in groupby(deletes, lambda each: bisect_left(czxids, each.zxid)):
         yield list(part)

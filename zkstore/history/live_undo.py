@@ -1,4 +1,4 @@
-"""Plans the web UI's undos. They follow `history.undo`, but use the server's own tree and the caller's rights.
+"""Runs `history.undo` for the web UI. It checks that the caller may see a plan, and that it fits the current tree.
 
 In a `RecordChange`, `now` is the record that a znode has, and `then` is the record that the undo brings back. `when` is
 a point in time, as `TreeHistory.resolve` accepts it. "Changes" and "Deleted" in the messages are parts of the web UI.
@@ -10,17 +10,17 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from zkstore.client.restoring import planner, refreshing
-from zkstore.client.restoring.planner import Plan, RecordChange
+from zkstore.client.restoring.planner import RecordChange
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import NoAuthError, StorageError
-from zkstore.history import deleted_records, deletions, undo, walk
+from zkstore.history import deletions, undo, walk
 from zkstore.history.access import HistoryAccess
 from zkstore.history.deletions import Selection
 from zkstore.history.tree_at import TreeAt
 from zkstore.history.trees import CachedHistory, TreeHistory
 from zkstore.history.undo import Undo
 from zkstore.model import zxid as zxids
-from zkstore.model.paths import is_reserved, parent_of, text_of
+from zkstore.model.paths import parent_of, text_of
 from zkstore.model.record import acl_of, czxid_of
 
 _CHANGED_ADVICE: Final = "Edit the znode instead, or undo everything since then under Changes"
@@ -41,14 +41,16 @@ class LiveUndo(NamedTuple):
         history = CachedHistory(self.trees)
         zxid = self.trees.resolve(when)
         paths = undo.paths_of_txn(history, zxid)
-        now = self.trees.current()
         past = self.trees.at(zxids.text(zxid - 1))
+        now = self.trees.current()
         # Check the caller's rights first, because the errors of the planning name znodes too.
         self._check_visible(now, past, undo.changes_of(now, past, paths))
-        planned = planner.plan(undo.changes_of(history.view(zxid), past, paths))
-        changes = (refreshing.verified(each, now.get(each.path), _CHANGED_ADVICE) for each in planned.written)
+        planned = undo.of_txn(history, zxid)
+        now = self.trees.current()  # Few trees stay open, and the planning may have closed the one above.
+        changes = (refreshing.verified(each, now.get(each.path), _CHANGED_ADVICE) for each in planned.plan.written)
         plan = planner.plan(_in_order_of_creation(changes))
-        return self._checked(plan._replace(ephemerals=planned.ephemerals, omissions=planned.omissions), past.zxid)
+        plan = plan._replace(ephemerals=planned.plan.ephemerals, omissions=planned.plan.omissions)
+        return self._checked(planned._replace(plan=plan), past)
 
     def since(self, when: str) -> Undo:
         """Plan to undo all changes at and below `top`. This reads the log, which is faster than comparing big trees."""
@@ -57,16 +59,19 @@ class LiveUndo(NamedTuple):
         past = trees.at(when)
         if not self.requester.is_super:
             self.requester.read_record(now, self.top, trees.current_record)
-        undo.check_exists(self.top, now, past, past.zxid)
         if past.zxid < trees.source().info.start.zxid:
             raise StorageError("the log does not reach back to that point in time; choose a later one")
-        paths = walk.touched_paths(trees.source(), self.top, past.zxid, trees.end_zxid)
-        changes = undo.changes_of(now, past, paths)
-        self._check_visible(now, past, changes)
-        # The parents stay unchanged, but the undo may have to widen their ACLs temporarily to write below them.
-        parents = {parent_of(each.path) for each in changes if each.path != self.top} - paths
-        changes += (RecordChange(path, record, record) for path in parents if (record := now.get(path)) is not None)
-        return self._checked(planner.plan(_in_order_of_creation(changes)), past.zxid)
+        touched = walk.touched_paths(trees.source(), self.top, past.zxid, trees.end_zxid)
+
+        def review(changes: list[RecordChange]) -> list[RecordChange]:
+            self._check_visible(now, past, changes)
+            # The parents stay unchanged, but the undo may have to widen their ACLs temporarily to write below them.
+            parents = {parent_of(each.path) for each in changes if each.path != self.top} - touched
+            unchanged = [RecordChange(path, record, record) for path in parents if (record := now.get(path))]
+            return _in_order_of_creation(changes + unchanged)
+
+        planned = undo.since(CachedHistory(trees), self.top, past.zxid, touched=touched, review=review)
+        return self._checked(planned, past)
 
     def of_deletion(self, when: str, until: str = "") -> Undo:
         """Plan to put back the deletion that began right after `when`, or else the subtree as it was then.
@@ -78,13 +83,14 @@ class LiveUndo(NamedTuple):
         history = CachedHistory(self.trees)
         zxid = self.trees.resolve(when)
         selection = self._selection(history, zxid, until) if self.requester.is_super else None
+
+        def review(changes: list[RecordChange]) -> list[RecordChange]:
+            self._check_visible(self.trees.current(), self.trees.at(when), changes)
+            return _in_order_of_creation(changes)
+
         if selection is None:
-            wanted = {path: record for rows in self.trees.at(when).slices(self.top) for path, record in rows}
-            plan = self._merged(wanted, when)
-        else:
-            deleted = deleted_records.read(history, selection, history.view(zxid))
-            plan = deleted.noted_in(self._merged(deleted.wanted(history.view().get_many(deleted.parents)), when))
-        return self._checked(plan, past.zxid)._replace(merges=True)
+            return self._checked(undo.of_subtree(history, self.top, zxid, review), past)
+        return self._checked(undo.of_deletion(history, selection, now=history.view(), review=review), past)
 
     def _selection(self, history: CachedHistory, zxid: int, until: str) -> Selection | None:
         """Return the deletion of `top` that begins right after `zxid`, or None if the log has no such deletion."""
@@ -93,15 +99,9 @@ class LiveUndo(NamedTuple):
         found = deletions.between(history, self.top, zxid, zxid + 1, history.end_zxid)
         return next((each.selection for each in found if each.first.zxid == zxid + 1 and each.path == self.top), None)
 
-    def _merged(self, wanted: dict[bytes, bytes], when: str) -> Plan:
-        """Plan to merge the `wanted` records into the current tree, if the caller may see them at `when`."""
-        now = self.trees.current()
-        changes = [RecordChange(path, now.get(path), then) for path, then in wanted.items() if not is_reserved(path)]
-        self._check_visible(now, self.trees.at(when), changes)
-        return planner.merge(_in_order_of_creation(changes))
-
-    def _checked(self, plan: Plan, zxid: int) -> Undo:
-        """Refuse a plan that does not fit the current tree, and look for the deletions that it reverts only in part."""
+    def _checked(self, planned: Undo, past: TreeAt) -> Undo:
+        """Refuse a plan that does not fit the current tree. Only super may learn of other deletions."""
+        plan = planned.plan
         planner.check_childless(plan.changes)
         now = self.trees.current()
         for path in undo.recreated_tops(plan):
@@ -110,8 +110,7 @@ class LiveUndo(NamedTuple):
                     f"{text_of(path)} cannot be recreated, because {text_of(parent_of(path))} is gone, too",
                     advice="Bring the parent back first; you find it under Deleted",
                 )
-        missing = undo.missing_from(CachedHistory(self.trees), plan, zxid) if self.requester.is_super else ()
-        return Undo(plan, zxid, missing=missing)
+        return planned._replace(back_to_zxid=past.zxid, missing=planned.missing if self.requester.is_super else ())
 
     def _check_visible(self, now: TreeAt, past: TreeAt, changes: list[RecordChange]) -> None:
         """Raise NoAuthError unless the caller may see what the plan reveals: names, values and the ACLs it sets."""

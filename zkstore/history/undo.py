@@ -1,7 +1,7 @@
 """Plans the writes that undo one txn, one deletion, or all changes to a subtree since a point in time.
 
-This module finds the znodes that differ, and `client.restoring` turns them into writes. It knows only history, so the
-caller compares the plan with the live tree.
+This module finds the znodes that differ, and `client.restoring` turns them into writes. The caller then checks that the
+plan fits the live tree: the command line in `control.live_plans`, and the web UI in `live_undo`.
 
 In a `RecordChange`, `now` is the record that a znode has, and `then` is the record that the undo brings back. None
 means that the znode does not exist. A *deletion* is a group of deletes by one session; see `deletions`.
@@ -9,38 +9,43 @@ means that the znode does not exist. A *deletion* is a group of deletes by one s
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from zkstore.client.restoring import planner
 from zkstore.client.restoring.planner import RecordChange, StepVerb
+from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import StorageError
-from zkstore.history import deleted_records, deletions
+from zkstore.history import deleted_records, deletions, floods
 from zkstore.history.past import History, PastTree
 from zkstore.history.tree_at import TreeAt
 from zkstore.model import quota_paths
 from zkstore.model import zxid as zxids
-from zkstore.model.paths import CONFIG, is_at_or_below, parent_of, text_of
+from zkstore.model.paths import CONFIG, is_at_or_below, is_reserved, parent_of, text_of
 from zkstore.model.txns import paths_of
 from zkstore.offline.inspection import diff, txn_listing
 
 _FIRST_SPAN_TXNS: Final = 64
 _NO_LOG_ADVICE: Final = "Name a data directory, or a backup taken with --history"
+_NAMED_MAX: Final = 10
+
+Review = Callable[[list[RecordChange]], list[RecordChange]]
+"""Sees the changes before they are planned. It may refuse them by raising an error, or return them in another order."""
 
 
 class Undo(NamedTuple):
     """The writes that restore some znodes to their state at `back_to_zxid`.
 
     Attributes:
-        until_zxid: the last txn that is undone. It is 0 in the plans of `live_undo`, which start from the live tree.
+        until_zxid: the last txn that is undone.
         missing: the deletions of which the plan brings back only a part, or nothing; see `deletions.missing_at`.
         merges: whether to skip a znode that somebody writes meanwhile, instead of stopping the other writes.
-        deleted: the records that the caller still has to merge with the live tree. Only `of_deletion` sets this.
+        deleted: the records to merge with the live tree. Only `of_deletion` sets this.
     """
 
     plan: planner.Plan
     back_to_zxid: int
-    until_zxid: int = 0
+    until_zxid: int
     missing: Sequence[deletions.Deletion] = ()
     merges: bool = False
     deleted: deleted_records.DeletedRecords | None = None
@@ -59,10 +64,12 @@ class Undo(NamedTuple):
     @property
     def warnings(self) -> list[str]:
         """What a user of the web UI should know before the writes."""
-        advised = deletions.warnings_of(
-            self.missing, self.back_to_zxid, lambda _: "You find it under Deleted", "Deleted"
-        )
-        return [*self.quota_warnings, *advised]
+        warnings = self.quota_warnings
+        if self.deleted is not None and len(subtrees := deletions.subtrees_of(self.deleted.znodes)) > 1:
+            named = deletions.subtrees_text(subtrees, _NAMED_MAX)
+            warnings.append(f"this deletion holds {len(subtrees):,} subtrees: {named}")
+        advice = "You find it under Deleted"
+        return warnings + floods.warnings_of(self.missing, self.back_to_zxid, lambda _: advice, "Deleted")
 
 
 def last_change(source: History, top: bytes) -> int:
@@ -98,35 +105,66 @@ def of_txn(source: History, zxid: int) -> Undo:
     """Plan to undo one txn, starting from the tree right after it. Raises StorageError."""
     paths = paths_of_txn(source, zxid)
     plan = planner.plan(changes_of(source.view(zxid), source.view(zxid - 1), paths))
-    return Undo(plan, zxid - 1, zxid, missing_from(source, plan, zxid - 1))
+    return Undo(plan, zxid - 1, zxid, _missing_from(source, plan, zxid - 1))
 
 
-def since(source: History, top: bytes, zxid: int, until_zxid: int | None = None) -> Undo:
+def since(
+    source: History,
+    top: bytes,
+    zxid: int,
+    until_zxid: int | None = None,
+    *,
+    touched: set[bytes] | None = None,
+    review: Review = list,
+) -> Undo:
     """Plan to undo the changes to a subtree after `zxid`, up to `until_zxid` or else all. Raises StorageError.
 
-    This compares two trees, so it needs no log.
+    This compares two trees, so it needs no log. If you know the paths that were `touched`, only those are compared.
     """
     if until_zxid is not None and until_zxid < zxid:
         raise StorageError(f"the end, {zxids.text(until_zxid)}, is before the beginning, {zxids.text(zxid)}")
-    now, past = source.view(until_zxid), source.view(zxid)
-    check_exists(top, now, past, zxid)
-    # Compare Stats too: they hold the sequence counters, and reveal the parents of created and deleted znodes.
-    differences = diff.differences(now.slices(top), past.slices(top), has_stats=True, has_ephemerals=True)
-    changes = (RecordChange(each.path, each.before, each.after) for each in differences)
-    plan = planner.plan(filter(_needs_undo, changes))
-    return Undo(plan, zxid, now.zxid, missing_from(source, plan, zxid))
+    now = source.view(until_zxid)
+    past = source.view(zxid)
+    if now.get(top) is None and past.get(top) is None:
+        raise StorageError(f"there is no {text_of(top)}, neither at {zxids.text(zxid)} nor at {zxids.text(now.zxid)}")
+
+    if touched is None:
+        # Compare Stats too: they hold the sequence counters, and reveal the parents of created and deleted znodes.
+        differences = diff.differences(now.slices(top), past.slices(top), has_stats=True, has_ephemerals=True)
+        changes = list(filter(_needs_undo, (RecordChange(each.path, each.before, each.after) for each in differences)))
+    else:
+        changes = changes_of(now, past, sorted_in_steps(touched))
+    plan = planner.plan(review(changes))
+    return Undo(plan, zxid, now.zxid, _missing_from(source, plan, zxid))
 
 
-def of_deletion(source: History, selection: deletions.Selection) -> Undo:
-    """Plan to restore deleted znodes, as if nothing had been written since. Raises StorageError."""
+def of_deletion(
+    source: History, selection: deletions.Selection, *, now: PastTree | None = None, review: Review = list
+) -> Undo:
+    """Plan to merge deleted znodes into `now`, or else as if nothing had been written since. Raises StorageError."""
     zxid = selection.first_zxid - 1
-    missing = deletions.missing_at(source, selection.path, zxid)
     deleted = deleted_records.read(source, selection, source.view(zxid))
-    plan = planner.merge(RecordChange(path, None, record) for path, record in sorted(deleted.znodes.items()))
-    return Undo(deleted.noted_in(plan), zxid, selection.last_zxid, missing, merges=True, deleted=deleted)
+    wanted = deleted.znodes if now is None else deleted.wanted(now.get_many(deleted.parents))
+    plan = deleted.noted_in(_merged(wanted, now, review))
+    missing = deletions.preceding(source, selection, deleted.znodes.get(selection.path))
+    return Undo(plan, zxid, selection.last_zxid, missing, merges=True, deleted=deleted)
 
 
-def missing_from(source: History, plan: planner.Plan, zxid: int) -> list[deletions.Deletion]:
+def of_subtree(source: History, top: bytes, zxid: int, review: Review) -> Undo:
+    """Plan to merge a subtree, as it was at `zxid`, into the newest tree. Raises StorageError."""
+    wanted = {path: record for rows in source.view(zxid).slices(top) for path, record in rows if not is_reserved(path)}
+    now = source.view()
+    plan = _merged(wanted, now, review)
+    return Undo(plan, zxid, now.zxid, _missing_from(source, plan, zxid), merges=True)
+
+
+def _merged(wanted: Mapping[bytes, bytes], now: PastTree | None, review: Review) -> planner.Plan:
+    paths = sorted_in_steps(wanted)
+    current = {} if now is None else now.get_many(paths)
+    return planner.merge(review([RecordChange(path, current.get(path), wanted[path]) for path in paths]))
+
+
+def _missing_from(source: History, plan: planner.Plan, zxid: int) -> list[deletions.Deletion]:
     """Return the deletions that, by `zxid`, had already removed a part of the subtrees that the plan recreates."""
     tops = recreated_tops(plan)
     if not tops:
@@ -171,12 +209,6 @@ def paths_of_txn(source: History, zxid: int) -> list[bytes]:
             advice="See `zkstore manual limits` if it set or lifted a limit or a refusal",
         )
     return paths
-
-
-def check_exists(top: bytes, now: PastTree | TreeAt, past: PastTree | TreeAt, zxid: int) -> None:
-    """Raise StorageError if neither tree has the znode."""
-    if now.get(top) is None and past.get(top) is None:
-        raise StorageError(f"there is no {text_of(top)}, neither at {zxids.text(zxid)} nor at {zxids.text(now.zxid)}")
 
 
 def changes_of(now: PastTree | TreeAt, past: PastTree | TreeAt, paths: Iterable[bytes]) -> list[RecordChange]:

@@ -39,13 +39,6 @@ _JSDOC: Final = re.compile(r"^ */\*\*(?:[^*]|\*(?!/))*\*/\n|/\*\*.*?\*/ ?", re.D
 _IDLE_TEXT: Final = re.compile(r"^ *(?://.*|/\*.*\*/)?\n|^ +", re.MULTILINE)
 """Matches indentation, empty lines and lines of comment. They can be dropped: no string in a module spans lines."""
 
-_SCRIPT_PADDING: Final = re.compile(r"""("(?:[^"\\\n]|\\.)*"|['`/].*)| (?=[=?:&|{}(])|(?<=[=?:&|{},;]) """)
-"""Matches a space beside punctuation, which can be dropped.
-
-Its group matches text that must stay as it is: a string, or the rest of a line that may hold a template or a regular
-expression.
-"""
-
 _CSS_PADDING: Final = re.compile(r"\s?([{};])\s")
 """Matches braces and semicolons with the spaces around them. No CSS string contains a brace or a semicolon."""
 
@@ -135,11 +128,7 @@ def _code() -> tuple[bytes, bytes]:
     """Return the bundle of all modules and their CSS, both uncompressed and gzipped."""
     css = _IDLE_TEXT.sub("", "".join(map(_read, _STYLES)))
     style = json.dumps(_CSS_PADDING.sub(r"\1", css))
-
-    # Splitting drops the spaces that match, and keeps the text of the pattern's group.
-    pieces = _SCRIPT_PADDING.split(_IDLE_TEXT.sub("", script("main")))
-    modules = "".join(filter(None, pieces))
-
+    modules = _IDLE_TEXT.sub("", script("main"))
     code = (_read("prelude.js").replace('"{style}"', style) + modules).encode()
     return code, _gzip(code)
 

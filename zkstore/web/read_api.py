@@ -215,7 +215,8 @@ class ReadApi:
         reader = self._app.reader(request)
         path = parameters.path_of(request)
         before = request.query.get("before", "")
-        return await self._app.read(lambda: deleted_znodes.gone(reader, path, before), is_past=True)
+        folds = request.query.get("all") != "true"
+        return await self._app.read(lambda: deleted_znodes.gone(reader, path, before, folds=folds), is_past=True)
 
     async def _export(self, request: Request) -> Response:
         reader, path, at = self._reader_and_target(request)

@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 import argparse
+import sys
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from zkstore.history import deletions
+from zkstore.cli.common import terminal
+from zkstore.history import deletions, floods
+from zkstore.history.deleted_records import DeletedRecords
 from zkstore.history.deletions import Deletion, Selection
 from zkstore.model import zxid as zxids
+from zkstore.model.escaping import escape_line
 from zkstore.model.paths import text_of
 from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.source_info import ZxidRange
 
 LISTING: Final = "`zkstore inspect SOURCE deleted --all`"
+
+NAMED_MAX: Final = 100
+"""How many of a deletion's subtrees are named, unless the output goes to a terminal."""
+NAMED_ON_TERMINAL_MAX: Final = 10
 
 
 def add_deleted(parser: argparse.ArgumentParser) -> None:
@@ -46,6 +54,17 @@ def selection_words(selection: Selection) -> list[str]:
     return ["--deleted", range_text(selection), "--subtree", text_of(selection.path)]
 
 
+def print_subtrees(command: str, deleted: DeletedRecords) -> None:
+    """Name on stderr the subtrees that a deletion holds. Call this before the first write."""
+    subtrees = deletions.subtrees_of(deleted.znodes)
+    if not subtrees:  # Only ephemerals were deleted.
+        return
+    named = deletions.subtrees_text(subtrees, NAMED_ON_TERMINAL_MAX if sys.stderr.isatty() else NAMED_MAX)
+    if len(subtrees) > 1:
+        named = f"{len(subtrees):,} subtrees, of which --subtree can choose one: {named}"
+    terminal.print_error(f"zkstore {command}: this deletion holds {escape_line(named)}")
+
+
 def warnings_of(missing: Sequence[Deletion], zxid: int, verb: str, command: Callable[[list[str]], str]) -> list[str]:
     """Return warnings that the tree at `zxid` already lacks znodes, because of the deletions in `missing`.
 
@@ -57,4 +76,4 @@ def warnings_of(missing: Sequence[Deletion], zxid: int, verb: str, command: Call
         what = "all of it" if deletion.last.zxid > zxid else "that too"
         return f"To {verb} {what}: {command(selection_words(deletion.selection))}"
 
-    return deletions.warnings_of(missing, zxid, advice, LISTING)
+    return floods.warnings_of(missing, zxid, advice, LISTING)

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import argparse
 import shlex
-from collections import Counter
+from itertools import islice
 from typing import Any, Final
 
 from zkstore.cli.common.apache_verdict import source_words
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.put_back import selection_words
+from zkstore.cli.common.put_back import NAMED_MAX, NAMED_ON_TERMINAL_MAX, selection_words
 from zkstore.cli.common.screen import Screen, origin_text, origin_value, path_text, time_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import PATH_HELP, path_of
@@ -21,44 +21,49 @@ from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.txn_log import zxid_before
 from zkstore.client.connect_string import Address
 from zkstore.control import local_servers
-from zkstore.history import deletions
+from zkstore.history import deletions, floods
 from zkstore.history.deletions import Deletion
+from zkstore.history.floods import Flood
 from zkstore.model import zxid as zxids
+from zkstore.model.escaping import escape_controls
 from zkstore.model.integers import hex_text
 from zkstore.model.origins import Origin
-from zkstore.model.paths import parent_of, text_of
+from zkstore.model.paths import text_of
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.time_parsing import require_zxid
 
-_SHOWN_MAX: Final = 20
+_SHOWN_MAX: Final = 12
+_FLOODS_SHOWN_MAX: Final = 4
 _EXAMPLES_MAX: Final = 3
 
 
 def add_arguments(parser: Parser, name: str) -> None:
     parser.add_argument("znode", nargs="?", default="/", metavar="ZNODE", help=f"look at and below {PATH_HELP}")
     parser.add_argument("--from", dest="since", metavar="ZXID|TIME", help="leave out the deletions that ended earlier")
-    parser.add_flag("--all", text="also list routine deletions, such as finished jobs and empty containers")
+    parser.add_flag("--all", text="fold nothing: list each deletion, also of finished jobs and empty containers")
 
 
 def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
-    """Print the deletions, newest first.
-
-    Routine deletions, such as those of finished jobs, are listed only with --all or if there are no other deletions.
-    Otherwise only their number is printed.
-    """
+    """Print the deletions, newest first, and then one row for each flood."""
+    top = path_of(options.znode)
     zxid = source.resolve_or_newest(options.at)
     after_zxid = 0 if options.since is None else zxid_before(source, options.since)
-    found = deletions.between(source, path_of(options.znode), after_zxid, zxid, zxid)
-    lists_routine = options.all or all(each.is_routine for each in found)
-    before_zxid = zxid + 1 if options.after is None else require_zxid(options.after)
-    listed = [each for each in found if each.last.zxid < before_zxid and (lists_routine or not each.is_routine)]
+    listed = deletions.between(source, top, after_zxid, zxid, zxid)
+    folded: list[Flood] = []
+    buries_nothing = len(listed) <= floods.UNFOLDED_MAX and all(each.is_routine for each in listed)
+    if not (options.all or buries_nothing):
+        listed, folded = floods.fold(listed)
+    page, cursor = _page(listed, options.after, screen.limit(options.limit, _SHOWN_MAX))
     tree = source.view(zxid)
-    if not listed:
-        screen.note(_nothing_text(source))
+    if not page and not folded:
+        screen.note(_nothing_text(source, options))
         return 0
 
-    page = deletions.page_of(listed, screen.limit(options.limit, _SHOWN_MAX))
-    origins = source.origins({each.last.session_id for each in page}, page[0].last.zxid)
+    if cursor and screen.is_json:  # A reader may never turn the page, but a script must get each row once.
+        folded = []
+    shown_floods = folded if screen.is_json else folded[: screen.limit(options.limit, _FLOODS_SHOWN_MAX)]
+    lasts = [each.last for each in page] + [flood.whole.last for flood in shown_floods]
+    origins = source.origins({last.session_id for last in lasts}, max(last.zxid for last in lasts))
     server = server_of(source)
     for each in page:
         origin = origins.at(each.last.session_id, each.last.zxid)
@@ -68,19 +73,65 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
             screen.value(_value(each, recreated, origin, command))
         else:
             screen.line(f"{_text(each, recreated, origin, screen)}\n    {command}")
-    if not lists_routine and not screen.is_json:
-        _print_routine([each for each in found if each.is_routine], screen)
-    if len(page) < len(listed):
-        print_next_page_hint(options, zxids.text(page[-1].last.zxid), screen)
+    for flood in shown_floods:
+        whole = flood.whole
+        command = _unfolding_command(source, options, flood)
+        if screen.is_json:
+            value = _value(whole, whole.count_in(tree), origins.at(whole.last.session_id, whole.last.zxid), command)
+            screen.value(
+                value | {"path": text_of(flood.parent), "is_path_deleted": False, "folded": len(flood.deletions)}
+            )
+        else:
+            screen.line(f"{_flood_text(flood, screen)}\n    to list them: {command}")
+    if left := len(folded) - len(shown_floods):
+        screen.line(f"and {counted(left, 'more folded row')}, which --limit 0 shows")
+    if cursor:
+        print_next_page_hint(options, cursor, screen)
     return 0
 
 
-def _nothing_text(source: Source) -> str:
+def _page(listed: list[Deletion], cursor: str | None, count_max: int | None) -> tuple[list[Deletion], str]:
+    """Return the deletions after a cursor, and the next cursor, which is "" at the end.
+
+    A cursor is the zxid of the last deletion shown. If more deletions end in that txn, its path follows: "0x2a/app".
+    """
+    if cursor is not None:
+        zxid_text, slash, rest = cursor.partition("/")
+        zxid = require_zxid(zxid_text)
+        path = path_of(slash + rest) if slash else None
+        listed = [
+            each for each in listed if each.last.zxid < zxid or (path and each.last.zxid == zxid and each.path > path)
+        ]
+    page = listed[:count_max]
+    if len(page) == len(listed):
+        return page, ""
+    last = page[-1]
+    is_txn_cut = listed[len(page)].last.zxid == last.last.zxid
+    return page, zxids.text(last.last.zxid) + (text_of(last.path) if is_txn_cut else "")
+
+
+def _unfolding_command(source: Source, options: argparse.Namespace, flood: Flood) -> str:
+    words = ["deleted", text_of(flood.whole.path), "--all"]
+    for flag, value in (("--from", options.since), ("--at", options.at)):
+        if value is not None:
+            words.append(f"{flag}={value}")
+    return _inspect_command(source, options, words)
+
+
+def _inspect_command(source: Source, options: argparse.Namespace, words: list[str]) -> str:
+    return f"zkstore inspect {source_words(source.info.path, options)} {shlex.join(words)}"
+
+
+def _nothing_text(source: Source, options: argparse.Namespace) -> str:
     if source.info.first_time_ms is None:
         return "there is no log here"
     first_zxid = min((reach.first_zxid for reach in source.info.reach), default=0)
     begin = f" after {zxids.text(first_zxid)}, where the history begins" if first_zxid else ""
-    return f"the log has no such deletion{begin}{source.archive_hint}"
+    history = _inspect_command(source, options, ["history", "ZNODE" if options.znode == "/" else options.znode])
+    return (
+        f"the log has no such deletion{begin}{source.archive_hint}. Ephemeral znodes are not listed here, because they"
+        f" cannot be put back. To see when one was deleted: {history}"
+    )
 
 
 def _value(deletion: Deletion, recreated: int, origin: Origin | None, command: str) -> dict[str, Any]:
@@ -96,6 +147,9 @@ def _value(deletion: Deletion, recreated: int, origin: Origin | None, command: s
         "is_path_deleted": deletion.path in deletion.paths,
         "recreated": recreated,
         "is_routine": deletion.is_routine,
+        "subtrees": [text_of(top) for top in islice(deletion.subtrees, NAMED_MAX)],
+        "subtree_count": len(deletion.subtrees),
+        "folded": 0,
     }
 
 
@@ -103,7 +157,7 @@ def _text(deletion: Deletion, recreated: int, origin: Origin | None, screen: Scr
     last = deletion.last
     size = counted(len(deletion.paths), "znode")
     if deletion.path not in deletion.paths:
-        size += f" below it ({_examples([path_text(path) for path in deletion.tops])})"
+        size += f" below it ({_subtrees_text(deletion, NAMED_ON_TERMINAL_MAX if screen.is_terminal else NAMED_MAX)})"
     if recreated:
         size += f", {recreated:,} recreated since"
     if deletion.is_routine:
@@ -113,15 +167,17 @@ def _text(deletion: Deletion, recreated: int, origin: Origin | None, screen: Scr
     return f"{zxids.text(last.zxid)}  {time_text(last.time_ms)}  {path}  {size}  {who}"
 
 
-def _print_routine(routine: list[Deletion], screen: Screen) -> None:
-    by_parent = Counter(parent_of(delete.path) for each in routine for delete in each.deletes)
-    if by_parent:
-        places = _examples([f"{count:,} below {path_text(parent)}" for parent, count in by_parent.most_common()])
-        screen.line(f"--all also lists {counted(by_parent.total(), 'routine delete')}, such as finished jobs: {places}")
+def _flood_text(flood: Flood, screen: Screen) -> str:
+    whole = flood.whole
+    count = counted(len(flood.deletions), "routine deletion" if whole.is_routine else "deletion")
+    size = f"{counted(len(whole.paths), 'znode')} below it in {count} ({_subtrees_text(whole, _EXAMPLES_MAX)})"
+    path = screen.colour(path_text(flood.parent), "red")
+    return f"{zxids.text(whole.last.zxid)}  {time_text(whole.last.time_ms)}  {path}  {size}"
 
 
-def _examples(texts: list[str]) -> str:
-    return ", ".join(texts[:_EXAMPLES_MAX]) + (", ..." if len(texts) > _EXAMPLES_MAX else "")
+def _subtrees_text(deletion: Deletion, named_max: int) -> str:
+    text = deletions.subtrees_text(deletion.subtrees, _EXAMPLES_MAX if deletion.is_routine else named_max)
+    return escape_controls(text)
 
 
 def server_of(source: Source) -> str:

@@ -1,9 +1,9 @@
 import { about } from "./about.js";
 import { apiGet } from "./api.js";
-import { counted, exactTime, passed } from "./display.js";
+import { counted, exactTime, number, passed } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
-import { link } from "./router.js";
+import { go, link } from "./router.js";
 import { undo } from "./subtrees.js";
 import { TxnFeed } from "./txn_feed.js";
 import { who } from "./versions.js";
@@ -16,6 +16,7 @@ export class DeletedView {
     this.element = h("section", { class: "pane wide", "aria-label": "Deleted" });
     /** Updates the list, as long as it shows only its newest batch. */
     this.news = new TxnFeed(3000);
+    this.listsAll = false;
   }
 
   /** Reload the list when a znode is deleted or recreated. @param {{zxid?: string}} facts */
@@ -29,6 +30,7 @@ export class DeletedView {
   /** @param {import("./router.js").Place} place */
   async show(place) {
     this.news.known = null;
+    this.listsAll = place.tab === "all";
     const list = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
     fill(this.element, crumbs(place.path), h("div", { class: "title" }, h("h1", {}, "Deleted")), list);
     if (about.is_super) return fillOrExplain(list, "deleted znodes", () => this.more(list, place.path, ""));
@@ -37,34 +39,40 @@ export class DeletedView {
 
   /** @param {HTMLElement} list @param {string} path @param {string} before */
   async more(list, path, before) {
-    const found = await apiGet("gone", { path, before });
+    const found = await apiGet("gone", { path, before, all: String(this.listsAll) });
     if (list.isConnected) this.news.known = before ? null : { list, path, zxid: found.until };
-    const wasOpen = list.querySelector("details[open]") !== null;
     list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
-    list.append(...found.gone.map(shown));
-    if (found.routine_count) list.append(folded(found, wasOpen));
+    list.append(...found.gone.map(shown), ...found.folded.map(folded));
+    const left = found.folded_count - found.folded.length;
+    if (left) list.append(h("a", { href: link({ tab: "all" }) }, `and ${counted(left, "more folded row")}`));
     if (!list.childElementCount && found.is_all) list.append(h("p", { class: "quiet box" }, "The history has no deleted znodes here."));
     if (!found.is_all) list.append(button({ text: "Look further back", kind: "further", onclick: doing(() => this.more(list, path, found.before)) }));
   }
 }
 
-/** The routine deletions, which would otherwise bury the others. @param {any} found @param {boolean} open */
-function folded(found, open) {
-  const left = found.routine_count - found.routine.length;
+/** One row for deletions that would otherwise bury the others. @param {any} flood */
+function folded({ path, time_ms, count, deletions, is_routine, tops, top_count }) {
+  const loss = ` lost ${counted(count, "znode")} in ${counted(deletions, is_routine ? "routine deletion" : "deletion")}: `;
   return h(
-    "details",
-    { open },
-    h("summary", {}, `${counted(found.routine_count, "routine deletion")}, such as finished jobs`),
-    found.routine.map(shown),
-    left ? h("p", { class: "quiet" }, `and ${counted(left, "older one")}, which "zkstore inspect SOURCE deleted --all" lists`) : null,
+    "article",
+    { class: "event" },
+    h("time", { title: exactTime(time_ms) }, passed(time_ms)),
+    h("div", {}, path, h("span", { class: "quiet" }, loss, ...subtrees(tops.slice(0, 3), top_count))),
+    button({ text: "List them", onclick: () => go({ path, tab: "all" }) }),
   );
 }
 
+/** Links that narrow the list to one subtree, which can then be brought back alone. @param {string[]} tops @param {number} count */
+function subtrees(tops, count) {
+  const links = tops.flatMap((path) => [", ", h("a", { href: link({ path, tab: "all" }), title: "List only this subtree" }, path)]).slice(1);
+  return count > tops.length ? [...links, `, and ${number(count - tops.length)} more`] : links;
+}
+
 /** What follows a deletion's path. @param {any} deleted */
-function extent({ path, count, tops, recreated }) {
-  const since = recreated ? `; ${counted(recreated, "znode")} recreated since` : "";
-  if (!tops.includes(path)) return ` lost ${counted(count, "znode")}, such as ${tops.join(", ")}${since}`;
-  return count > 1 ? ` with ${counted(count - 1, "znode")} below${since}` : since;
+function extent({ path, count, tops, top_count, recreated, is_routine }) {
+  const notes = [recreated ? `; ${counted(recreated, "znode")} recreated since` : "", is_routine ? "; routine" : ""];
+  if (!tops.includes(path)) return [` lost ${counted(count, "znode")}: `, ...subtrees(tops, top_count), ...notes];
+  return count > 1 ? [` with ${counted(count - 1, "znode")} below`, ...notes] : notes;
 }
 
 /** @param {any} deleted */
