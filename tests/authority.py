@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 from datetime import datetime
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import trustme
 from cryptography import x509
@@ -139,6 +140,35 @@ class Authority:
         if certificate_file is not None:
             context.load_cert_chain(certificate_file)
         return context
+
+    def resuming_context(self, certificate_file: Path | None = None) -> ssl.SSLContext:
+        """Return a TLS 1.2 context for a client that always tries to resume its last TLS session."""
+        context = _ResumingContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(self.ca_file)
+        if certificate_file is not None:
+            context.load_cert_chain(certificate_file)
+        return context
+
+
+class _ResumingContext(ssl.SSLContext):
+    """Sockets offer the last session with the same port. Memory buffers have no port, and share one session."""
+
+    def __init__(self, protocol: int) -> None:
+        self.maximum_version = ssl.TLSVersion.TLSv1_2
+        self._by_port: dict[int, ssl.SSLSession | None] = {}
+        self._buffered: list[ssl.SSLObject] = []
+
+    def wrap_socket(self, sock: socket.socket, *arguments: Any, **options: Any) -> ssl.SSLSocket:
+        port = sock.getpeername()[1]
+        options["session"] = self._by_port.get(port)
+        secure = super().wrap_socket(sock, *arguments, **options)
+        self._by_port[port] = secure.session
+        return secure
+
+    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
+        options["session"] = next((each.session for each in reversed(self._buffered) if each.version()), None)
+        self._buffered.append(super().wrap_bio(*arguments, **options))
+        return self._buffered[-1]
 
 
 def parts(pem: bytes) -> tuple[bytes, bytes]:

@@ -14,7 +14,7 @@ from typing import Any, Final
 import pytest
 
 from tests.access.http_callers import BROKEN, Tab
-from tests.authority import Authority
+from tests.authority import Authority, parts
 from tests.interop.kerberos_realm import IS_INSTALLED, NAME, Realm
 from tests.waiting import DEADLINE_MS, DEADLINE_S, wait_until
 from zkstore import errors, manual
@@ -23,7 +23,7 @@ from zkstore.client import BlockingClient, connect_blocking
 from zkstore.client.session.connection import dial_tcp, dial_tls
 from zkstore.model import distinguished_name
 from zkstore.model.acl import ALL, Acl, digest_id
-from zkstore.net.tls import certificates
+from zkstore.net.tls import certificates, pem
 from zkstore.server.access import sasl_users
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
@@ -42,6 +42,17 @@ class Site:
         self.data_dir = home / "data"
         port, http_port = free_ports(2)
         self.settings: dict[str, Any] = {"client_port": port, "admin_port": http_port, "admin_idle_timeout_ms": 0}
+        self.issuer = Authority(home / "tls")
+        self.client_context = self.issuer.client_context
+
+    def enable_tls(self) -> None:
+        self.settings.update(
+            secure_client_host="127.0.0.1",
+            secure_client_port=free_ports(1)[0],
+            tls_certificate_file=self.issuer.server_file,
+            tls_ca_file=self.issuer.ca_file,
+            admin_port_unification=True,
+        )
 
     def start(self, *granted: Acl, **settings: Any) -> None:
         self.settings |= settings
@@ -94,31 +105,31 @@ def supers_password(site: Site) -> Holder:
     return Holder(lambda: site.settings.update(super_digest=digest_id(b"super:new")), ("digest", "super:old"))
 
 
-def start_with_tls(site: Site, issuer: Authority, bob: Path, **settings: Any) -> ssl.SSLContext:
-    der = ssl.PEM_cert_to_DER_cert(ssl.PEM_HEADER + bob.read_text().partition(ssl.PEM_HEADER)[2])
-    site.start(
-        Acl(ALL, "x509", distinguished_name.name_of(der)),
-        secure_client_host="127.0.0.1",
-        secure_client_port=free_ports(1)[0],
-        tls_certificate_file=issuer.server_file,
-        tls_ca_file=issuer.ca_file,
-        admin_port_unification=True,
-        **settings,
-    )
-    return issuer.client_context(bob)
+def start_with_tls(site: Site, bob: Path, **settings: Any) -> ssl.SSLContext:
+    own, *_ = pem.blocks(parts(bob.read_bytes())[1])
+    site.enable_tls()
+    site.start(Acl(ALL, "x509", distinguished_name.name_of(own.der)), **settings)
+    return site.client_context(bob)
 
 
 def certificate(site: Site) -> Holder:
-    issuer = Authority(site.home / "tls")
+    issuer = site.issuer
     bob = issuer.client("bob")
-    tls = start_with_tls(site, issuer, bob, tls_crl_file=issuer.revoke(issuer.client("another")))
+    tls = start_with_tls(site, bob, tls_crl_file=issuer.revoke(issuer.client("another")))
     return Holder(lambda: issuer.revoke(bob), tls=tls)
 
 
+def intermediate(site: Site) -> Holder:
+    team = Authority(site.home / "team", site.issuer)
+    lists = team.revoke(team.client("another"))
+    tls = start_with_tls(site, team.server_file, tls_crl_file=lists)
+    return Holder(lambda: lists.write_text(lists.read_text() + site.issuer.revoke(team.ca_file).read_text()), tls=tls)
+
+
 def authority(site: Site) -> Holder:
-    issuer, other = Authority(site.home / "tls"), Authority(site.home / "other")
-    tls = start_with_tls(site, issuer, issuer.client("bob"))
-    return Holder(lambda: issuer.ca_file.write_text(other.ca_file.read_text()), tls=tls)
+    other = Authority(site.home / "other")
+    tls = start_with_tls(site, site.issuer.client("bob"))
+    return Holder(lambda: site.issuer.ca_file.write_text(other.ca_file.read_text()), tls=tls)
 
 
 def principal(site: Site) -> Holder:
@@ -146,6 +157,7 @@ ROWS: Final[dict[Callable[[Site], Holder], str]] = {
     digest: "a digest",
     supers_password: "super's password",
     certificate: "a certificate",
+    intermediate: "a certificate",
     authority: "an authority",
     principal: "a Kerberos principal",
     owners_link: "the owner's link",
@@ -157,6 +169,8 @@ class Doors:
 
     def __init__(self, site: Site, holder: Holder) -> None:
         self._site, self._holder = site, holder
+        self._connect()  # These leave TLS sessions that the next connections can offer.
+        self._open_tab().ask("/livez")
         self.session = self._connect()
         self._tab = self._open_tab()
         self._stream = self._tab.watch("/secret", "/marker")
@@ -201,6 +215,10 @@ class Doors:
         return "/secret" in list(takewhile(lambda path: path != "/marker", self._stream))
 
     def is_open(self, column: str) -> bool:
+        """A refused holder tries again, because a refusal may leave something behind that admits it."""
+        return any(self._try(column) for _ in range(3))
+
+    def _try(self, column: str) -> bool:
         try:
             match column:
                 case "new connection":
@@ -247,8 +265,15 @@ def test_every_row_is_followed() -> None:
 
 
 @pytest.mark.parametrize("set_up", ROWS)
-def test_access_ends_when_the_table_says(site: Site, set_up: Callable[[Site], Holder]) -> None:
+@pytest.mark.parametrize("resumes_tls", [False, True])
+def test_access_ends_when_the_table_says(site: Site, set_up: Callable[[Site], Holder], resumes_tls: bool) -> None:
+    if resumes_tls:
+        site.enable_tls()
+        site.settings["tls_client_auth"] = "want"
+        site.client_context = site.issuer.resuming_context
     holder, promised = set_up(site), table()[ROWS[set_up]]
+    if resumes_tls and holder.tls is None:
+        holder.tls = site.client_context()
     doors = Doors(site, holder)
 
     def end_session() -> None:

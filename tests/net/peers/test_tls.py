@@ -140,13 +140,16 @@ async def test_servers_that_disagree_on_tls_hear_each_other(authority: Authority
         assert (first.port.heard, second.port.heard) == ({2}, {1})
 
 
+@pytest.mark.parametrize("resumes_tls", [False, True])
 async def test_a_revocation_breaks_the_open_links_of_that_server_only(
-    authority: Authority, mock_clock: MockClock
+    authority: Authority, mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch, resumes_tls: bool
 ) -> None:
     lost = authority.client("lost")
     watchful = certificates(authority, crl_file=authority.revoke(authority.client("earlier")))
-    others = server(2, certificates(authority, lost)), server(3, certificates(authority))
-    async with ensemble_of(server(1, watchful), *others) as ensemble:
+    stolen = certificates(authority, lost)
+    if resumes_tls:
+        monkeypatch.setattr(stolen, "dialling_context", authority.resuming_context(lost))
+    async with ensemble_of(server(1, watchful), server(2, stolen), server(3, certificates(authority))) as ensemble:
         await ensemble.link(2, 1)
         await ensemble.link(3, 1)
         authority.revoke(lost)
@@ -154,6 +157,10 @@ async def test_a_revocation_breaks_the_open_links_of_that_server_only(
         await ensemble.settle()
         assert [ensemble[each].port.is_open(-1) for each in (2, 3)] == [False, True]
         assert [ensemble[1].port.reaches(each) for each in (2, 3)] == [False, True]
+        for retry in (-2, -3):
+            ensemble[2].port.dial(retry, 1)
+            await ensemble.settle()
+            assert ensemble[2].links[-1] == ("broke", retry, 0)
 
 
 async def test_a_peer_without_a_certificate_is_refused(

@@ -10,7 +10,6 @@ import hashlib
 import logging
 import re
 import ssl
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -22,6 +21,7 @@ import trio
 from zkstore.errors import ConfigError
 from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
 from zkstore.net.listeners import ClientAuth
+from zkstore.net.tls import openssl
 from zkstore.net.tls.expiry import Expiry, authority_expiries, first_expiry, is_self_signed
 from zkstore.net.tls.key_stores import (
     REVOCATIONS,
@@ -269,11 +269,6 @@ def _load_context(settings: TlsSettings, *, dials: bool) -> tuple[RevokingContex
     """Build a context, and return it with the server's certificate chain and the trusted authorities."""
     names = settings.names
     context = RevokingContext(ssl.PROTOCOL_TLS_CLIENT if dials else ssl.PROTOCOL_TLS_SERVER)
-    # Disable session resumption. Clients stay connected for hours, so it would save nothing, and it would let a TLS
-    # session outlive its certificate.
-    context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
-    if not dials:
-        context.num_tickets = 0
     restrict_protocols(context, settings.versions, settings.ciphers, names)
     chain = _load_key(context, settings)
     if settings.ca_file is None and settings.client_auth is not ClientAuth.NONE:
@@ -396,14 +391,8 @@ def _limit_tls_1_3(context: ssl.SSLContext, ciphers: list[str], names: SettingNa
     listed = ":".join(ciphers)
     if hasattr(context, "set_ciphersuites"):
         context.set_ciphersuites(listed)
-    elif sys.implementation.name == "cpython" and sys.version_info < (3, 15):
-        # A Python without ctypes, or with OpenSSL built in, cannot do this; the check below reports that.
-        with suppress(ImportError, AttributeError, OSError):
-            import ctypes
-
-            call = ctypes.CDLL(str(sys.modules["_ssl"].__file__)).SSL_CTX_set_ciphersuites
-            # In these releases of CPython, OpenSSL's SSL_CTX is the first field after the object's header.
-            call(ctypes.c_void_p.from_address(id(context) + object.__basicsize__), listed.encode())
+    else:  # If this Python cannot make the call, the check below reports that.
+        openssl.call("SSL_CTX_set_ciphersuites", context, listed.encode())
     offered = [cipher["name"] for cipher in context.get_ciphers() if cipher["protocol"] == "TLSv1.3"]
     if others := [name for name in offered if name not in ciphers]:
         logger.warning(

@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from zkstore.net.tls.expiry import Expiry
+from zkstore.net.tls.openssl import FullHandshakeContext
 from zkstore.net.tls.pem import Block
 
 if TYPE_CHECKING:
@@ -102,22 +103,28 @@ def verified_chain(tls: ssl.SSLObject) -> list[bytes]:
 
 
 class _CheckedConnection(ssl.SSLObject):
-    """A connection whose handshake fails if a certificate in the other side's chain is revoked."""
+    """A connection whose handshake fails if the other side's chain is unknown, or has a revoked certificate."""
 
     def do_handshake(self) -> None:
         super().do_handshake()
         assert isinstance(self.context, RevokingContext), "only that context makes such connections"
-        revoked = self.context.revoked
-        if revoked is not None and revoked.breaks(verified_chain(self)):
-            reason = "it, or an authority above it, was revoked"
-            error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, reason)
-            error.reason = "CERTIFICATE_VERIFY_FAILED"
-            error.verify_code = _CERTIFICATE_REVOKED
-            error.verify_message = reason
-            raise error
+        chain = verified_chain(self)
+        # A resumed session has a certificate but no chain, so no list, present or future, could revoke it.
+        if not chain and self.getpeercert(binary_form=True) is not None:
+            raise _refusal("its chain is unknown, so it may have been revoked")
+        if self.context.revoked is not None and self.context.revoked.breaks(chain):
+            raise _refusal("it, or an authority above it, was revoked")
 
 
-class RevokingContext(ssl.SSLContext):
+def _refusal(reason: str) -> ssl.SSLCertVerificationError:
+    error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, reason)
+    error.reason = "CERTIFICATE_VERIFY_FAILED"
+    error.verify_code = _CERTIFICATE_REVOKED
+    error.verify_message = reason
+    return error
+
+
+class RevokingContext(FullHandshakeContext):
     """A context that checks its connections against `revoked`.
 
     That works only for connections over memory buffers, which all of the server's ports use.
