@@ -24,7 +24,7 @@ from zkstore.errors import ConfigError
 from zkstore.server.access import owner_token
 from zkstore.server.config import loading as configuration
 from zkstore.server.config.config import Config
-from zkstore.server.config.image_variables import DEFAULT_HTTP_HOST
+from zkstore.server.config.image_variables import DEFAULT_HTTP_HOST, find_mounted_configuration
 from zkstore.storage.directory import has_apache_data
 from zkstore.storage.durable_files import replace_file
 from zkstore.version import ZOOKEEPER_VERSION
@@ -62,10 +62,6 @@ _OTHER_IMAGES_VOLUMES: Final = {Path("/var/lib/zookeeper"): "data", Path("/bitna
 They exist in this image only if a volume is mounted at or below them.
 """
 
-_CONF: Final = Path("/conf")
-_BITNAMI_CONF: Final = Path("/opt/bitnami/zookeeper/conf")
-"""Where deployments for Bitnami's image mount their zoo.cfg."""
-
 _OLD_LOGS: Final = (Path("/datalog"), Path("/var/lib/zookeeper/log"))
 """Where other images keep their transaction logs by default."""
 
@@ -76,7 +72,7 @@ _USAGE: Final = "usage: zkServer.sh [--config DIR] {start-foreground|status|aliv
 def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.environ) -> int:
     """Run the command, and return its exit code."""
     words = list(arguments)
-    _find_mounted_configuration(environ)
+    find_mounted_configuration(environ)
     if words[:1] == ["--config"] and len(words) > 1:
         environ["ZOO_CONF_DIR"] = words[1]
         del words[:2]
@@ -120,12 +116,6 @@ def main(arguments: Sequence[str], environ: MutableMapping[str, str] = os.enviro
             return code
         _use_imported_data(config, environ)
     return zkstore(["serve", *([] if path is None else [str(path)])])
-
-
-def _find_mounted_configuration(environ: MutableMapping[str, str]) -> None:
-    is_unset = environ.get("ZOO_CONF_DIR") == str(_CONF) and not (_CONF / "zoo.cfg").exists()
-    if is_unset and (_BITNAMI_CONF / "zoo.cfg").exists():
-        environ["ZOO_CONF_DIR"] = str(_BITNAMI_CONF)
 
 
 def _keep_data_on_the_volume(environ: MutableMapping[str, str]) -> None:

@@ -52,7 +52,7 @@ def test_a_required_login_is_applied_or_its_file_is_named(folder: Folder, form: 
 def test_an_option_that_java_would_not_get_leaves_acls_on(folder: Folder, form: Form) -> None:
     folder.write(form, "skipACL", "yes")
     if not form.is_read:
-        assert refusal(folder).endswith("move it to zoo.cfg, as skipACL=VALUE")
+        assert refusal(folder).endswith("move it to zoo.cfg, as skipACL=VALUE, or remove it")
         folder.write(EFFECTIVE["a line"], "skipACL", "no")
     assert not loaded(folder).skip_acl
 
@@ -79,6 +79,7 @@ def test_the_same_forms_start_if_they_hold_no_protection(folder: Folder, name: s
         'PORT=$(grep ^secureClientPort= "$ZOOCFGDIR/zoo.cfg")\nulimit -n 65536',
         'export ZOO_ENABLE_AUTH="${ZOO_ENABLE_AUTH:-no}" "${name}=$(< "${!file}")"',
         "echo it's open",
+        'CLIENT_JVMFLAGS_SSL="-Dzookeeper.ssl.trustStore.location=/a"\nJVMFLAGS_CLIENT=-Dzookeeper.ssl.protocol=TLS',
         'HERE=$(dirname "$0")\n[ ! -f "${HERE}/local.env" ] || . $HERE/local.env\n. "$HERE"/zkEnv.sh',
         '[ $# = 0 ] || ZOOCFGDIR=$1\ntest -r "$ZOOCFGDIR/java.env" && source "$ZOOCFGDIR/java.env"',
         '[ -f $ZOOBINDIR/local.sh ] && . $ZOOBINDIR/local.sh\nJVMFLAGS="-cp $(my-jars)"',
@@ -103,6 +104,7 @@ def test_a_script_without_a_protection_starts(folder: Folder, text: str) -> None
         (Form('. "$(find-it)/more.env"'), "java.env:1: zkstore runs no script, so it cannot tell which file"),
         (Form(f"ON=false\nif a; then ON=true; else ON=false; fi\nb && JVMFLAGS={NEED}=$ON"), "java.env:3: "),
         (Form(f'JVMFLAGS={NEED}=false\nJVMFLAGS+=" $(echo {NEED}=true)"'), "java.env:2: "),
+        (Form(f'CLIENT_OPTS_AUTH={NEED}=true\nZOOMAIN="$CLIENT_OPTS_AUTH Main"'), "java.env:1: "),
         (Form("cd /no/where && . ./more.env"), "cannot tell which file ./more.env is"),
         (Form(f"echo {NEED}=true | tee <file>\nJVMFLAGS=@<file>", "-Xmx1g"), "java.env:1: "),
         (Form("export ZOO_ENABLE_AUTH=yes"), "does not take ZOO_ENABLE_AUTH from a script"),
@@ -226,6 +228,105 @@ def test_debians_defaults_count_for_debians_directory(folder: Folder, monkeypatc
     assert not loaded(folder).require_sasl
     monkeypatch.setattr(java_options, "_DEBIAN_DIRECTORY", folder.path.parent)
     assert loaded(folder).require_sasl
+
+
+@pytest.fixture
+def defaults(folder: Folder, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the file that stands for /etc/default/zookeeper."""
+    monkeypatch.setattr(java_options, "_DEBIAN_DEFAULTS", folder.path / "defaults")
+    monkeypatch.setattr(java_options, "_DEBIAN_DIRECTORY", folder.path)
+    return folder.path / "defaults"
+
+
+@pytest.mark.parametrize("quote", ["", '"'])
+@pytest.mark.parametrize("before", ["", "-Xmx1g "])
+@pytest.mark.parametrize(
+    "script", [Form('JVMFLAGS="$JVMFLAGS -Dzookeeper.superUser=ann"'), Form('JVMFLAGS=""', place="environment")]
+)
+def test_a_file_that_systemd_has_passed_on_starts(
+    folder: Folder, defaults: Path, quote: str, before: str, script: Form
+) -> None:
+    folder.environ["JVMFLAGS"] = f"{before}-Dzookeeper.4lw.commands.whitelist=ruok -Djava.security.auth.login.config=/j"
+    folder.environ["CLIENT_JVMFLAGS"] = "-Xmx1g -Dzookeeper.ssl.trustStore.location=/a"
+    defaults.write_text("".join(f"{name}={quote}{value}{quote}\n" for name, value in folder.environ.items()))
+    folder.write(script)
+    config = loaded(folder)
+    assert (config.four_letter_words, config.sasl_users_file) == ({"srvr", "ruok"}, Path("/j"))
+
+
+@pytest.mark.parametrize(
+    ("name", "passed"), [("JVMFLAGS", ""), ("JVMFLAGS", f"-Xmx1g {NEED}=false"), ("ZK_OPTS", f"-Xmx1g {NEED}=true")]
+)
+def test_a_login_in_systemds_file_stops_the_start_unless_it_applies(
+    folder: Folder, defaults: Path, name: str, passed: str
+) -> None:
+    defaults.write_text(f"{name}=-Xmx1g {NEED}=true\n")
+    folder.environ[name] = passed
+    assert refusal(folder).startswith("defaults:1: ")
+
+
+def test_systemds_second_file_still_overrides_its_first(folder: Folder, defaults: Path) -> None:
+    folder.write(Form(f"JAVA_OPTS={NEED}=false", place="environment"))
+    defaults.write_text(f"JAVA_OPTS={NEED}=true\n")
+    folder.environ["JAVA_OPTS"] = f"{NEED}=true"
+    assert loaded(folder).require_sasl
+
+
+def test_an_unreadable_form_is_harmless_if_the_same_value_applies(folder: Folder) -> None:
+    folder.write(Form("OPTIONS=(-Djava.security.auth.login.config=/jaas)"))
+    folder.write(Form("java.security.auth.login.config=/other", place="zoo.cfg"))
+    assert refusal(folder).startswith("java.env:1: ")
+    folder.write(Form("java.security.auth.login.config=/jaas", place="zoo.cfg"))
+    assert loaded(folder).sasl_users_file == Path("/jaas")
+
+
+def test_a_computed_file_below_a_system_script_causes_only_a_warning(folder: Folder) -> None:
+    (folder.path / ".profile").write_text(f". {folder.path}/tool.sh\n")
+    (folder.path / "tool.sh").write_text('. "$(find-it)"\n')
+    folder.write(Form(f". {folder.path}/.profile"))
+    _, [warning] = load(folder.path / "zoo.cfg", {}, {})
+    assert "tool.sh:1: found no file" in warning
+
+
+@pytest.mark.parametrize("schemes", ["digest", "sasl,ip"])
+def test_enforce_auth_stands_for_the_images_switch_only_if_it_keeps_strangers_out(folder: Folder, schemes: str) -> None:
+    folder.environ |= {"ZOO_CONF_DIR": str(folder.path), "ZOO_ENABLE_AUTH": "yes"}
+    folder.write(Form(f"enforce.auth.enabled=true\nenforce.auth.schemes={schemes}", place="zoo.cfg"))
+    assert refusal(folder).startswith("ZOO_ENABLE_AUTH: ")
+    folder.write(EFFECTIVE["a line"], "enforce.auth.schemes", "sasl")
+    assert loaded(folder).enforce_auth
+
+
+@pytest.mark.parametrize("name", ["KAFKA_OPTS", "KAFKA_HEAP_OPTS", "EXTRA_ARGS"])
+@pytest.mark.parametrize("key", [KEY, "enforce.auth.enabled", "admin.needClientAuth"])
+def test_a_login_in_an_unread_kafka_variable_stops_the_start(folder: Folder, name: str, key: str) -> None:
+    folder.environ[name] = f"@/no/where -Dzookeeper.{key}=true"
+    assert refusal(folder).startswith(f"{name}: zookeeper.{key}: it would protect the server")
+    folder.environ["SERVER_JVMFLAGS"] = f"-Dzookeeper.{key}=true"
+    config = loaded(folder)
+    assert config.require_sasl or config.enforce_auth or config.admin_needs_client_auth
+
+
+@pytest.mark.parametrize(
+    ("options", "warns"),
+    [
+        ("-Xmx1g -Djava.security.auth.login.config=/broker -Dzookeeper.sasl.client=true", False),
+        ("-Dzookeeper.ssl.trustStore.location=/a", True),
+        (f"{NEED}=true {NEED}=false", True),
+        ("@/no/where", True),
+    ],
+)
+def test_a_brokers_variable_changes_nothing(folder: Folder, options: str, warns: bool) -> None:
+    config, warnings = load(folder.path / "zoo.cfg", {}, {"KAFKA_OPTS": options})
+    assert config == loaded(folder)
+    assert [each.partition(":")[0] for each in warnings] == ["KAFKA_OPTS"] * warns
+
+
+def test_a_sasl_provider_without_users_causes_a_warning(folder: Folder) -> None:
+    folder.write(EFFECTIVE["a line"], "authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
+    _, [warning] = load(folder.path / "zoo.cfg", {}, {})
+    assert "nobody can log in by SASL" in warning and "zkEnv.sh" in warning
+    assert load(folder.path / "zoo.cfg", {"sasl_users_file": "/jaas"}, {})[1] == []
 
 
 def test_an_observer_takes_the_protections_of_the_voters_scripts(folder: Folder) -> None:

@@ -20,6 +20,7 @@ from zkstore.cli.main import main as zkstore
 from zkstore.control import local_servers
 from zkstore.server.access.owner_token import IN_IMAGE
 from zkstore.server.addresses_file import ServerAddresses
+from zkstore.server.config import image_variables
 from zkstore.server.config.config import Config
 from zkstore.server.config.image_variables import DEFAULT_HTTP_HOST
 from zkstore.server.config.loading import load
@@ -378,8 +379,8 @@ def test_charts_for_bitnamis_image_start_the_server_and_learn_whether_it_is_aliv
 def test_a_configuration_mounted_at_bitnamis_path_is_used(
     started: Commands, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(program, "_CONF", tmp_path / "conf")
-    monkeypatch.setattr(program, "_BITNAMI_CONF", tmp_path)
+    monkeypatch.setattr(image_variables, "IMAGE_CONF", tmp_path / "conf")
+    monkeypatch.setattr(image_variables, "BITNAMI_CONF", tmp_path)
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=2191\n")
     environ = {"ZOO_CONF_DIR": str(tmp_path / "conf")}
     assert program.main(["start-foreground"], environ) == 0

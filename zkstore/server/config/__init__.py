@@ -8,6 +8,7 @@ loading               `load`, which builds a `Config` with the help of the modul
 sources               reads files, flags and ZKSTORE_* variables, using `properties` and `value_cleanup`
 image_variables       reads the container images' variables
 java_options          reads the JVM's options, using `java_arguments`; `java_logging` reads the log level
+kafka_options         finds the protections in Kafka's variables, where those are not read
 scripts               reads the assignments in java.env and the like, using the modules `script_*`
 protections           stops the start if a security setting would be lost; `java_protections` checks Java's options
 precedence            decides which source wins

@@ -47,10 +47,17 @@ def _session_warnings(config: Config, winners: Mapping[str, RawSetting]) -> Iter
 
 def _access_warnings(config: Config, winners: Mapping[str, RawSetting]) -> Iterator[str]:
     """Yield warnings if a login cannot succeed, or if ACLs are not checked."""
-    if config.require_sasl and not (config.sasl_users_file or config.sasl_super_password or config.sasl_passwords):
+    has_sasl_users = config.sasl_users_file or config.sasl_super_password or config.sasl_passwords
+    if config.require_sasl and not has_sasl_users:
         yield (
             f"{describe(winners['require_sasl'])}: without java.security.auth.login.config nobody can log in, and every"
             " request is refused"
+        )
+    elif "sasl" in config.auth_providers and not has_sasl_users:
+        yield (
+            f"{winners['auth_providers'].label}: without java.security.auth.login.config nobody can log in by SASL. If"
+            " ZooKeeper got that option from a script such as zkEnv.sh, copy all -D options of its running process to"
+            " SERVER_JVMFLAGS, because another one may demand a login"
         )
     if config.super_digest is not None and not _matches_algorithm(config.super_digest, config.digest_algorithm):
         yield (

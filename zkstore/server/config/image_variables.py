@@ -11,7 +11,7 @@ value, or is refused if it looks like a security setting. `precedence` decides w
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, MutableMapping
 from enum import Enum, auto
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -257,6 +257,10 @@ VARIABLES: Final = (
 DATA_DIRS: Final = {ZOO: "/bitnami/zookeeper/data", CONFLUENT: "/var/lib/zookeeper/data"}
 """The images' default data directories, by the prefix of their variables."""
 
+IMAGE_CONF: Final = Path("/conf")
+BITNAMI_CONF: Final = Path("/opt/bitnami/zookeeper/conf")
+"""Where deployments for the official image, and for Bitnami's, mount their zoo.cfg."""
+
 PRESETS: Final = {row.name: row.preset for row in VARIABLES if row.preset is not None}
 
 _BESIDE_FILE: Final = ("zkstore.myId", "peerType", "zkstore.logLevel")
@@ -499,6 +503,24 @@ def _field_named(name: str) -> str:
 
 
 # --- the zoo.cfg ------------------------------------------------------------------------------------
+
+
+def find_mounted_configuration(environ: MutableMapping[str, str]) -> None:
+    """In zkstore's image, point ZOO_CONF_DIR at Bitnami's directory if only that has a zoo.cfg."""
+    is_unset = environ.get("ZOO_CONF_DIR") == str(IMAGE_CONF) and not sources.may_exist(IMAGE_CONF / "zoo.cfg")
+    if is_unset and sources.may_exist(BITNAMI_CONF / "zoo.cfg"):
+        environ["ZOO_CONF_DIR"] = str(BITNAMI_CONF)
+
+
+def unread_script_warnings(environ: Mapping[str, str], path: Path | None) -> list[str]:
+    """In zkstore's image, warn of each script that is mounted in Bitnami's directory without the file at `path`."""
+    if environ.get("ZOO_CONF_DIR") != str(IMAGE_CONF) or (path is not None and path.parent == BITNAMI_CONF):
+        return []
+    return [
+        f"{BITNAMI_CONF / name}: ignored, along with any login that it demands; mount it as {IMAGE_CONF / name}"
+        for name in names(Kind.SCRIPT)
+        if sources.may_exist(BITNAMI_CONF / name)
+    ]
 
 
 def config_directory(environ: Mapping[str, str]) -> Path | None:

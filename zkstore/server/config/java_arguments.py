@@ -38,13 +38,18 @@ class Option(NamedTuple):
 def options_in(text: str, place: Place, open_files: tuple[str, ...] = ()) -> Iterator[Option]:
     """Yield the options in order. Raises ConfigError."""
     for word in split_words(text):
-        if word in ("-Djava.security.manager", "-Djava.security.manager="):
-            yield Option("java.security.manager", "default", place)
-        elif word.startswith("-D"):
-            key, _, value = word.removeprefix("-D").partition("=")
-            yield Option(key, value, place)
-        elif named := re.fullmatch(_FILE_ARGUMENT, word):
-            yield from _options_in_file(named[1], place, open_files)
+        yield from options_in_word(word, place, open_files)
+
+
+def options_in_word(word: str, place: Place, open_files: tuple[str, ...] = ()) -> Iterator[Option]:
+    """Yield the options that one of Java's arguments gives. Raises ConfigError."""
+    if word in ("-Djava.security.manager", "-Djava.security.manager="):
+        yield Option("java.security.manager", "default", place)
+    elif word.startswith("-D"):
+        key, _, value = word.removeprefix("-D").partition("=")
+        yield Option(key, value, place)
+    elif named := re.fullmatch(_FILE_ARGUMENT, word):
+        yield from _options_in_file(named[1], place, open_files)
 
 
 def _options_in_file(file: str, named_at: Place, open_files: tuple[str, ...]) -> Iterator[Option]:

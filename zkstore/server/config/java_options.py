@@ -47,12 +47,14 @@ class JavaOptions(NamedTuple):
     Attributes:
         below_file: the settings that a configuration file overrides.
         above_file: the settings that override a configuration file.
+        values: the value of each option that is applied, by its key.
         unapplied: the protections that could not be applied.
         notes: warnings for the log.
     """
 
     below_file: list[RawSetting]
     above_file: list[RawSetting]
+    values: dict[str, str]
     unapplied: list[Unapplied]
     notes: list[str]
 
@@ -67,7 +69,8 @@ def read(environ: Mapping[str, str], directories: Sequence[Path], *, is_kafka: b
         variables += names(Kind.KAFKA_OPTIONS)
     variables.sort(key=lambda name: name == "_JAVA_OPTIONS")  # Java reads this one last, after its command line.
 
-    scripts = Scripts({**dict.fromkeys(variables, ""), **environ})
+    understood = [name for name in environ if name in variables or re.fullmatch(java_protections.CLIENT_VARIABLE, name)]
+    scripts = Scripts({**dict.fromkeys(variables, ""), **environ}, understood)
     scripts.passages += [Passage(environ[name], Place(name)) for name in variables if name in environ]
     distinct_directories = {each.resolve(): each.absolute() for each in directories}
     for directory in distinct_directories.values():
@@ -79,7 +82,8 @@ def read(environ: Mapping[str, str], directories: Sequence[Path], *, is_kafka: b
 
     values = {given.key: given.value for given in below_file}
     level = java_logging.read_level(directories[-1] if directories else None, values)
-    return JavaOptions(level + below_file, above_file, unapplied, scripts.notes + _computed_options(scripts, variables))
+    notes = scripts.notes + _computed_options(scripts, variables)
+    return JavaOptions(level + below_file, above_file, {each.key: each.value for each in applied}, unapplied, notes)
 
 
 def _choose_options(
@@ -101,7 +105,8 @@ def _choose_options(
         if java_protections.is_protection(option.key):
             # A value is final if the scripts end with it, whether or not their conditions hold.
             is_final = all(option.key in end and end[option.key].value == option.value for end in (at_end, sure_at_end))
-            if doubt := java_protections.doubt_about(option, rivals, is_sure=is_final or option in of_environ):
+            is_sure = is_final or option in of_environ or _only_repeats(option, of_environ, rivals)
+            if doubt := java_protections.doubt_about(option, rivals, is_sure=is_sure):
                 unapplied.append(doubt)
                 continue
         elif note := _why_ignored(option):
@@ -114,6 +119,12 @@ def _choose_options(
     return applied, unapplied
 
 
+def _only_repeats(option: Option, of_environ: Sequence[Option], rivals: Sequence[Option]) -> bool:
+    """Whether the environment has this option too, and nothing gives it another value."""
+    is_inherited = any(each.key == option.key for each in of_environ)
+    return is_inherited and all(each.value == option.value for each in rivals if each.key == option.key)
+
+
 def _read_scripts(scripts: Scripts, directory: Path) -> None:
     scripts.values["ZOOCFGDIR"] = scripts.sure_values["ZOOCFGDIR"] = str(directory)
     for name in names(Kind.SCRIPT):
@@ -123,7 +134,7 @@ def _read_scripts(scripts: Scripts, directory: Path) -> None:
         if name == "zookeeper-env.sh" and after not in (before, str(directory)):
             scripts.read(Path(after, "java.env"))  # ZooKeeper's start script reads java.env from the new ZOOCFGDIR.
     if directory.is_relative_to(_DEBIAN_DIRECTORY):
-        scripts.read(_DEBIAN_DEFAULTS)
+        scripts.read(_DEBIAN_DEFAULTS, may_be_systemds=True)
 
 
 def _assigned_options(scripts: Scripts, variables: Sequence[str], of_environ: Sequence[Option]) -> Iterator[Option]:

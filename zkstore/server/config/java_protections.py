@@ -30,8 +30,9 @@ _TLS_LIMITS: Final = {
 
 _TLS_SECURITY_PROPERTIES: Final = ("jdk.tls.disabledAlgorithms", "jdk.certpath.disabledAlgorithms", "ocsp.enable")
 _JAVA_PREFIXES: Final = ("java.", "com.sun.", "jdk.")
-# CLIENT_JVMFLAGS, ZK_CLI_OPTS and the like.
-_CLIENT_VARIABLE: Final = r"\w*CLI(ENT)?_\w*(FLAGS|OPTS)"
+CLIENT_VARIABLE: Final = r"\w*CLI(ENT)?_\w*(FLAGS|OPTS|OPTIONS|ARGS)\w*|\w*(FLAGS|OPTS)_CLI(ENT)?"
+"""Matches CLIENT_JVMFLAGS, CLIENT_JVMFLAGS_SSL, ZK_CLI_OPTS and the like."""
+
 # A comment line, or the two characters \n or \t. In "\nskipACL", the n would otherwise be read as part of the name.
 _COMMENT_OR_ESCAPE: Final = r"(?m)^[ \t]*#.*|\\[nt]"
 # A word that may name an option: "-Dzookeeper.skipACL=yes", also with a typographic dash, or a bare "skipACL" that is
@@ -84,12 +85,15 @@ def missed(passages: Sequence[Passage], options: Sequence[Option], variables: Co
                 if line:  # An environment variable has no line number.
                     line += found.string.count("\n", 0, found.start())
                 problem = "it may protect the server, but zkstore cannot read it in this form"
-                yield _unapplied(found["key"], passage.place._replace(line=line), problem)
+                unapplied = _unapplied(found["key"], passage.place._replace(line=line), problem)
+                if value := re.match(r"""=["']?([^\s"')]+)""", found.string[found.end("key") :]):
+                    unapplied = unapplied._replace(written=(found["key"], value[1]))
+                yield unapplied
 
 
 def _client_variables(passages: Sequence[Passage], server_variables: Collection[str]) -> set[str]:
     """Return the variables that only affect clients: CLIENT_JVMFLAGS and the like, and variables used only in them."""
-    for_clients = {each.variable for each in passages if re.fullmatch(_CLIENT_VARIABLE, each.variable)}
+    for_clients = {each.variable for each in passages if re.fullmatch(CLIENT_VARIABLE, each.variable)}
     for_server = set(server_variables)
     for each in reversed(passages):
         if each.variable:
@@ -163,7 +167,7 @@ def _unapplied(key: str, place: Place, problem: str) -> Unapplied:
     if setting is None:
         return Unapplied(None, f"{place}: {key}: {problem}; write it plainly in SERVER_JVMFLAGS, or remove it")
     line = f"{bare if setting.several else setting.key}=VALUE"
-    message = f"{place}: {key}: {problem}; move it to zoo.cfg, as {line}"
+    message = f"{place}: {key}: {problem}; move it to zoo.cfg, as {line}, or remove it"
     # An option of Java itself, such as java.*, overrides zoo.cfg, so a line in zoo.cfg must not silence this error.
     # Such a line would silence it if the `Unapplied` named a field.
     return Unapplied(None if key.startswith(_JAVA_PREFIXES) else setting.field, message)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.errors import ConfigError
-from zkstore.server.config import image_variables, java_options, protections, settings, sources
+from zkstore.server.config import image_variables, java_options, kafka_options, protections, settings, sources
 from zkstore.server.config.protections import Unapplied
 from zkstore.server.config.sources import RawSetting
 from zkstore.server.config.validation import field_of, is_known, misspelling_of
@@ -64,7 +64,10 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
     defaults = [_TICK_TIME] if is_zoo_cfg or is_confluent else []
     if host := environ.get(image_variables.DEFAULT_HTTP_HOST):
         defaults.append(RawSetting("admin.serverAddress", host, "the image's admin.serverAddress"))
-    java = _read_java_options(environ, path, is_confluent=is_confluent)
+    # Kafka bundles ZooKeeper, and starts it with a zookeeper.properties.
+    is_kafka = is_confluent or (path is not None and path.suffix == ".properties")
+    java = _read_java_options(environ, path, is_kafka=is_kafka)
+    notes += image_variables.unread_script_warnings(environ, path)
 
     in_file = sources.from_file(path) if path is not None else []
     extra_lines = [given for given in zoo if given.label.startswith("ZOO_CFG_EXTRA")]
@@ -87,14 +90,17 @@ def gather(config_path: Path | None, flags: Mapping[str, str], environ: Mapping[
     disabled = [
         _disabled(given, path) for given in all_zoo if given not in zoo and image_variables.asks_for_login_or_tls(given)
     ]
-    unapplied = protections.not_overridden(java.unapplied, above_java)
+    # Nor does it do harm if the same key and value apply anyway.
+    values = {given.key: given.value for given in above_java} | java.values
+    lost = [each for each in java.unapplied if each.written not in values.items()]
+    unapplied = protections.not_overridden(lost, above_java)
+    if not is_kafka:
+        unapplied += kafka_options.unread_demands(environ, java.below_file + above_java, notes)
     unapplied += protections.not_overridden(disabled, java.below_file + above_java)
     return GatheredSettings(ranked, path, notes + java.notes, unapplied)
 
 
-def _read_java_options(
-    environ: Mapping[str, str], path: Path | None, *, is_confluent: bool
-) -> java_options.JavaOptions:
+def _read_java_options(environ: Mapping[str, str], path: Path | None, *, is_kafka: bool) -> java_options.JavaOptions:
     """Read Java's options from the variables, and from the scripts beside the configuration file at `path`."""
     directories = []
     # Users mount a java.env even where the image generates the zoo.cfg.
@@ -102,9 +108,6 @@ def _read_java_options(
         directories.append(directory)
     if path is not None:
         directories.append(path.parent)
-
-    # Kafka bundles ZooKeeper, and starts it with a zookeeper.properties.
-    is_kafka = is_confluent or (path is not None and path.suffix == ".properties")
     return java_options.read(environ, directories, is_kafka=is_kafka)
 
 

@@ -63,12 +63,14 @@ _CHECKS: Final = ("skip_acl", "tls_client_auth", "quorum_tls_checks_names", "quo
 class Unapplied(NamedTuple):
     """A protection that is written somewhere, but not applied. `message` says where, and what to do.
 
-    It does no harm if another source sets `field`, or if it `needs_tls` and no port speaks TLS.
+    It does no harm if another source sets `field`, if the `written` key and value apply anyway, or if it `needs_tls`
+    and no port speaks TLS.
     """
 
     field: str | None
     message: str
     needs_tls: bool = False
+    written: tuple[str, str] = ("", "")
 
 
 def is_protection(key: str) -> bool:
@@ -99,12 +101,20 @@ def loosens(given: RawSetting) -> bool:
 
 
 def require_applied(unapplied: Iterable[Unapplied], config: Config) -> None:
-    """Raise ConfigError for the first of these protections. Skip those that need TLS, if no port speaks TLS."""
+    """Raise ConfigError for the first of these protections, unless `config` makes it needless."""
     has_peer_tls = config.ensemble is not None and config.ensemble.tls is not None
     speaks_tls = config.speaks_tls or config.admin_speaks_tls or has_peer_tls or config.metrics_secure_port is not None
     for each in unapplied:
+        if each.field in ("require_sasl", "enforce_auth") and _demands_known_user(config):
+            continue
         if speaks_tls or not each.needs_tls:
             raise ConfigError(each.message)
+
+
+def _demands_known_user(config: Config) -> bool:
+    """Whether either way of demanding a login keeps strangers out. Anybody passes the schemes digest and ip."""
+    schemes = config.enforce_auth_schemes
+    return config.require_sasl or (config.enforce_auth and "sasl" in schemes and schemes <= {"sasl", "x509"})
 
 
 def not_overridden(unapplied: Collection[Unapplied], others: Iterable[RawSetting]) -> list[Unapplied]:

@@ -12,7 +12,7 @@ could not be expanded, and `COMPUTED` replaces a part that only a shell could wo
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -57,7 +57,9 @@ class Scripts:
         notes: warnings for the log.
     """
 
-    def __init__(self, environ: Mapping[str, str]) -> None:
+    def __init__(self, environ: Mapping[str, str], understood: Iterable[str] = ()) -> None:
+        """`understood` names the variables in `environ` whose options the caller takes care of."""
+        self._inherited = {name: environ[name].split() for name in understood}
         self.values = dict(environ)
         self.sure_values = dict(environ)
         self.passages: list[Passage] = []
@@ -65,17 +67,31 @@ class Scripts:
         self._open_files: list[Path] = []
         self._set_by_functions: set[str] = set()
 
-    def read(self, path: Path, named_at: str = "", *, is_sure: bool = True, is_taken: bool = True) -> None:
-        """Read a file, unless it is missing. If not `is_taken`, its text is only kept for the search."""
+    def read(
+        self,
+        path: Path,
+        named_at: str = "",
+        *,
+        is_sure: bool = True,
+        is_taken: bool = True,
+        may_be_systemds: bool = False,
+    ) -> None:
+        """Read a file, unless it is missing. If not `is_taken`, its text is only kept for the search.
+
+        A line of a systemd EnvironmentFile is skipped if systemd has already passed it to this process. Such a line
+        stands in a file that `may_be_systemds`, or has a value of several words without quotes.
+        """
         text = read_file(path, named_at)
-        if not text or path.resolve() in self._open_files:
+        if not text or path.resolve() in map(Path.resolve, self._open_files):
             return
 
-        self._open_files.append(path.resolve())
+        self._open_files.append(path)
         for command in commands(text):
             place = Place(str(path), command.line, is_sure=is_sure and is_taken and not command.conditions)
             written = " ".join(command.words)
             if is_taken and not command.is_in_function and re.fullmatch(_MESSAGE, written):
+                continue
+            if (may_be_systemds or len(command.words) > 1) and self._is_inherited(written, path):
                 continue
 
             for file in input_files(written, self.values, path.parent):
@@ -94,6 +110,15 @@ class Scripts:
                         place = place._replace(is_sure=is_sure)
                     self._source(word, place, is_optional=_is_written(_FILE_TEST, word, text), is_taken=is_taken)
         self._open_files.pop()
+
+    def _is_inherited(self, line: str, path: Path) -> bool:
+        """Whether the line is NAME=VALUE, this process was started with that, and the line replaces no other value."""
+        name, _, value = line.partition("=")
+        earlier_files = {Path(each.place.source).name for each in self.passages if each.variable == name}
+        # ZooKeeper's own scripts run after systemd has set the variables, so the line cannot replace their values.
+        if not earlier_files <= {"java.env", "zookeeper-env.sh"} - {path.name}:
+            return False
+        return self._inherited.get(name) == value.strip("\"'").split()
 
     def _keep(self, words: list[str], place: Place, *, is_taken: bool) -> None:
         """Record a command's words as passages, and evaluate the assignments among them."""
@@ -165,7 +190,8 @@ class Scripts:
         is_unset = name.startswith(UNKNOWN) and COMPUTED not in name
         # A line that names the file by an unset variable is tolerated if it runs only under a condition.
         may_be_missing = is_located or is_optional or (is_unset and not place.is_sure)
-        if name == COMPUTED or not may_be_missing:
+        is_below_system_script = any(re.fullmatch(_SYSTEM_SCRIPT, str(path)) for path in self._open_files)
+        if (name == COMPUTED or not may_be_missing) and not is_below_system_script:
             raise ConfigError(
                 f"{place}: zkstore runs no script, so it cannot tell which file {shown} is, and whether that protects"
                 " the server; write its full path there instead"
