@@ -12,7 +12,7 @@ import pytest
 
 from zkstore.consensus.membership import ServerLine, parse_member
 from zkstore.errors import ConfigError
-from zkstore.net.listeners import Encryption
+from zkstore.net.listeners import Encryption, MissingAddressError
 from zkstore.server import client_ports as ports_
 from zkstore.server.client_ports import Ports, move_ports, open_ports, with_committed_addresses
 from zkstore.server.config.config import Config
@@ -73,8 +73,15 @@ def test_a_port_that_is_taken_is_named_and_the_other_one_given_back() -> None:
         with pytest.raises(ConfigError, match=r"Choose another secureClientPort \(--secure-client-port") as caught:
             open_ports(here(secure_client_port=taken.plain[1]))
         assert f"cannot listen on 127.0.0.1:{taken.plain[1]}" in str(caught.value)
+        assert not isinstance(caught.value, MissingAddressError)
     finally:
         close(taken)
+
+
+@pytest.mark.parametrize("host", ["192.0.2.7", "no..name"])
+def test_a_missing_address_is_told_from_a_wrong_setting(host: str) -> None:
+    with pytest.raises(MissingAddressError, match="cannot listen on"):
+        open_ports(here(client_host=host))
 
 
 def test_a_port_that_another_setting_names_is_reported_with_that_setting() -> None:

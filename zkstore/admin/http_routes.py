@@ -99,7 +99,7 @@ async def opened(config: Config, listeners: Sequence[Listener]) -> AsyncIterator
 
     Yields a callback, to be called with the service once it has recovered.
     """
-    certificates = _certificates(config)
+    certificates = load_certificates(config)
     if not listeners:
         yield lambda _: None
         return
@@ -154,8 +154,8 @@ def _routes(view: ServerView, extra_routes: Iterable[Route] = ()) -> Routes:
     return Routes([*(route for source in SOURCES for route in source(view)), *extra_routes])
 
 
-def _certificates(config: Config) -> Certificates | None:
-    """Return the certificates for HTTPS, or None if it is off.
+def load_certificates(config: Config) -> Certificates | None:
+    """Return the certificates for HTTPS, or None if it is off. Raises ConfigError.
 
     The client port's certificates are preferred. Without them, the quorum port's are used, as in ZooKeeper's
     AdminServer.

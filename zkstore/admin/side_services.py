@@ -5,12 +5,13 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from zkstore.admin import http_port
+from zkstore.admin import http_port, late_ports
 from zkstore.errors import ProtocolError
 from zkstore.replica.connection import ClientConnection, FourLetterWordHandler
 from zkstore.server.config.config import Config
@@ -20,6 +21,7 @@ from zkstore.server.service import Service
 from zkstore.server.view import ServerView
 
 if TYPE_CHECKING:
+    from zkstore.net.tls.certificates import Certificates
     from zkstore.server.audit.log import AuditLog
 
 logger = logging.getLogger("zkstore.admin.four_letter_words")  # Users' logging configurations rely on this name.
@@ -38,7 +40,7 @@ async def opened(
     began_s = trio.current_time()
     with _audit_log(config) as audit:
         async with (
-            http_port.opened(config, show) as attach_admin_port,
+            _admin_port(config, show) as attach_admin_port,
             _metrics_port(config) as attach_metrics_port,
         ):
 
@@ -52,6 +54,14 @@ async def opened(
                 attach_metrics_port(service.view)
 
             yield attach
+
+
+def load_certificates(config: Config) -> dict[str, Certificates | None]:
+    """Load the HTTP ports' certificates as a start does, and return them by port. Raises ConfigError."""
+    from zkstore.admin import http_routes
+    from zkstore.admin.metrics import port
+
+    return {"admin": http_routes.load_certificates(config), "metrics": port.load_certificates(config)}
 
 
 def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetterWordHandler]:
@@ -104,12 +114,39 @@ def _audit_log(config: Config) -> Iterator[AuditLog | None]:
 
 
 @asynccontextmanager
+async def _admin_port(config: Config, show: http_port.Show) -> AsyncIterator[Callable[[Service], None]]:
+    open_port = partial(http_port.opened, config, show)
+    if not config.admin_enabled or late_ports.is_here(config.admin_host):
+        async with open_port() as attach:
+            yield attach
+        return
+
+    load_certificates(config)  # Bad certificates fail the start, even if the port opens later.
+    async with (
+        http_port.opened(replace(config, admin_enabled=False)) as write_owners_files,
+        late_ports.opened("admin.serverAddress", config.admin_host, open_port) as attach_later,
+    ):
+
+        def on_recovered(service: Service) -> None:
+            write_owners_files(service)
+            attach_later(service)
+
+        yield on_recovered
+
+
+@asynccontextmanager
 async def _metrics_port(config: Config) -> AsyncIterator[Callable[[ServerView], None]]:
     if config.metrics_enabled or config.metrics_port is not None or config.metrics_secure_port is not None:
         # Imported lazily, so that a server without this port starts faster.
         from zkstore.admin.metrics import port
 
-        async with port.opened(config, http_port.names(config)) as attach:
+        open_port = partial(port.opened, config, http_port.names(config))
+        if config.metrics_enabled is False or late_ports.is_here(config.metrics_host):
+            opening = open_port()
+        else:
+            port.load_certificates(config)
+            opening = late_ports.opened("metricsProvider.httpHost", config.metrics_host, open_port)
+        async with opening as attach:
             yield attach
     else:
         yield lambda _: None

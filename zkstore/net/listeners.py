@@ -9,6 +9,7 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from zkstore.common import system
+from zkstore.errors import ConfigError
 from zkstore.net.resolver import RESOLVER
 
 ALL_INTERFACES: Final = "0.0.0.0"
@@ -43,6 +44,17 @@ class Listener(NamedTuple):
         if host == "::":
             host = ALL_INTERFACES
         return host, port
+
+
+class MissingAddressError(ConfigError):
+    """A port's host cannot be looked up, or is no address of this machine. After a boot, that may end by itself."""
+
+
+def listening_error(error: OSError, message: str) -> ConfigError:
+    """Return the error that stops a server whose `listen` has failed."""
+    is_unresolved = error.errno is None or isinstance(error, socket.gaierror)  # The resolver's errors have no errno.
+    is_missing = is_unresolved or error.errno in (errno.EADDRNOTAVAIL, errno.ENODEV)
+    return MissingAddressError(message) if is_missing else ConfigError(message)
 
 
 def listen(host: str, port: int, backlog: int | None, encryption: Encryption = Encryption.NONE) -> list[Listener]:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from zkstore.consensus.membership import ClientAddress, ServerLine, host_and_port
 from zkstore.errors import ConfigError
-from zkstore.net.listeners import ALL_INTERFACES, Encryption, Listener, listen_instead
+from zkstore.net.listeners import ALL_INTERFACES, Encryption, Listener, listen_instead, listening_error
 from zkstore.server.config.config import Config
 from zkstore.server.runtime import network_interfaces
 
@@ -159,7 +159,7 @@ def _listen(config: Config, host: str, port: int, encryption: Encryption, old: L
         [listener] = listen_instead(in_the_way, host, port, config.listen_backlog, encryption)
     except OSError as error:
         advice = _advice(config, port, error, is_secure=encryption is Encryption.TLS)
-        raise ConfigError(f"cannot listen on {host}:{port}: {error.strerror or error}. {advice}") from error
+        raise listening_error(error, f"cannot listen on {host}:{port}: {error.strerror or error}. {advice}") from error
     return listener
 
 

@@ -10,6 +10,8 @@ import pytest
 
 from zkstore.cli.serve import program
 from zkstore.errors import ConfigError, DamageError
+from zkstore.net.listeners import MissingAddressError
+from zkstore.server.config import image_variables
 from zkstore.server.config.config import Config
 
 Served = list[Config]
@@ -45,7 +47,14 @@ def test_flags_become_settings(tmp_path: Path, end_with: EndWith) -> None:
 
 @pytest.mark.parametrize(
     ("line", "code", "said"),
-    [("", 0, "can be loaded"), ("tickTime=soon", 2, "tickTime"), ("java.security.auth.login.config=/none", 2, "/none")],
+    [
+        ("", 0, "can be loaded"),
+        ("tickTime=soon", 2, "tickTime"),
+        ("java.security.auth.login.config=/none", 2, "/none"),
+        ("admin.forceHttps=true\nssl.keyStore.location=/none", 2, "/none"),
+        ("admin.forceHttps=true", 2, "need ssl.keyStore.location"),
+        ("metricsProvider.httpsPort=7443\nmetricsProvider.ssl.keyStore.location=/none", 2, "/none"),
+    ],
 )
 def test_a_check_loads_the_settings_and_their_files_and_starts_nothing(
     tmp_path: Path, end_with: EndWith, capsys: pytest.CaptureFixture[str], line: str, code: int, said: str
@@ -54,6 +63,20 @@ def test_a_check_loads_the_settings_and_their_files_and_starts_nothing(
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}/data\n{line}\n")
     assert program.main([str(tmp_path / "zoo.cfg"), "--check"]) == code
     assert said in "".join(capsys.readouterr()) and not served and not (tmp_path / "data").exists()
+
+
+@pytest.mark.parametrize(
+    ("name", "code", "said"), [("zoo.cfg", 2, ":1: tickTime"), ("zookeeper-env.sh", 0, ": ignored")]
+)
+def test_a_check_in_the_image_notices_the_files_in_bitnamis_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], name: str, code: int, said: str
+) -> None:
+    monkeypatch.setattr(image_variables, "IMAGE_CONF", tmp_path / "conf")
+    monkeypatch.setattr(image_variables, "BITNAMI_CONF", tmp_path)
+    monkeypatch.setenv("ZOO_CONF_DIR", str(tmp_path / "conf"))
+    (tmp_path / name).write_text("tickTime=soon\n")
+    assert program.main(["--check"]) == code
+    assert name + said in capsys.readouterr().err
 
 
 def test_the_ready_line_goes_to_stdout_and_the_log_to_stderr(
@@ -72,6 +95,7 @@ def test_the_ready_line_goes_to_stdout_and_the_log_to_stderr(
     [
         (DamageError("damage"), 1),
         (ConfigError("nonsense"), 2),
+        (MissingAddressError("not yet"), 1),
         (ExceptionGroup("several", [ExceptionGroup("one", [DamageError("damage")])]), 1),
         (ExceptionGroup("several", [ConfigError("nonsense")]), 2),
         (ExceptionGroup("several", [PermissionError(13, "Permission denied", "/srv/zk/data")]), 1),

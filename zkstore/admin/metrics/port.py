@@ -30,7 +30,7 @@ async def opened(config: Config, names: Collection[str]) -> AsyncIterator[Callab
     localhost, by which callers may address the server. If the port cannot be opened, the server logs a warning and runs
     without it.
     """
-    certificates = _certificates(config)
+    certificates = load_certificates(config)
     listeners = _listen(config)
     server = HttpServer(
         Routes([Route("GET", "/metrics", scraping.still_recovering)]),
@@ -89,7 +89,8 @@ def _listen(config: Config) -> list[Listener]:
     return listeners
 
 
-def _certificates(config: Config) -> Certificates | None:
+def load_certificates(config: Config) -> Certificates | None:
+    """Return the certificates for HTTPS, or None if it is off. Raises ConfigError."""
     if config.metrics_secure_port is None:
         return None
     if config.metrics_certificate_file is None:

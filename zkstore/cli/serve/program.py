@@ -22,8 +22,9 @@ from zkstore.common import failpoints
 from zkstore.common.clock import wall_ms
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
+from zkstore.net.listeners import MissingAddressError
 from zkstore.server.access import authentication, owner_token
-from zkstore.server.config import loading, settings, value_parsers
+from zkstore.server.config import image_variables, loading, settings, value_parsers
 from zkstore.server.config.config import Config
 from zkstore.server.health.warnings import expiry_warnings
 from zkstore.server.host import lone_start
@@ -89,13 +90,17 @@ def main(
 def _check(command: str, config_path: Path | None, flags: dict[str, str]) -> int:
     """Load the settings and the files that they name. Do not open the data, which a running server may be using."""
     logs.configure(sys.stderr, "warning", os.environ)
+    environ = dict(os.environ)
+    image_variables.find_mounted_configuration(environ)  # The image's start script does so too.
     try:
-        config, warnings = loading.load(config_path, flags, os.environ)
+        config, warnings = loading.load(config_path, flags, environ)
+        failpoints.arm_from(environ)
         auth = authentication.load(config)
+        http_ports = side_services.load_certificates(config)
     except ConfigError as error:
         print(f"zkstore {command}: {shorten(str(error), MESSAGE_CHARACTERS_MAX)}", file=sys.stderr)
         return 2
-    ports = {"client": auth.certificates, "quorum": auth.peer_certificates}
+    ports = {"client": auth.certificates, "quorum": auth.peer_certificates, **http_ports}
     expiring = expiry_warnings(ports, wall_ms(), config.certificate_warning_days)
     for warning in (*warnings, *(each.message for each in expiring)):
         print(f"warning: {warning}", file=sys.stderr)
@@ -222,5 +227,6 @@ def _log_errors(errors: BaseExceptionGroup[ZkStoreError | PermissionError]) -> i
             logger.critical("%s", error, exc_info=error)
         else:
             logger.critical("%s", error)
-            code = 2 if isinstance(error, ConfigError) else 1
+            # The shipped unit does not restart after 2, but a missing address may only be late.
+            code = 2 if isinstance(error, ConfigError) and not isinstance(error, MissingAddressError) else 1
     return code

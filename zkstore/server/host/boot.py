@@ -21,7 +21,7 @@ from zkstore.consensus.settings import PeerSettings
 from zkstore.errors import ConfigError, DamageError, MisplacedError, StorageError
 from zkstore.limits import HISTORY_BYTES_MAX
 from zkstore.model import zxid as zxids
-from zkstore.net.listeners import Listener, listen_again, listen_instead
+from zkstore.net.listeners import Listener, listen_again, listen_instead, listening_error
 from zkstore.net.resolver import RESOLVER, connect_blocking
 from zkstore.protocol import versions
 from zkstore.replica.member import Member
@@ -244,10 +244,11 @@ def open_peer_port(ensemble: EnsembleConfig, me: ServerLine, old: Sequence[Liste
                     listener.socket.close()
             listen_again(old, None)
             hint = " Is another server running there?" if error.errno == errno.EADDRINUSE else ""
-            raise ConfigError(
+            raise listening_error(
+                error,
                 f"cannot listen for other servers on {ClientAddress(host, port)}: {error.strerror or error}.{hint}"
                 f" Correct the line server.{ensemble.server_id}, or give quorumListenOnAllIPs=true if its host is an"
-                " address of a proxy or NAT in front of this machine"
+                " address of a proxy or NAT in front of this machine",
             ) from error
     return listeners
 
