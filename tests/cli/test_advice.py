@@ -16,9 +16,10 @@ from tests.storage.histories import History, create, delete, flip_in_file
 from tools.harness.servers.under_test import CHECKOUT
 from zkstore.cli.main import main
 from zkstore.client import BlockingClient, connect_blocking
-from zkstore.client.restoring import executor
+from zkstore.client.restoring import executor, interim_acls
 from zkstore.control import local_servers
 from zkstore.errors import ConnectionLossError, DamageError
+from zkstore.model.acl import OPEN_ACL
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.thorough
@@ -219,6 +220,15 @@ def test_an_interrupted_undo_or_restore_says_how_to_finish_the_same_writes(
     assert tree(client) == before | {"/order": b"paid"}
     run(*finish)
     assert (sorted(client.children("/copy")), client.get("/copy/config")[0]) == (["config", "db"], b"spoilt")
+
+
+def test_an_undo_of_the_last_change_refuses_while_a_temporary_acl_is_left(client: BlockingClient, run: Run) -> None:
+    before = tree(client)
+    client.create(f"{TOP}/queue", acl=interim_acls.without_create(OPEN_ACL))
+    client.set(f"{TOP}/config", b"spoilt")
+    assert f"{TOP}/queue has the temporary ACL" in run("undo", TOP, "--apply", code=1)
+    run("undo", f"{TOP}/config", "--apply")
+    assert tree(client) == before | {"/queue": b""}
 
 
 def test_a_deleted_subtree_comes_back_whole(server: ServerProcess, client: BlockingClient, run: Run) -> None:

@@ -7,9 +7,11 @@ import random
 import re
 import shlex
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
+from unittest import mock
 
 from tests.in_use.ensemble import EnsembleInUse, Layout
 from tools.harness.in_use.bystanders import CONFIG, QUEUE
@@ -17,6 +19,8 @@ from tools.harness.in_use.laws import Law, Violation
 from tools.harness.in_use.stepping import Interruption
 from tools.harness.in_use.task import Outcome
 from tools.harness.in_use.users import ALICE, ANYONE, BOB, CLERK, SUPER, User
+from zkstore.cli.common import finishing
+from zkstore.client.restoring import executor
 from zkstore.model.acl import DELETE, READ
 
 _USERS_BY_TOP: Final = {
@@ -32,8 +36,17 @@ _TURNS: Final = ("produce", "consume", "report", "recreate", "lock", "watch")
 _BUSY_WRITES: Final = 25
 """The programs act before this many of a command's writes, and then only before some, which keeps a seed quick."""
 
+_OF_ANY_COMMAND: Final = (
+    Interruption.REQUEST_LOST,
+    Interruption.REPLY_LOST,
+    Interruption.SESSION_ENDED,
+    Interruption.CTRL_C,
+)
+OF_UNDO_AND_RESTORE: Final = tuple(each for each in Interruption if each not in _OF_ANY_COMMAND)
+"""Other commands lose their session instead."""
+
 _PRINTED_COMMAND: Final = re.compile(r"(?:run|make these writes): zkstore (.+)")
-_AGAIN: Final = re.compile(r"(?:run it|open the undo) again(?: with (-.+?) to finish)?", re.IGNORECASE)
+_AGAIN: Final = re.compile(r"(?:run it|open the undo) again", re.IGNORECASE)
 _NEEDS_MORE_RIGHTS: Final = re.compile("First remove that cause|with logins that have")
 _FORBIDDEN: Final = re.compile(r"Insufficient permission : (?P<path>\S+)\nnothing was deleted")
 _UNLESS: Final = re.compile(r"again, unless (?P<path>\S+) (?P<state>exists|is gone)")
@@ -64,6 +77,19 @@ class Conditions(NamedTuple):
 
 
 def draw(seed: int) -> Conditions:
+    """Draw all conditions. Far counters make a run long, so they come with a later interruption."""
+    conditions = draw_basics(seed)
+    rng = random.Random(f"further conditions {seed}")
+    if rng.random() < 0.4:
+        conditions = conditions._replace(interruption=rng.choice(OF_UNDO_AND_RESTORE))
+    if rng.random() < 0.3:
+        layout = conditions.layout._replace(has_far_counters=True)
+        conditions = conditions._replace(layout=layout, interrupted_write=rng.randint(1, 16))
+    return conditions
+
+
+def draw_basics(seed: int) -> Conditions:
+    """Draw the conditions that the fixed seeds stand for. A change here would give those seeds other meanings."""
     rng = random.Random(f"conditions {seed}")
     top = rng.choice(_TOPS)
     return Conditions(
@@ -72,7 +98,7 @@ def draw(seed: int) -> Conditions:
         top,
         rng.choice(_SIZES)._replace(inherits_acls=rng.random() < 0.5, has_foreign_child=rng.random() < 0.2),
         rng.sample(_TURNS, rng.randint(1, len(_TURNS))),
-        rng.choice([None, None, None, Interruption.SESSION_ENDED, *Interruption]),
+        rng.choice([None, None, None, Interruption.SESSION_ENDED, *_OF_ANY_COMMAND]),
         rng.choice([1, 1, 1, 2, 2, 3, 4, 8]),
     )
 
@@ -99,12 +125,28 @@ class Operator:
         """Run a command, and then what its last line advises."""
 
         def advised_by(outcome: Outcome) -> Action | None:
-            again = _AGAIN.search(outcome.last_line)
-            advised = [*arguments, *shlex.split(again[1] or "")] if again else printed_command(outcome)
+            advised = arguments if _AGAIN.search(outcome.last_line) else printed_command(outcome)
             return advised and partial(self.ensemble.run, *advised)
 
-        first = self._disturbed(partial(self.ensemble.run, *arguments), self.conditions.interruption)
+        interruption = self.conditions.interruption
+        if interruption in OF_UNDO_AND_RESTORE and arguments[0] not in ("undo", "restore"):
+            interruption = Interruption.SESSION_ENDED
+        with ExitStack() as patches:
+            if interruption is Interruption.SERVER_DIED:
+                patches.enter_context(mock.patch.object(finishing, "_WITHOUT_SERVER_S_MAX", 0.1))
+                patches.enter_context(mock.patch.object(executor, "_ROLL_BACK_S", 0.1))
+            first = self._disturbed(partial(self.ensemble.run, *arguments), interruption)
+        if interruption in (Interruption.KILLED, Interruption.TERMINAL_LOST) and printed_command(first):
+            first = self._as_seen_before_the_writes(first)
         return self._go_on(first, advised_by)
+
+    def _as_seen_before_the_writes(self, outcome: Outcome) -> Outcome:
+        """Take the advice from what was printed first. The user learns of missing rights by following it."""
+        early = _PRINTED_COMMAND.search(outcome.shown_first)
+        if early is None:
+            self.ensemble.require_none([Violation(Law.TRUTH, "it has written before it said how to finish")])
+        self._prepare(outcome)
+        return outcome._replace(last_line=early[0])
 
     def send(self, action: Action) -> Outcome:
         """Do something over HTTP, and then what the reply advises."""
@@ -115,7 +157,7 @@ class Operator:
             return action if _AGAIN.search(outcome.last_line) else None
 
         interruption = self.conditions.interruption
-        if interruption is Interruption.CTRL_C:
+        if interruption in (Interruption.CTRL_C, *OF_UNDO_AND_RESTORE):
             interruption = Interruption.SESSION_ENDED
         return self._go_on(self._disturbed(action, interruption), advised_by)
 

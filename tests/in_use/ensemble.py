@@ -28,6 +28,7 @@ from tools.harness.in_use.replay import Replay, Znode
 from tools.harness.in_use.stepping import Interruption, Stepper
 from tools.harness.in_use.task import Asked, Outcome, Task
 from tools.harness.in_use.users import ANYONE, BOB, SHOP_ACL, SUPER, User, for_kazoo, patiently, session_of
+from zkstore.client.restoring.counters import NEAR_MAX
 from zkstore.client.transaction import in_batches
 from zkstore.model.acl import EXPLICIT_OPEN_ACL, OPEN_ACL, READ
 from zkstore.offline.inspection.source import open_source
@@ -50,12 +51,14 @@ class Layout(NamedTuple):
     Attributes:
         settings, setting_bytes: the number and size of the shop's settings. Over 1 MB in all takes several txns.
         has_foreign_child: one of the settings is bob's, and closed to the shop's users.
+        has_far_counters: the queue, the blog and its lock have used more numbers than one transaction can skip.
     """
 
     settings: int = 6
     setting_bytes: int = 0
     inherits_acls: bool = False
     has_foreign_child: bool = False
+    has_far_counters: bool = False
 
 
 class EnsembleInUse:
@@ -94,6 +97,8 @@ class EnsembleInUse:
         self._terminal = calling.Terminal(self.stepper.address)
         self.admin = resources.enter_context(session_of(SUPER, self.member.address))
         self.create(self._first_tree())
+        if layout.has_far_counters:
+            self._use_numbers(QUEUE, "/blog", "/blog/locks")
         self.bystanders = Bystanders(self.address, OPEN_ACL if layout.inherits_acls else SHOP_ACL, resources)
         self._make_history()
         self.ask(Asked())
@@ -116,6 +121,14 @@ class EnsembleInUse:
                     path, znode.data, for_kazoo(EXPLICIT_OPEN_ACL if znode.acl == OPEN_ACL else znode.acl)
                 )
             assert transaction.commit() == paths
+
+    def _use_numbers(self, *parents: str) -> None:
+        for parent in parents:
+            transaction = self.admin.transaction()
+            for _ in range(NEAR_MAX + 100):
+                transaction.create(f"{parent}/used")
+                transaction.delete(f"{parent}/used")
+            assert transaction.commit()[-1] is True
 
     def _first_tree(self) -> dict[str, Znode]:
         shop = {"/shop": b"the shop", CONFIG: b"the settings", PASSWORD: LEAKED, STATUS: b"starting", QUEUE: b""}

@@ -10,11 +10,13 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.in_use.drawn import Conditions, Operator, draw
+from tests.in_use.drawn import OF_UNDO_AND_RESTORE, Conditions, Operator, draw, draw_basics
 from tests.in_use.ensemble import LEAKED, WITH_QUOTA, EnsembleInUse, Layout
 from tests.in_use.large_writes import LARGE_WRITES
 from tools.harness.in_use import laws
 from tools.harness.in_use.replay import SYSTEM
+from tools.harness.in_use.stepping import Interruption
+from tools.harness.in_use.users import ALICE
 
 Start = Callable[[Layout], EnsembleInUse]
 
@@ -53,7 +55,19 @@ def test_if_nothing_disturbs_it_super_gets_all_but_a_forgotten_value(start: Star
 @pytest.mark.thorough
 @pytest.mark.parametrize("seed", FIXED_SEEDS, ids=id_of)
 def test_the_laws_hold_with_a_few_fixed_seeds(start: Start, seed: int) -> None:
-    carry_out(start, name_of(seed), draw(seed))
+    carry_out(start, name_of(seed), draw_basics(seed))
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("interruption", OF_UNDO_AND_RESTORE)
+def test_the_printed_command_finishes_a_run_that_has_left_a_queue_closed(
+    start: Start, interruption: Interruption
+) -> None:
+    layout = Layout(has_far_counters=True)
+    conditions = Conditions(user=ALICE, layout=layout, turns=["watch"], interruption=interruption, interrupted_write=3)
+    ensemble = carry_out(start, "put-back", conditions)
+    assert "may have a temporary ACL" in "".join(ensemble.transcript)
+    assert not laws.left_undone(ensemble.task)
 
 
 @pytest.mark.long

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from zkstore.client import keeper_requests
@@ -56,21 +56,7 @@ class SubtreeDeletion:
 
     async def _list_all(self) -> list[bytes]:
         """Return all paths of the subtree, parents before their children."""
-        paths = [self._top]
-        listed = 0
-        while listed < len(paths):
-            batch = next(_in_batches(paths[listed : listed + _IN_FLIGHT_MAX]))
-            listed += len(batch)
-            requests = [
-                PlannedRequest(Opcode.GET_CHILDREN, PathWatchRequest(path, watch=False).encode()) for path in batch
-            ]
-            for path, reply in zip(batch, await self._sender.request_all(requests), strict=True):
-                if reply.code == 0:
-                    paths += (path + b"/" + name for name in ChildrenResponse.decode(reply.body).children)
-                elif reply.code == NoAuthError.code:  # It can still be deleted if it has no children.
-                    self._unreadable.add(path)
-                elif reply.code != NoNodeError.code:
-                    raise self._error(reply.code, path, Opcode.GET_CHILDREN)
+        paths, self._unreadable = await list_subtree(self._sender, self._chroot, self._top)
         return paths
 
     async def _delete_together(self, version: int) -> bool:
@@ -110,6 +96,28 @@ class SubtreeDeletion:
 
     def _error(self, code: int, path: bytes, opcode: int) -> ZkStoreError:
         return error_for(code, self._chroot.to_user(path), opcode, self._chroot.prefix)
+
+
+async def list_subtree(
+    sender: RequestSender, chroot: Chroot, top: bytes, on_listed: Callable[[int], None] = lambda _: None
+) -> tuple[list[bytes], set[bytes]]:
+    """Return the server paths of a subtree, parents first, and those among them whose children may not be listed."""
+    paths = [top]
+    unreadable = set()
+    listed = 0
+    while listed < len(paths):
+        batch = next(_in_batches(paths[listed : listed + _IN_FLIGHT_MAX]))
+        listed += len(batch)
+        requests = [PlannedRequest(Opcode.GET_CHILDREN, PathWatchRequest(path, watch=False).encode()) for path in batch]
+        for path, reply in zip(batch, await sender.request_all(requests), strict=True):
+            if reply.code == 0:
+                paths += (path + b"/" + name for name in ChildrenResponse.decode(reply.body).children)
+            elif reply.code == NoAuthError.code:  # It can still be deleted if it has no children.
+                unreadable.add(path)
+            elif reply.code != NoNodeError.code:
+                raise error_for(reply.code, chroot.to_user(path), Opcode.GET_CHILDREN, chroot.prefix)
+        on_listed(listed)
+    return paths, unreadable
 
 
 def _in_batches(paths: Iterable[bytes]) -> Iterator[list[bytes]]:

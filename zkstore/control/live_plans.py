@@ -38,11 +38,13 @@ async def for_undo(client: Client, plan: Plan, *, merges: bool = False) -> Plan:
     if not merges:
         planner.check_childless(plan.changes)
         await _require_parents(client, plan.changes)
-    return await _with_live_ephemerals(client, plan)
+    return plan.with_live_ephemerals(await _ephemerals_below(client, plan.paths_with_new_acl))
 
 
 async def for_deletion(client: Client, deleted: DeletedRecords, progress: Callable[[str], None]) -> Plan:
     """Plan to recreate deleted znodes. Raises StorageError and RequestError."""
+    # The first login counts. The deleted znodes' records stay the same between runs, while a parent may be written.
+    await logins.resume_login(client, deleted.znodes.values())
     await logins.resume_login(client, deleted.parents.values())
     await client.sync()
 
@@ -64,7 +66,8 @@ async def for_merge(client: Client, wanted: dict[bytes, bytes], progress: Callab
     await client.sync()
     tops = [path.decode() for path in wanted if path == paths.ROOT or parent_of(path) not in wanted]
     live = await _read(client, tops, lambda path: path.encode() in wanted, progress)
-    plan = await _with_live_ephemerals(client, planner.merge(await live.changes_to(client, wanted)))
+    plan = planner.merge(await live.changes_to(client, wanted))
+    plan = plan.with_live_ephemerals(await _ephemerals_below(client, plan.paths_with_new_acl))
     await _require_parents(client, plan.changes)
     return live.noted_in(plan)
 
@@ -105,8 +108,8 @@ async def _read(
     return live
 
 
-async def _with_live_ephemerals(client: Client, plan: Plan) -> Plan:
-    """Add the ephemerals whose parents get another ACL, for the preview. A plan from history does not know them."""
+async def _ephemerals_below(client: Client, parents: list[str]) -> list[bytes]:
+    """Return the ephemeral children that the client may see."""
 
     async def children_of(parent: str) -> list[str]:
         with suppress(NoAuthError, NoNodeError):
@@ -119,11 +122,9 @@ async def _with_live_ephemerals(client: Client, plan: Plan) -> Plan:
             return stat is not None and bool(stat.ephemeral_owner)
         return False
 
-    with_new_acl = {step.path for step in plan.steps if step.verb is StepVerb.SET_ACL}
-    listings = pipelining.pipelined(sorted(with_new_acl), children_of)
-    children = [child async for _, listed in listings for child in listed if child not in with_new_acl]
-    found = [path.encode() async for path, is_live in pipelining.pipelined(children, is_ephemeral) if is_live]
-    return plan._replace(live_ephemerals=list(dict.fromkeys([*plan.live_ephemerals, *found])))
+    children = {child async for _, listed in pipelining.pipelined(parents, children_of) for child in listed}
+    unknown = sorted(children.difference(parents))
+    return [path.encode() async for path, is_live in pipelining.pipelined(unknown, is_ephemeral) if is_live]
 
 
 async def _is_missing(client: Client, path: str) -> bool:

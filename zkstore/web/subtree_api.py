@@ -168,7 +168,7 @@ class _Call:
             return await report_thread.run(self._reply, shown)
 
         effects = await report_thread.run(preview.of, action.plan, writer.bytes_max)
-        if self._mark and not previews.is_covered(await report_thread.run(previews.mark, action, effects), self._mark):
+        if self._mark and not previews.is_covered(await report_thread.run(previews.mark, action), self._mark):
             raise previews.StalePreviewError(f"{_CHANGED}. {if_stale}")
 
         outcome = await action.execute(writer.client)

@@ -27,7 +27,7 @@ def action(undo: Undo, tree: TreeAt, access: HistoryAccess, bytes_max: int) -> A
 
     The user confirms all writes as a whole, so the action has a single term (see `Action.terms`).
     """
-    plan = actions.with_live_ephemerals(undo.plan, tree, access)
+    plan = undo.plan.with_live_ephemerals(actions.ephemerals_below(undo.plan.paths_with_new_acl, tree, access))
     return Action(plan, partial(carry_out, undo=undo, bytes_max=bytes_max), lambda: [_writes_of(plan)], undo.warnings)
 
 

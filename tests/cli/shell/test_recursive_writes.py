@@ -8,7 +8,6 @@ import pytest
 from tests.web.in_process import live_web_ui
 from zkstore import limits
 from zkstore.cli.common import progress
-from zkstore.cli.shell import recursive_writes
 from zkstore.cli.shell.commands import execute
 from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.shell import Settings
@@ -146,19 +145,13 @@ async def test_the_json_preview_of_deleteall_lists_an_unreadable_znode_as_a_caut
     assert shown["preview"]["cautions"] == ["/a/b: you may not read it, so it is unknown what is there"]
 
 
-async def test_deleteall_names_a_held_lock_first(live, run, capsys):
+async def test_only_the_dry_run_of_deleteall_searches_for_held_locks(live, run, capsys):
     await live.client.create("/a/d/lock", ephemeral=True)
     warning = "live ephemerals are deleted, so a held lock can get a second holder: /a/d/lock\n"
     assert await run("deleteall /a --dry-run") == 0
     assert capsys.readouterr() == (f"{warning}would delete 5 znodes; nothing was done\n", "")
     assert await run("deleteall /a") == 0
-    assert capsys.readouterr() == ("", f"warning: {warning}")
-
-
-async def test_deleteall_admits_that_it_has_searched_only_a_part_for_locks(live, run, monkeypatch, capsys):
-    monkeypatch.setattr(recursive_writes, "_SEARCHED_PARENTS_MAX", 1)
-    assert (await run("deleteall /a"), acls_below(live)) == (0, {})
-    assert capsys.readouterr().err.startswith("warning: only 3 znodes were searched for live ephemerals")
+    assert capsys.readouterr() == ("", "")
 
 
 @pytest.mark.parametrize(("target", "is_warned"), [("/a/d", True), ("/a/b", False)])

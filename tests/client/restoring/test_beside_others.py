@@ -8,12 +8,14 @@ import trio
 from tests.client.restoring.records import APP, OPS, znode
 from tests.web.in_process import live_web_ui
 from zkstore.client import connect
-from zkstore.client.restoring import executor, planner, preview, sending, subtrees
+from zkstore.client.restoring import counters, executor, interim_acls, planner, preview, scheduling, sending, subtrees
 from zkstore.client.restoring.planner import RecordChange
 from zkstore.control import live_plans
 from zkstore.errors import BadVersionError, ClientError, ConnectionLossError, NoAuthError, NoNodeError
+from zkstore.history.deleted_records import DeletedRecords
+from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.acl import ADMIN, OPEN_ACL, READ, Acl
-from zkstore.model.record import acl_of, data_of
+from zkstore.model.record import acl_of, children_ever, data_of
 
 pytestmark = pytest.mark.trio
 
@@ -274,3 +276,134 @@ async def test_a_parent_that_may_not_even_be_read_refuses_the_run_before_its_fir
     with pytest.raises(NoAuthError) as refused:
         await merge(live.client, {b"/a": znode(OPEN_ACL), b"/closed/b": znode(OPEN_ACL)}, steps_max=1)
     assert (refused.value.__notes__, await other.exists("/a")) == (["nothing was written"], None)
+
+
+# --- what an interruption would leave -----------------------------------------------------------------
+
+
+@pytest.fixture
+def trees(live, after_each_txn, monkeypatch):
+    """The server's records after each transaction. A counter is far if it is more than 10 behind."""
+    seen = []
+
+    async def look():
+        seen.append(dict(live.view.member.replica.tree.records.items()))
+
+    monkeypatch.setattr(counters, "NEAR_MAX", 10)
+    monkeypatch.setattr(sending, "STEPS_MAX", 40)
+    after_each_txn.append(look)
+    return seen
+
+
+def closed_in(tree):
+    return sorted(path for path, record in tree.items() if planner.has_interim_acl(record))
+
+
+async def test_only_queues_are_closed_and_the_nearest_reopens_first(live, trees):
+    wanted = {b"/a": znode(counter=21), b"/a/lock": znode(counter=40), **queue(26)}
+    await merge(live.client, wanted)
+    assert list(map(closed_in, trees)) == [[b"/a/lock", b"/q"]] * 2 + [[b"/a/lock"]] * 2 + [[]]
+    assert [children_ever(trees[-1][path]) for path in (b"/a", b"/a/lock", b"/q")] == [21, 40, 26]
+
+
+async def test_a_parent_of_ids_that_look_like_sequence_numbers_is_not_closed(live, trees):
+    await merge(live.client, {b"/accounts": znode(counter=3), b"/accounts/1000234567": znode()}, steps_max=1)
+    assert trees and not any(map(closed_in, trees))
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+async def test_a_complete_queue_does_not_wait_for_the_other_writes(live, trees, after_each_txn, is_resumed):
+    async def fail():
+        after_each_txn.remove(fail)
+        raise ClientError("the server is gone")
+
+    wanted = queue(6) | {b"/z": znode()}
+    if is_resumed:
+        after_each_txn.append(fail)
+        with pytest.raises(ClientError):
+            await merge(live.client, wanted, steps_max=1)
+    await merge(live.client, wanted, steps_max=1)
+    assert list(map(closed_in, trees)) == [[b"/q"]] * 7 + [[]]
+
+
+async def test_values_and_acls_come_back_before_a_recreated_queue_catches_up(live, other, trees):
+    await other.transaction().create("/q").create("/db").commit()
+    nested = b"/q/job-0000000059/lock"
+    wanted = queue(60) | {b"/q/size": znode(data=b"5"), b"/db": znode(APP, b"secret"), nested: znode(counter=15)}
+    plan = await live_plans.for_merge(live.client, queue(60), lambda _: None)
+    assert not scheduling.is_atomic(plan, FRAME_BYTES_MAX)
+    assert not (await merge(live.client, wanted)).omissions
+    first, second, *_, last = trees
+    assert (data_of(first[b"/db"]), data_of(first[b"/q/size"]), children_ever(first[b"/q"])) == (b"secret", b"5", 1)
+    assert acl_of(second[b"/db"]) == APP
+    assert all(children_ever(tree[b"/q"]) >= 60 for tree in trees if nested in tree)
+    assert last.keys() >= wanted.keys()
+    assert await other.create(f"{nested.decode()}/", sequential=True) == f"{nested.decode()}/0000000015"
+
+
+async def test_values_do_not_wait_for_many_small_gaps_either():
+    locks = [RecordChange(b"/lock%d" % number, None, znode(data=bytes(20_000), counter=4_000)) for number in range(99)]
+    schedule = scheduling.of(planner.plan(locks), FRAME_BYTES_MAX)
+    assert (len(schedule.steps), len(schedule.later_gaps)) == (99 + 2 * 4_000, 97)
+
+
+async def test_a_put_back_without_a_login_is_finished_after_programs_have_written(live, other, after_each_txn):
+    async def fail():
+        after_each_txn.clear()
+        raise ClientError("the server is gone")
+
+    async def put_back(client, counter, value_of_parent):
+        znodes = {b"/a/b": znode(APP, counter=counter), b"/a/b/lock": znode(APP, counter=3)}
+        deleted = DeletedRecords(znodes, {b"/a": znode(shared, value_of_parent)}, 0, {}, frozenset())
+        return await executor.execute(client, await live_plans.for_deletion(client, deleted, lambda _: None))
+
+    shared = (*OPEN_ACL, *APP)
+    await other.create("/a", acl=shared)
+    after_each_txn.append(fail)
+    with pytest.raises(ClientError):
+        await put_back(live.client, 1, b"old")
+    assert not (await put_back(other, 2, b"new")).omissions
+    assert [stored(live, path) for path in ("/a/b", "/a/b/lock")] == [(b"", APP)] * 2
+
+
+@pytest.mark.parametrize("acls_set", range(3))
+async def test_a_writer_that_is_shut_out_in_the_end_can_reach_every_acl_that_is_left(
+    live, other, monkeypatch, acls_set
+):
+    set_acl, allowed = live.client.set_acl, [True] * acls_set
+
+    async def set_some(*arguments, **options):
+        if not allowed:
+            raise ClientError("the server is gone")
+        allowed.pop()
+        return await set_acl(*arguments, **options)
+
+    wanted = dict.fromkeys([b"/a", b"/a/b", b"/a/b/c", b"/a/b/c/d"], znode(APP))
+    monkeypatch.setattr(live.client, "set_acl", set_some)
+    with pytest.raises(ClientError):
+        await merge(live.client, wanted)
+    await merge(other, wanted)
+    assert [stored(live, path.decode()) for path in wanted] == [(b"", APP)] * 4
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+async def test_a_lost_connection_while_a_queue_reopens_does_not_end_the_run(live, monkeypatch, is_applied):
+    async def lose(*arguments, **options):
+        monkeypatch.undo()
+        if is_applied:
+            await live.client.set_acl(*arguments, **options)
+        raise ConnectionLossError("lost")
+
+    monkeypatch.setattr(live.client, "set_acl", lose)
+    assert not (await merge(live.client, queue(6), steps_max=2)).omissions
+    assert stored(live, "/q") == (b"", OPEN_ACL)
+
+
+async def test_a_repeated_undo_removes_its_entry_from_a_parent_that_it_does_not_change(live):
+    readers = (Acl(READ | ADMIN, "world", "anyone"),)
+    await live.client.add_auth("digest", b"ops:pw")
+    await live.client.create("/a", acl=(*readers, interim_acls.WRITER_ENTRY))
+    await live.client.create("/a/b")
+    plan = planner.plan([RecordChange(b"/a", znode(readers), znode(readers)), RecordChange(b"/a/b", None, znode())])
+    await executor.execute(live.client, await live_plans.for_undo(live.client, plan))
+    assert stored(live, "/a") == (b"", readers)

@@ -86,7 +86,7 @@ def test_a_merge_overwrites_nothing_and_opens_nothing(path, now, then, verbs, is
 def test_a_preview_tells_two_passwords_apart_and_shows_no_digest():
     rotated = (Acl(ALL, "digest", digest_id(b"app:new")),)
     plan = planner.plan([RecordChange(b"/db", znode(rotated), znode(APP)), RecordChange(b"/db/url", None, znode())])
-    assert preview.of(plan).sentences == [
+    assert [sentence for kind in preview.of(plan) for sentence in kind] == [
         "digest:app loses all permissions on /db",
         "digest:app with another password gains all permissions on /db",
         "world:anyone gets all permissions on the new /db/url",

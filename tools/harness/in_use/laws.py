@@ -163,8 +163,8 @@ def _access_flaw(task: Task, user: User, path: str, original: Znode | None, now:
     is_in_charge = user == task.asked.user and (original is None or had & ADMIN)
     if has & ~(had | wants) and not is_in_charge:
         return "gains access that nobody asked for to"
-    announced = CREATE if "NoAuth" in task.shown else 0
-    if had & wants & ~has & ~announced:
+    lost = had & wants & ~has
+    if lost and not (lost == CREATE and "NoAuth" in task.shown and _may_be_closed(task, path, original)):
         return "loses access that nobody asked to take from"
     is_named = task.asked.names_acls or _asked_acl(task.asked, path) is not None
     if (has ^ had) & (wants ^ had) and not is_named and not _was_shown(task, user, path, first.acl + wanted.acl):
@@ -175,6 +175,12 @@ def _access_flaw(task: Task, user: User, path: str, original: Znode | None, now:
         if now.data == first.data and not had & READ:
             return "can read the value that is to be replaced in"
     return ""
+
+
+def _may_be_closed(task: Task, path: str, original: Znode | None) -> bool:
+    """Return whether a command has created the znode, and it gets back numbered children or none."""
+    children = [child for child, znode in task.asked.wanted.items() if znode and parent_of(child) == path]
+    return original is None and (not children or any(child[-10:].isdigit() for child in children))
 
 
 def _was_shown(task: Task, user: User, path: str, acl: Acls) -> bool:

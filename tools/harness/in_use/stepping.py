@@ -28,9 +28,23 @@ class Interruption(StrEnum):
     REQUEST_LOST = "request lost"
     REPLY_LOST = "reply lost"
     SESSION_ENDED = "session ended"
-    """As after `kill -9`, the command cannot tidy up."""
+    """The command cannot tidy up."""
+    KILLED = "kill -9"
+    """The same, and the user gets no further output."""
+    SERVER_DIED = "server died"
+    """No connection succeeds until `Stepper.drain`."""
     CTRL_C = "Ctrl-C"
-    """Only for a command that runs in this process's main thread."""
+    TERMINATED = "SIGTERM"
+    TERMINAL_LOST = "SIGHUP"
+    """The user gets no further output."""
+
+
+SIGNALS: Final = {
+    Interruption.CTRL_C: signal.SIGINT,
+    Interruption.TERMINATED: signal.SIGTERM,
+    Interruption.TERMINAL_LOST: signal.SIGHUP,
+}
+"""These are only for a command that runs in this process's main thread, and handles them."""
 
 
 class Stepper:
@@ -45,6 +59,7 @@ class Stepper:
         self._clients: list[socket.socket] = []
         self._outside_relays: dict[socket.socket, Future[None]] = {}
         self._is_closed = False
+        self._plays_dead = False
         self._threads = ThreadPoolExecutor(_CONNECTIONS_MAX, "stepper")
         self._accepting = self._threads.submit(self._accept)
         self._relays: list[Future[None]] = []
@@ -63,6 +78,7 @@ class Stepper:
             client, relay = self._outside_relays.popitem()
             _shut_down(client)
             relay.result()
+        self._plays_dead = False
 
     def close(self) -> None:
         """End all connections, and raise what `before_write` has raised."""
@@ -81,6 +97,9 @@ class Stepper:
             if self._is_closed:
                 client.close()
                 return
+            if self._plays_dead:
+                client.close()
+                continue
             server = socket.create_connection(self._server)
             for each in (client, server):
                 each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -106,12 +125,14 @@ class Stepper:
         interruption = self._before_write() if is_write else None
         if interruption is Interruption.REQUEST_LOST:
             raise ConnectionResetError
-        if interruption is Interruption.CTRL_C:
-            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+        if interruption in SIGNALS:
+            signal.pthread_kill(threading.main_thread().ident or 0, SIGNALS[interruption])
         answer = _exchange(server, raw_client.frame(request))
-        if interruption is Interruption.SESSION_ENDED:
+        if interruption in (Interruption.SESSION_ENDED, Interruption.KILLED):
             _exchange(server, raw_client.request(_CLOSE_XID, Opcode.CLOSE_SESSION))
-        if interruption in (Interruption.SESSION_ENDED, Interruption.REPLY_LOST):
+        if interruption is Interruption.SERVER_DIED:
+            self._plays_dead = True
+        if interruption is not None and interruption not in SIGNALS:
             raise ConnectionResetError
         return answer
 

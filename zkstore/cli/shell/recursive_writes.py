@@ -1,6 +1,6 @@
 """The shell's `deleteall` and `setAcl -R`. They need an event loop, so the shell imports this module only for them.
 
-An outline is the list of a subtree's znodes, from which the writes are planned. An omission is a znode that the writes
+An outline is the list of a subtree's znodes, from which a preview is made. An omission is a znode that the writes
 leave out, with the reason.
 """
 
@@ -16,47 +16,42 @@ from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import can_redraw, clear_status, counted
 from zkstore.cli.shell import formatting
 from zkstore.cli.shell.formatting import CommandResult
-from zkstore.client import keeper_requests
 from zkstore.client.restoring import executor, preview, rate_limits, recursive, sending
 from zkstore.client.restoring.executor import Outcome, Progress
-from zkstore.client.restoring.planner import Plan, is_ephemeral
-from zkstore.errors import BadArgumentsError, ClientError, NotEmptyError, RequestError, ZkStoreError
+from zkstore.client.restoring.planner import Plan
+from zkstore.errors import BadArgumentsError, ClientError, NoNodeError, NotEmptyError, RequestError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line
-from zkstore.protocol.keeper import Feature
 
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
 
-# Limits the search for ephemerals before an atomic delete. The search costs one request for each znode with children,
-# while the whole delete costs only one request.
-_SEARCHED_PARENTS_MAX: Final = 100
 _DELETE_FAILED: Final = "Failed to delete some node(s) in the subtree!"  # as in zkCli.sh
 
 
 async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_run: bool) -> CommandResult:
     """Delete a subtree. Use a single txn if the server supports that, unless `batch` limits the deletes per txn."""
     client = shell.client
-    warned: list[str] = []
     with _reporting(shell) as progress:
         recursive.check_deletable(client, top)
-        if batch is None and not is_dry_run and await keeper_requests.has(client._sender, Feature.REMOVE_RECURSIVE):
-            warned = await _warn_of_nearby_ephemerals(shell, top)
-            if count := await _delete_at_once(shell, top):
-                return CommandResult(value=count)
-        outline = await recursive.read_outline(client, top, progress, with_acls=False)
-        plan = await rate_limits.with_cautions(client, recursive.plan_delete(outline, checks_versions=False))
         if is_dry_run:
-            return _preview_delete(plan)
-        _warn(shell, [sentence for sentence in preview.of(plan).sentences if sentence not in warned])
+            outline = await recursive.read_outline(client, top, progress, with_acls=False)
+            return _preview_delete(await rate_limits.with_cautions(client, recursive.plan_delete(outline)))
+        if batch is None and (count := await _delete_at_once(shell, top)):
+            return CommandResult(value=count)
         try:
-            outcome = await recursive.delete(client, plan, progress, steps_max=batch or sending.STEPS_MAX, merges=True)
+            steps = await recursive.list_deletes(client, top, progress)
+            for caution in (await rate_limits.with_cautions(client, Plan([], steps))).cautions:
+                shell.print_error(f"warning: {escape_line(caution)}")
+            outcome = await recursive.delete(client, steps, progress, steps_max=batch or sending.STEPS_MAX, merges=True)
+        except NoNodeError:  # zkCli.sh reports a missing `top` in one line.
+            raise
         except RequestError as error:
             raise ClientError(f"{_DELETE_FAILED}\n{_error_text(error)}") from error
     if outcome.omissions:
         blocked = formatting.error_line(NotEmptyError(outcome.omissions[0].path))
         raise ClientError(
-            f"{_DELETE_FAILED}\n{blocked}\ndeleted {outcome.written:,} of {counted(len(plan.steps), 'znode')}; the"
+            f"{_DELETE_FAILED}\n{blocked}\ndeleted {outcome.written:,} of {counted(len(steps), 'znode')}; the"
             f" others got new children meanwhile, and are not deleted. {executor.RUN_AGAIN}, once the writers stop"
         )
     return CommandResult(value=outcome.written)
@@ -68,24 +63,6 @@ def _preview_delete(plan: Plan) -> CommandResult:
         summary += " and what you may not read, or nothing if an ACL forbids that"
         plan = plan._replace(omissions=(), cautions=[*plan.cautions, *map(str, plan.omissions)])
     return _dry_run(plan, summary)
-
-
-async def _warn_of_nearby_ephemerals(shell: LiveShell, top: str) -> list[str]:
-    """Warn of the ephemerals that a limited search from `top` finds, and return the warnings."""
-    outline = await recursive.read_outline(shell.client, top, with_acls=False, visits_max=_SEARCHED_PARENTS_MAX)
-    ephemerals = {path: record for path, record in outline.records.items() if is_ephemeral(record)}
-    plan = recursive.plan_delete(outline._replace(records=ephemerals), checks_versions=False)
-    warnings = [*preview.of(plan).sentences, *map(str, plan.omissions)]
-    if not outline.is_whole:
-        searched = counted(len(outline.records), "znode")
-        warnings.append(f"only {searched} were searched for live ephemerals, such as locks; --dry-run searches all")
-    _warn(shell, warnings)
-    return warnings
-
-
-def _warn(shell: LiveShell, warnings: list[str]) -> None:
-    for warning in warnings:
-        shell.print_error(f"warning: {escape_line(warning)}")
 
 
 async def _delete_at_once(shell: LiveShell, top: str) -> int | None:

@@ -5,7 +5,7 @@ ACL's readers gain no access to the new value, nor the new ACL's readers to the 
 interrupted. If the interim ACL would refuse the writes, it gets a temporary entry for the writer. The writer gains
 nothing by that: it either creates the znode, or may change its ACL anyway.
 
-To "open" a znode is to give it that interim ACL, and to "close" it is to set its final one. This is unrelated to the
+To "open" a znode is to give it that interim ACL, and to "finish" it is to set its final one. This is unrelated to the
 "open ACL", which allows everything to everybody. In a `RecordChange`, `now` is the current record and `then` is the
 desired one. A goal is the value that a znode's sequence counter must reach. A new queue is unfinished until its counter
 has reached the goal, and until then its ACL withholds the CREATE permission from other clients; see `counters`.
@@ -13,15 +13,17 @@ has reached the goal, and until then its ACL withholds the CREATE permission fro
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Mapping
+from collections import Counter, defaultdict
+from collections.abc import Iterable, KeysView, Mapping
 from contextlib import suppress
 from functools import cache
+from itertools import groupby
 from typing import Final, NamedTuple
 
 import anyio.to_thread
 
 from zkstore import errors
+from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.client.restoring import counters, interim_acls, logins, permissions, pipelining
 from zkstore.client.restoring.inherited_acls import InheritedAcls
@@ -29,7 +31,7 @@ from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepV
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
-from zkstore.model.stat import children_created
+from zkstore.model.stat import Stat, children_created
 
 # Advancing a sequence counter reads the znode's Stat, and creates and deletes children.
 _NEEDED_TO_ADVANCE: Final = acls.READ | acls.CREATE | acls.DELETE
@@ -53,7 +55,11 @@ class AclSteps:
         self._is_allowed = cache(lambda acl, perms: self._rights.allow(acl, perms))
         # The permissions that the run needs on each znode.
         self._needs: defaultdict[str, int] = defaultdict(int)
-        # The ACLs that `close` sets.
+        self._parents_of_needs: set[str] = set()
+        # For each znode with a goal, how many steps still need a permission on it. A closed queue's gap counts too.
+        self._steps_left: Counter[str] = Counter()
+        self._omissions: list[Omission] = []
+        # The ACLs that are yet to be set by `finish` or `close`.
         self._final = {
             step.path: _AclWrite(step.acl, step.version) for step in plan.steps if step.verb is StepVerb.SET_ACL
         }
@@ -71,6 +77,13 @@ class AclSteps:
         """Whether an ACL seems to forbid a step. It turns False once the server has allowed all such steps."""
         self.interim: set[str] = set()
         """The znodes that may have neither their old nor their new ACL."""
+        self.closed_queues: set[str] = set()
+        """The queues whose ACLs withhold the CREATE permission."""
+
+    @property
+    def unfinished(self) -> KeysView[str]:
+        """The znodes that are yet to get their final ACLs."""
+        return self._final.keys()
 
     @property
     def are_untouched(self) -> bool:
@@ -102,7 +115,7 @@ class AclSteps:
             pass
 
     async def _require_permissions(self) -> None:
-        for step in await permissions.forbidden_steps(self._client, self._plan, self._rights):
+        for step in await permissions.doubtful_steps(self._client, self._plan, self._rights):
             self.expects_refusal = True
             await permissions.ask_server(self._client, step)
         self.expects_refusal = False
@@ -115,13 +128,17 @@ class AclSteps:
         for step, path, perm in permissions.needs_of(self._plan):
             if step.verb is not StepVerb.SET_ACL:
                 self._needs[path] |= perm
+                if path in self._goals:
+                    self._steps_left[path] += 1
         for path in self._goals:
             self._needs[path] |= _NEEDED_TO_ADVANCE
+        self._parents_of_needs = set(map(parent_of, [*self._needs, *self._final]))
         return [each for each in self._plan.changes if each.path.decode() in self._needs and not stays_open(each)]
 
     async def _ensure_login(self) -> None:
         if not self._has_login:
-            await logins.ensure_login(self._client, (each.then or each.now or b"" for each in self._plan.changes))
+            records = (each.then or each.now for each in self._plan.changes)
+            await logins.ensure_login(self._client, filter(None, records))
             self._has_login = True
 
     async def _open_existing(self, path: str) -> None:
@@ -145,6 +162,7 @@ class AclSteps:
             self._blank.add(path)
         if interim_acls.withholds_create(live_acl):  # An interrupted run has left this queue unfinished.
             acl = interim_acls.without_create(acl)
+            self._note_closed(path, children_created(stat.cversion, stat.num_children))
         # The writer must stay able to finish or roll back. A narrowed ACL can seem to allow that and still lock the
         # writer out, because a digest entry may have the writer's user name but a different password.
         may_shut_out = path in self._narrowed and not self._rights.is_super
@@ -190,19 +208,33 @@ class AclSteps:
         acl = interim_acls.without_create(step.acl) if is_unfinished_queue else step.acl
         return step._replace(acl=acl if self._rights.is_super else (*acl, interim_acls.WRITER_ENTRY))
 
-    def on_committed(self, planned: list[SubtreeWrite], sent: list[SubtreeWrite]) -> None:
-        """Note the znodes that were created with an interim ACL."""
+    def _note_closed(self, path: str, counter: int) -> None:
+        if goal := self._goals.get(path):
+            self.closed_queues.add(path)
+            self._steps_left[path] += goal.distance_from(counter + goal.children)
+
+    def on_committed(self, planned: list[SubtreeWrite], sent: list[SubtreeWrite]) -> list[str]:
+        """Note the znodes that were created with an interim ACL. Return the closed queues that are now complete."""
+        complete = []
         for step, adjusted in zip(planned, sent, strict=False):
             if adjusted is not step:
                 self._final[step.path] = _AclWrite(step.acl, version=0)
                 self._inherited.track_if_interim(step.path, adjusted.acl, children_before=0)
+                if interim_acls.withholds_create(adjusted.acl):
+                    self._note_closed(step.path, counter=0)
             if step.verb is StepVerb.CREATE:
                 self._inherited.on_created(step.path)
+            if self.closed_queues and (path := permissions.deciding_path(step)) in self.closed_queues:
+                self._steps_left[path] -= 1
+                if not self._steps_left[path]:
+                    complete.append(path)
+        return complete
 
     async def set_early(self, step: SubtreeWrite) -> None:
         """Take a SET_ACL step that was not in the plan, before its znode is written."""
         self._final[step.path] = _AclWrite(step.acl, step.version)
         self._needs[step.path] |= acls.WRITE
+        self._steps_left[step.path] += 1
         await self._ensure_login()
         await self._open_existing(step.path)
 
@@ -212,21 +244,42 @@ class AclSteps:
         if original := self._original.get(path):
             self._final[path] = original._replace(acl=interim_acls.lasting(original.acl))
 
+    async def finish(self, paths: Iterable[str]) -> None:
+        """Set the final ACLs of znodes that the run has no more steps for.
+
+        An ACL that would hide other work below its znode waits for `close`. A later run could not find that work.
+        """
+
+        def hides_work(path: str) -> bool:
+            return path in self._parents_of_needs and not self._is_allowed(self._final[path].acl, acls.READ)
+
+        await self._set_final([path for path in paths if path in self._final and not hides_work(path)])
+
+    async def _set_final(self, paths: list[str]) -> None:
+        """Set final ACLs. Children come first, so that a later run can reach what an interruption leaves."""
+        for _, level in groupby(sorted(paths, key=_depth, reverse=True), _depth):
+            results = pipelining.pipelined(list(level), lambda path: self._set(path, self._final[path]))
+            async for path, is_set in results:
+                del self._final[path]
+                self._original.pop(path, None)
+                self.closed_queues.discard(path)
+                if not is_set:
+                    self._omissions.append(Omission(path, "its ACL was changed meanwhile, and stays as it is"))
+            await self._inherited.clean_up()
+
     async def close(self) -> list[Omission]:
         """Set every ACL to what the plan says.
 
         Return an omission for each znode whose ACL another client has changed meanwhile, or whose children could not be
         checked for inherited entries.
         """
-        results = pipelining.pipelined(list(self._final), lambda path: self._set(path, self._final[path]))
-        reason = "its ACL was changed meanwhile, and stays as it is"
-        omissions = [Omission(path, reason) async for path, is_set in results if not is_set]
+        await self._set_final(list(self._final))
         await self._inherited.clean_up()
         unknown = (
             "you may no longer list its children. With inheritAcl, the newest may have kept your temporary ACL entry;"
             " check that as super"
         )
-        return omissions + [Omission(path, unknown) for path in self._inherited.unsearched]
+        return self._omissions + [Omission(path, unknown) for path in self._inherited.unsearched]
 
     async def roll_back(self, *, has_written: bool, is_refused: bool) -> None:
         """Give existing znodes their old ACLs back after a failure, unless that could expose a new value."""
@@ -257,14 +310,34 @@ class AclSteps:
         if not self._is_allowed(write.acl, acls.READ):
             await self._inherited.list_once_more(path)
         try:
-            stat = await self._client.set_acl(path, write.acl, version=-1 if write.version is None else write.version)
-            self._inherited.on_lasting_acl_set(path, stat)
+            self._inherited.on_lasting_acl_set(path, await _send(self._client, path, write))
         except errors.NoNodeError:  # The plan has deleted it, or it was a container or a TTL znode.
             pass
         except errors.BadVersionError:
             return False
         self.interim.discard(path)
         return True
+
+
+async def _send(client: Client, path: str, write: _AclWrite) -> Stat:
+    """Set an ACL. Like a transaction, this outlasts a lost connection, so that an election does not end the run."""
+    version = -1 if write.version is None else write.version
+    try:
+        return await client.set_acl(path, write.acl, version=version)
+    except errors.ConnectionLossError as loss:
+        await client.sync()
+        try:
+            acl, stat = await client.get_acl(path)
+        except errors.NoAuthError:
+            raise loss from None
+    stored = acls.OPEN_ACL if write.acl == acls.EXPLICIT_OPEN_ACL else write.acl
+    if stat.aversion != version and (acl == stored or acls.may_be_redacted(acl, stored)):
+        return stat
+    return await client.set_acl(path, write.acl, version=version)
+
+
+def _depth(path: str) -> int:
+    return path.rstrip("/").count("/")
 
 
 def stays_open(change: RecordChange) -> bool:

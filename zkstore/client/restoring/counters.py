@@ -3,15 +3,15 @@
 No request can set a counter: it counts the children that a znode has ever had. So the executor skips the numbers of
 deleted children one by one, by creating and deleting a child for each number.
 
-A queue here is a znode with sequential children. A new queue is safe if one transaction creates it, fills it and skips
-those numbers. Otherwise the queue is "unfinished" between the transactions, and a producer could get a used number. To
-prevent that, the executor withholds the CREATE permission on the queue until the run ends.
+A new znode counts as a queue if it gets back children with sequence numbers, or no children. It is safe if one
+transaction creates it, fills it and skips its numbers. Otherwise it is "unfinished" between the transactions, and a
+producer could get a used number. So the executor withholds the CREATE permission on it until it is complete.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from itertools import islice, repeat
 from typing import Final, NamedTuple
 
@@ -25,10 +25,11 @@ from zkstore.model.stat import children_created
 
 ADVANCE_MAX: Final = 10_000_000
 """How far a sequence counter is advanced by default. Each number costs a create and a delete."""
+NEAR_MAX: Final = 5_000
+"""Roughly this many numbers can be skipped in one request. A counter that is further behind is "far"."""
 
 # If the number in a child's name is more than this ahead of the parent's counter, it is taken for a timestamp.
 _BY_NAME_MAX: Final = 100_000
-_WITH_THE_WRITES_MAX: Final = 5_000  # Roughly this many numbers can be skipped in one request.
 
 
 class Goal(NamedTuple):
@@ -58,38 +59,56 @@ class Goal(NamedTuple):
 
     @property
     def is_new_queue(self) -> bool:
-        """Whether the znode is new and looks like a queue or a lock.
-
-        It does if its children's names have sequence numbers, or if at least half of the children it ever had are gone.
-        """
-        return self.is_new and (self.by_name > 0 or self.gap >= self.children)
+        """Whether the znode is new, and gets back children with sequence numbers, or none, like an idle lock."""
+        return self.is_new and (self.by_name > 0 or not self.children)
 
 
 def goals_of(plan: Plan) -> dict[str, Goal]:
     """Return the counters that may be behind, by path."""
     stored = {step.path: step.counter for step in plan.steps if step.counter}
-    created = [step.path for step in plan.steps if step.verb is StepVerb.CREATE]
+    parents = {step.path: parent_of(step.path) for step in plan.steps if step.verb is StepVerb.CREATE}
+    children = Counter(parents.values())
     by_name: dict[str, int] = {}
-    children: Counter[str] = Counter()
-    for path in created:
-        parent = parent_of(path)
-        children[parent] += 1
-        if (number := sequence_number_of(path.encode())) is not None:
-            by_name[parent] = max(number + 1, by_name.get(parent, 0))
+    for path, parent in parents.items():
+        if (number := number_of(path)) is not None:
+            is_timestamp = parent in parents and number >= stored.get(parent, children[parent]) + _BY_NAME_MAX
+            if not is_timestamp:
+                by_name[parent] = max(number + 1, by_name.get(parent, 0))
     paths = stored | by_name
-    new = {path for path in created if path in paths}
-    return {path: Goal(stored.get(path, 0), by_name.get(path, 0), children[path], path in new) for path in paths}
+    return {path: Goal(stored.get(path, 0), by_name.get(path, 0), children[path], path in parents) for path in paths}
 
 
-def with_small_gaps(steps: list[SubtreeWrite], goals: Mapping[str, Goal], advance_max: int) -> list[SubtreeWrite]:
-    """Return `steps`, with ADVANCE steps added for each new znode that has only a few numbers to skip.
+def number_of(path: str) -> int | None:
+    """Return the sequence number at the end of a path, if it has one."""
+    # The first test is only a shortcut.
+    return sequence_number_of(path.encode()) if path[-10:].isdigit() else None
+
+
+def smallest_gaps(goals: Mapping[str, Goal], advance_max: int, room_bytes: int) -> set[str]:
+    """Choose the new znodes whose numbers are skipped along with the writes, in at most `room_bytes` of requests."""
+    gaps = {path: goal.gap for path, goal in goals.items() if goal.is_new}
+    chosen = set()
+    for path in by_urgency(gaps, {path for path in gaps if goals[path].is_new_queue}):
+        size = gaps[path] * sending.bytes_of(SubtreeWrite(StepVerb.ADVANCE, path))
+        if 0 < gaps[path] <= min(advance_max, NEAR_MAX) and size <= room_bytes:
+            room_bytes -= size
+            chosen.add(path)
+    return chosen
+
+
+def by_urgency(behind: Mapping[str, int], queues: Collection[str]) -> dict[str, int]:
+    """Sort counters by how far they are behind, but put those of `queues` first, because programs wait for them."""
+    return {path: behind[path] for path in sorted(behind, key=lambda path: (path not in queues, behind[path]))}
+
+
+def with_gaps(steps: list[SubtreeWrite], goals: Mapping[str, Goal]) -> list[SubtreeWrite]:
+    """Return `steps`, with ADVANCE steps added for the new znodes in `goals`.
 
     The ADVANCE steps follow the create of the znode's last child, because the server deletes a container that has had
     children and has none now.
     """
-    gap_max = min(advance_max, _WITH_THE_WRITES_MAX)
     # The 1 is the create of the znode itself.
-    creates_left = {path: 1 + goal.children for path, goal in goals.items() if goal.is_new and 0 < goal.gap <= gap_max}
+    creates_left = {path: 1 + goal.children for path, goal in goals.items()}
     if not creates_left:
         return steps
     result = []
@@ -131,9 +150,15 @@ async def distances(client: Client, goals: Mapping[str, Goal]) -> dict[str, int]
 
 
 async def advance(
-    sender: sending.Sender, behind: Mapping[str, int], progress: Callable[[str], None]
+    sender: sending.Sender,
+    behind: Mapping[str, int],
+    progress: Callable[[str], None],
+    on_done: Callable[[list[str]], Awaitable[None]],
 ) -> dict[str, errors.RequestError]:
-    """Skip `behind[path]` sequence numbers below each path. Return the server's error for each refused path."""
+    """Skip `behind[path]` sequence numbers below each path. Return the server's error for each refused path.
+
+    `on_done` gets each path as soon as its numbers are skipped, or refused.
+    """
     left = dict(behind)
     refused: dict[str, errors.RequestError] = {}
     total = sum(left.values())
@@ -149,11 +174,15 @@ async def advance(
             del left[path]
             if not isinstance(error, errors.NoNodeError):  # The server deletes empty containers.
                 refused[path] = error
+            await on_done([path])
             continue
+        reached = []
         for step in steps:
             left[step.path] -= 1
             if not left[step.path]:
                 del left[step.path]
+                reached.append(step.path)
+        await on_done(reached)
         done += len(steps)
         progress(f"{done:,} of {total:,} sequence numbers skipped")
     return refused

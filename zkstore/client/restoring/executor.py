@@ -1,9 +1,9 @@
 """Executes a plan on a live server. It uses only ordinary client writes, so it also works with Apache ZooKeeper.
 
     open      take away the permissions that the new ACLs do not grant (`acl_steps`)
-    write     send the writes in one transaction if they fit, or else in several, parents first (`sending`)
-    advance   skip the sequence numbers that were used already (`counters`)
-    close     set every ACL to what the plan says
+    write     send the writes in one transaction if they fit, or else in several, parents first (`scheduling`)
+    advance   set the final ACLs, but first skip the used sequence numbers of each znode that has any (`counters`)
+    close     set the final ACLs that would have hidden unfinished work from the writer
 
 If another client writes a znode first, that write stays. If nothing has been committed yet, such a conflict stops the
 run. Otherwise the run goes on and reports the znode, because half a subtree helps nobody.
@@ -17,24 +17,23 @@ sequential children.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property
 from itertools import takewhile
 from typing import Final, NamedTuple, TypeAlias
 
 import anyio
+import anyio.lowlevel
 import anyio.to_thread
 
 from zkstore import errors, limits
-from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
-from zkstore.client.restoring import counters, interim_acls, planner, sending, subtrees
-from zkstore.client.restoring.acl_steps import AclSteps, stays_open
-from zkstore.client.restoring.counters import ADVANCE_MAX, Goal
+from zkstore.client.restoring import counters, planner, scheduling, sending, subtrees
+from zkstore.client.restoring.acl_steps import AclSteps
+from zkstore.client.restoring.counters import ADVANCE_MAX
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite
-from zkstore.model import acl as acls
-from zkstore.model.record import acl_of
+from zkstore.client.restoring.scheduling import Schedule
 
 Progress: TypeAlias = Callable[[str], None]
 """A callback that is called often with a progress message."""
@@ -102,59 +101,6 @@ class Stop(NamedTuple):
         return result if self.is_refused else f"{result}. {advice}"
 
 
-class _Schedule(NamedTuple):
-    """The steps that go into transactions, whether they fit into one, and the counters that may be behind."""
-
-    steps: list[SubtreeWrite]
-    fits: bool
-    goals: dict[str, Goal]
-
-
-def _schedule(plan: Plan, bytes_max: int, advance_max: int = ADVANCE_MAX) -> _Schedule:
-    goals = counters.goals_of(plan)
-    writes = list(_writes_of(plan, goals, bytes_max))
-    with_gaps = counters.with_small_gaps(writes, goals, advance_max)
-    writes_fit = sending.fit_together(writes, bytes_max)
-    gaps_would_split = writes_fit and not sending.fit_together(with_gaps, bytes_max)
-    return _Schedule(writes if gaps_would_split else with_gaps, writes_fit, goals)
-
-
-def _writes_of(plan: Plan, goals: Mapping[str, Goal], bytes_max: int) -> Iterator[SubtreeWrite]:
-    """Yield the plan's creates, sets and deletes."""
-    parents = {parent_of(step.path).encode() for step in plan.steps if step.verb is StepVerb.CREATE}
-    open_parents = {each.path.decode() for each in plan.changes if each.path in parents and stays_open(each)}
-    open_parents -= {path for path, goal in goals.items() if goal.is_new_queue}
-    for step in plan.steps:
-        if step.verb is StepVerb.CREATE and step.acl == acls.OPEN_ACL and parent_of(step.path) not in open_parents:
-            # With zkstore.inheritAcl, the server replaces the plain open ACL with the parent's ACL. It does not replace
-            # this longer spelling, so the znode stays open below any parent.
-            explicit = step._replace(acl=acls.EXPLICIT_OPEN_ACL)
-            yield explicit if sending.request_bytes(explicit) <= bytes_max else step
-        elif step.verb in (StepVerb.CREATE, StepVerb.SET, StepVerb.DELETE):
-            yield step
-
-
-def fits(plan: Plan, bytes_max: int) -> bool:
-    """Return whether all creates, sets and deletes fit into one transaction."""
-    return sending.fit_together(_writes_of(plan, counters.goals_of(plan), bytes_max), bytes_max)
-
-
-def is_atomic(plan: Plan, bytes_max: int) -> bool:
-    """Return whether the plan can be applied atomically. A transaction cannot change an ACL."""
-    return len(plan.steps) <= 1 or (
-        fits(plan, bytes_max) and all(step.verb is not StepVerb.SET_ACL for step in plan.steps)
-    )
-
-
-def closed_queues(plan: Plan, bytes_max: int) -> list[str]:
-    """Return the new znodes that may refuse other clients' creates until the run has ended. See `counters`."""
-    goals = counters.goals_of(plan)
-    queues = [path for path, goal in goals.items() if goal.is_new_queue]
-    if queues and sending.fit_together(_writes_of(plan, goals, bytes_max), bytes_max):
-        return sorted(counters.unfinished_queues(_schedule(plan, bytes_max).steps, goals))
-    return sorted(queues)
-
-
 def check_request_sizes(plan: Plan, bytes_max: int) -> None:
     """Raise RequestTooLargeError if a single write exceeds the server's request limit, `bytes_max`."""
     for step in plan.steps:
@@ -183,18 +129,19 @@ async def execute(
         steps_max: the most steps in a transaction, even if all would fit into one.
         merges: go on after a conflict even if nothing is written yet.
         is_indivisible: fail if the connection is lost during the transaction. Otherwise it could be resent in parts,
-            of which only some might be applied. Set this only for a plan that `fits`.
+            of which only some might be applied. Set this only for an atomic plan.
         explain: words the last note of any exception, which says how far the run got and how to go on.
     """
-    schedule = await anyio.to_thread.run_sync(_schedule, plan, bytes_max, advance_max)
+    schedule = await anyio.to_thread.run_sync(scheduling.of, plan, bytes_max, advance_max)
     if steps_max is None:
         steps_max = max(sending.STEPS_MAX, len(schedule.steps) if schedule.fits else 0)
-    run = _Run(client, plan, schedule, sending.Sender(client, bytes_max, resends=not is_indivisible), progress)
+    sender = sending.Sender(client, bytes_max, resends=not is_indivisible)
+    run = _Run(client, plan, schedule, sender, progress, _Rules(advance_max, steps_max, merges))
     try:
         await run.acls.open()
-        await run.advance_live_queues(advance_max)
-        await run.write(steps_max, merges=merges)
-        await run.advance(advance_max)
+        await run.advance_near_queues()
+        await run.write(schedule.steps)
+        await run.advance()
         return await run.close()
     except BaseException as error:
         with anyio.move_on_after(_ROLL_BACK_S, shield=True):
@@ -221,20 +168,30 @@ def _deletes_before_not_empty(steps: list[SubtreeWrite], error: errors.RequestEr
     return deleted.index(error.path) if isinstance(error, errors.NotEmptyError) and error.path in deleted else 0
 
 
+class _Rules(NamedTuple):
+    """The arguments of `execute` that have these names."""
+
+    advance_max: int
+    steps_max: int
+    merges: bool
+
+
 class _Run:
     """One execution of a plan. `execute` calls its phases in order."""
 
     def __init__(
-        self, client: Client, plan: Plan, schedule: _Schedule, sender: sending.Sender, progress: Progress
+        self, client: Client, plan: Plan, schedule: Schedule, sender: sending.Sender, progress: Progress, rules: _Rules
     ) -> None:
         self._client = client
         self._plan = plan
-        self._steps = schedule.steps
+        self._schedule = schedule
+        self._rules = rules
         self._goals = schedule.goals
-        self._fits = schedule.fits
+        self._total = sum(step.verb not in (StepVerb.ADVANCE, StepVerb.SET_ACL) for step in plan.steps)
         self._sender = sender
         self._progress = progress
         self._written = 0
+        self._is_advancing = False
         self._may_have_skipped_numbers = False
         self._omissions: list[Omission] = []
         self._warnings: list[str] = []
@@ -242,58 +199,52 @@ class _Run:
         self.acls = AclSteps(client, plan, schedule.goals)
         self.may_have_written = False
 
-    async def advance_live_queues(self, advance_max: int) -> None:
-        """Advance the counters of queues that are in use, before their old children are created again.
-
-        Otherwise a producer could be given the name of a restored child.
-        """
-        # `by_name` is 0 unless the plan creates a child whose name has a sequence number.
-        live = {path: goal for path, goal in self._goals.items() if goal.by_name and not goal.is_new}
-        if live:
-            for path, now, _ in self._plan.changes:
-                if now is not None and not interim_acls.lets_others_create(acl_of(now)):
-                    live.pop(path.decode(), None)
-
-        behind = await counters.distances(self._client, live)
-        reachable = {path: count for path, count in behind.items() if count <= advance_max}
+    async def advance_near_queues(self) -> None:
+        """Advance the counters of queues that are in use, before their old children are created again."""
+        behind = await self._distances(self._schedule.near_queues)
+        reachable = {path: count for path, count in behind.items() if count <= self._rules.advance_max}
         self._may_have_skipped_numbers = bool(reachable)
         # Errors are ignored here. The later phase `self.advance` tries again, and reports them.
-        await counters.advance(self._sender, reachable, self._progress)
+        await counters.advance(self._sender, reachable, self._progress, lambda _: anyio.lowlevel.checkpoint())
 
-    async def write(self, steps_max: int, *, merges: bool) -> None:
-        """Commit the steps in transactions of at most `steps_max`. See `execute` for `merges`."""
-        total = sum(step.verb is not StepVerb.ADVANCE for step in self._steps)
+    async def _distances(self, paths: Iterable[str]) -> dict[str, int]:
+        return await counters.distances(self._client, {path: self._goals[path] for path in paths})
+
+    async def write(self, writes: list[SubtreeWrite]) -> None:
+        """Commit `writes`, and reopen each queue that they complete. A conflict changes the list."""
         done = 0
-        count_max = steps_max
-        while done < len(self._steps):
-            steps = self._steps[done : done + count_max]
-            if count_max < steps_max and self._fits and counters.unfinished_queues(steps, self._goals):
+        count_max = steps_max = self._rules.steps_max
+        while done < len(writes):
+            steps = writes[done : done + count_max]
+            if count_max < steps_max and self._schedule.fits and counters.unfinished_queues(steps, self._goals):
                 # A shorter transaction would close this queue to producers, which the preview has not announced.
-                steps = self._steps[done : done + steps_max]
+                steps = writes[done : done + steps_max]
 
             self.may_have_written = True
             try:
                 sent = await self._sender.commit(steps, self.acls.adjust)
             except errors.RequestError as error:
-                self.may_have_written = self._written > 0 or self._sender.has_lost_a_reply
-                goes_on = merges or self.may_have_written
+                self.may_have_written = self._written > 0 or self._is_advancing or self._sender.has_lost_a_reply
+                goes_on = self._rules.merges or self.may_have_written
                 if goes_on and (count := _deletes_before_not_empty(steps, error)):
                     count_max = count
                     continue
-                await self._resolve(error, done, goes_on=goes_on)
+                await self._resolve(error, writes, done, goes_on=goes_on)
                 # If another program keeps writing here, a long transaction would meet a new conflict at every attempt.
                 count_max = max(1, count_max // 2)
                 continue
 
-            self.acls.on_committed(steps, sent)
+            complete_queues = self.acls.on_committed(steps, sent)
             done += len(sent)
             count_max = min(steps_max, 2 * count_max)
             self._written += sum(step.verb is not StepVerb.ADVANCE for step in sent)
-            self._progress(f"{self._written:,} of {total:,} writes are made")
+            await self.acls.finish(complete_queues)
+            self._progress(f"{self._written:,} of {self._total:,} writes are made")
 
-    async def _resolve(self, error: errors.RequestError, start: int, *, goes_on: bool) -> None:
+    async def _resolve(
+        self, error: errors.RequestError, steps: list[SubtreeWrite], start: int, *, goes_on: bool
+    ) -> None:
         """Remove or replace the failed step, which is at or after `start`. Raise `error` if the run cannot go on."""
-        steps = self._steps
         index = next((at for at in range(start, len(steps)) if sending.written_path(steps[at]) == error.path), None)
         if index is None:
             raise error
@@ -342,16 +293,31 @@ class _Run:
     def _wanted(self) -> dict[bytes, bytes | None]:
         return {change.path: change.then for change in self._plan.changes}
 
-    async def advance(self, advance_max: int) -> None:
-        self.may_have_written = True
-        behind = await counters.distances(self._client, self._goals)
-        for path in [path for path, count in behind.items() if count > advance_max]:
+    async def advance(self) -> None:
+        """Advance the remaining counters. Finish each znode as soon as it waits for none."""
+        self.may_have_written = self._is_advancing = True
+        waiting = self._schedule.waiting
+        created_later = {step.path for steps in waiting.values() for step in steps if step.path in self._goals}
+        await self._advance_counters([path for path in self._goals if path not in created_later])
+        await self._advance_counters(sorted(created_later))
+
+    async def _finish(self, paths: list[str]) -> None:
+        for path in paths:
+            await self.write(self._schedule.waiting.pop(path, []))
+        await self.acls.finish(paths)
+
+    async def _advance_counters(self, paths: list[str]) -> None:
+        behind = await self._distances(paths)
+        for path in [path for path, count in behind.items() if count > self._rules.advance_max]:
             self._warnings.append(
                 f"sequential names below {path} do not continue at {self._next_number(path)}: that takes"
                 f" {behind.pop(path):,} creates and deletes. Allow them with --advance-max of `zkstore restore` or"
                 " `zkstore undo`, or restore into a new data directory, which keeps every counter"
             )
-        for path, error in (await counters.advance(self._sender, behind, self._progress)).items():
+        waiting = self._schedule.waiting.keys()
+        await self._finish(sorted((waiting | self.acls.unfinished) - behind.keys()))
+        behind = counters.by_urgency(behind, waiting | self.acls.closed_queues)
+        for path, error in (await counters.advance(self._sender, behind, self._progress, self._finish)).items():
             reason = (
                 f"its sequential names do not continue at {self._next_number(path)}: the server refused a child"
                 f" ({error.name}). Fix that, and run it again"

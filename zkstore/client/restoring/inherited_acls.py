@@ -83,6 +83,7 @@ class InheritedAcls:
         """Remove the inherited interim entries below the znodes that have their lasting ACLs again."""
         async for _ in pipelining.subtrees(self._to_search, self._visit, self._may_have_inherited):
             pass
+        self._to_search.clear()
 
     def _may_have_inherited(self, path: str) -> bool:
         return path not in self._parents and path not in self._parents[parent_of(path)].own_children

@@ -6,12 +6,14 @@ import hashlib
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+import anyio.to_thread
+
 from zkstore.client.client import Client
 from zkstore.errors import AuthFailedError, UnimplementedError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.identity_names import NO_USER
-from zkstore.model.record import acl_of
+from zkstore.model.record import acl_of, data_of, stat_of
 
 _USER: Final = "zkstore-restore"
 _NO_DIGEST: Final = (
@@ -67,13 +69,21 @@ async def ensure_login(client: Client, wanted: Iterable[bytes]) -> None:
     """
     if (await rights_of(client)).has_login:
         return
-    password = hashlib.sha256()
-    for record in wanted:
-        password.update(record)
+    password = await anyio.to_thread.run_sync(_password, wanted)
     try:
-        await client.add_auth("digest", f"{_USER}:{password.hexdigest()}".encode())
+        await client.add_auth("digest", f"{_USER}:{password}".encode())
     except AuthFailedError as error:
         raise AuthFailedError(reason=_NO_DIGEST) from error
+
+
+def _password(records: Iterable[bytes]) -> str:
+    """Hash records in any order. Their sequence counters are left out, because programs raise them between runs."""
+    hashes = []
+    for record in records:
+        stat = stat_of(record)
+        facts = (stat.czxid, stat.ctime_ms, stat.mzxid, stat.mtime_ms, acl_of(record))
+        hashes.append(hashlib.sha256(repr(facts).encode() + (data_of(record) or b"")).digest())
+    return hashlib.sha256(b"".join(sorted(hashes))).hexdigest()
 
 
 async def resume_login(client: Client, wanted: Iterable[bytes]) -> None:

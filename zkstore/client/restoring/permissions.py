@@ -1,78 +1,121 @@
 """Finds, before anything is written, the steps that an ACL forbids. A later refusal would leave the job half done.
 
-A step is one write of a restore's or an undo's plan. Settings such as skipACL may allow a step although its ACL forbids
-it, so `ask_server` tests each step that `forbidden_steps` finds.
+A step is one write of a plan. `denials` decides. The web UI calls it with the server's own tree and the user's exact
+rights. A client knows less, such as nothing of skipACL, so `ask_server` tests each step that `doubtful_steps` finds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
-from typing import Final
+from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import cache
+from typing import Final, NamedTuple, TypeAlias
 
 import anyio.to_thread
 
 from zkstore import errors
 from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
-from zkstore.client.restoring import pipelining
+from zkstore.client.reply_errors import error_for
 from zkstore.client.restoring.logins import Rights
 from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite
+from zkstore.client.session.frames import PlannedRequest
+from zkstore.client.transaction import in_batches
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import PathRequest
+from zkstore.protocol.responses import AclResponse
 
 _UNUSED_VERSION: Final = 2**31 - 1  # In practice no znode has this version, so a write that expects it fails.
-_NEEDED_ON_PARENT: Final = {StepVerb.CREATE: acls.CREATE, StepVerb.DELETE: acls.DELETE}
-_NEEDED_ON_ITSELF: Final = {StepVerb.SET: acls.WRITE, StepVerb.SET_ACL: acls.ADMIN}
+_IN_FLIGHT_MAX: Final = 500
+_NEEDED: Final = {
+    StepVerb.CREATE: acls.CREATE,
+    StepVerb.DELETE: acls.DELETE,
+    StepVerb.SET: acls.WRITE,
+    StepVerb.SET_ACL: acls.ADMIN,
+}
+
+Examples: TypeAlias = Mapping[tuple[str, int], SubtreeWrite]
+"""For a znode and a permission, one step that stands for all that need the permission there."""
+
+
+class Denial(NamedTuple):
+    """A step that the ACL of the znode `path` denies to the writer, who may be allowed to change that ACL."""
+
+    step: SubtreeWrite
+    path: str
+    may_change_acl: bool
+
+
+def deciding_path(step: SubtreeWrite) -> str:
+    """Return the znode whose ACL decides about a step."""
+    return parent_of(step.path) if step.verb in (StepVerb.CREATE, StepVerb.DELETE) else step.path
 
 
 def needs_of(plan: Plan) -> Iterator[tuple[SubtreeWrite, str, int]]:
     """Yield each write, the znode whose ACL decides about it, and the permission that it needs there."""
     for step in plan.steps:
-        if step.verb in _NEEDED_ON_PARENT:
-            yield step, parent_of(step.path), _NEEDED_ON_PARENT[step.verb]
-        elif step.verb in _NEEDED_ON_ITSELF:
-            yield step, step.path, _NEEDED_ON_ITSELF[step.verb]
+        if perm := _NEEDED.get(step.verb):
+            yield step, deciding_path(step), perm
 
 
-async def forbidden_steps(client: Client, plan: Plan, rights: Rights) -> list[SubtreeWrite]:
-    """Return one step for each ACL that denies a permission, unless the executor can add itself to that ACL.
+def examples_of(plan: Plan) -> Examples:
+    """Return what a plan needs."""
+    return {(path, perm): step for step, path, perm in needs_of(plan)}
 
-    If the client may not read a znode's ACL, that ACL might deny a permission. So a step is returned for it too.
+
+def denials(
+    examples: Examples, acl_at: Callable[[str], tuple[Acl, ...] | None], allows: Callable[[tuple[Acl, ...], int], bool]
+) -> list[Denial]:
+    """Return the steps that ACLs deny, sorted by path. `acl_at` returns None for a znode that does not exist."""
+    found = []
+    for (path, perm), step in examples.items():
+        acl = acl_at(path)
+        if acl is not None and not allows(acl, perm):
+            found.append(Denial(step, path, allows(acl, acls.ADMIN)))
+    return sorted(found, key=lambda denial: denial.path)
+
+
+async def doubtful_steps(client: Client, plan: Plan, rights: Rights) -> list[SubtreeWrite]:
+    """Return one step for each ACL that denies a permission, or that the client may not read.
+
+    The executor can add itself to the ACL of a znode in `plan.changes`, if it may change that ACL.
     """
     if rights.is_super:
         return []
-    # One step stands for all that need the same permission on the same znode.
-    examples = await anyio.to_thread.run_sync(lambda: {(path, perm): step for step, path, perm in needs_of(plan)})
+    examples = await anyio.to_thread.run_sync(examples_of, plan)
     deciding = {path for path, _ in examples}
     in_plan = await anyio.to_thread.run_sync(_current_acls, plan, deciding)
+    outside, unreadable = await _read_acls(client, sorted(deciding - in_plan.keys()))
+    known = {**in_plan, **outside}
 
-    unreadable: set[str] = set()
+    by_acl: dict[object, SubtreeWrite] = {}
+    for step, path, may_change_acl in await anyio.to_thread.run_sync(denials, examples, known.get, cache(rights.allow)):
+        if not (may_change_acl and path in in_plan):
+            by_acl.setdefault((known[path], step.verb), step)
+    return [*by_acl.values(), *(step for (path, _), step in examples.items() if path in unreadable)]
 
-    async def read(path: str) -> tuple[Acl, ...] | None:
-        try:
-            acl, _ = await client.get_acl(path)
-        except errors.NoAuthError:
-            unreadable.add(path)
-            return None
-        except errors.NoNodeError:
-            return None
-        return acl
 
-    outside = {path: acl async for path, acl in pipelining.pipelined(sorted(deciding - in_plan.keys()), read)}
+async def _read_acls(client: Client, paths: list[str]) -> tuple[dict[str, tuple[Acl, ...]], set[str]]:
+    """Return the ACLs of the znodes that exist, and the znodes whose ACLs the client may not read.
 
-    def find() -> list[SubtreeWrite]:
-        found = {}
-        for (path, perm), step in examples.items():
-            acl = in_plan[path] if path in in_plan else outside[path]
-            if acl is not None and not rights.allow(acl, perm):
-                can_add_itself = path in in_plan and rights.allow(acl, acls.ADMIN)
-                if not can_add_itself:
-                    found[acl, perm] = step
-        doubtful = [step for (path, _), step in examples.items() if path in unreadable]
-        return [*found.values(), *doubtful]
-
-    return await anyio.to_thread.run_sync(find)
+    A large subtree has many parents, and a task for each would cost more than its request.
+    """
+    found = {}
+    unreadable = set()
+    for batch in in_batches(paths, len, _IN_FLIGHT_MAX):
+        bodies = (PathRequest(client._chroot.to_server(path)).encode() for path in batch)
+        replies = await client._sender.request_all([PlannedRequest(Opcode.GET_ACL, body) for body in bodies])
+        for path, reply in zip(batch, replies, strict=True):
+            if reply.code == 0:
+                entries = AclResponse.decode(reply.body).acl or ()
+                found[path] = tuple(Acl(perms, scheme or "", user or "") for perms, scheme, user in entries)
+            elif reply.code == errors.NoAuthError.code:
+                unreadable.add(path)
+            elif reply.code != errors.NoNodeError.code:
+                raise error_for(reply.code, path, Opcode.GET_ACL, client._chroot.prefix)
+    return found, unreadable
 
 
 def _current_acls(plan: Plan, paths: Collection[str]) -> Mapping[str, tuple[Acl, ...] | None]:

@@ -98,6 +98,15 @@ class Plan(NamedTuple):
         paths = {step.path for step in self.steps}
         return [each for each in self.changes if each.path.decode() in paths]
 
+    @property
+    def paths_with_new_acl(self) -> list[str]:
+        """The existing znodes that get another ACL."""
+        return [step.path for step in self.steps if step.verb is StepVerb.SET_ACL]
+
+    def with_live_ephemerals(self, paths: Iterable[bytes]) -> Plan:
+        """Add the ephemeral children of `paths_with_new_acl`. A plan from a file or from history does not know them."""
+        return self._replace(live_ephemerals=list(dict.fromkeys([*self.live_ephemerals, *paths])))
+
 
 def plan(changes: Iterable[RecordChange], *, checks_versions: bool = True, spares_ephemerals: bool = True) -> Plan:
     """Plan the steps for `changes`, which lists parents first. The order is deletes, creates, data, ACLs, counters.

@@ -8,16 +8,18 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from enum import Enum
 from typing import Final, NamedTuple
 
 from zkstore import limits
-from zkstore.client.restoring import executor, interim_acls
+from zkstore.client.restoring import interim_acls, scheduling
 from zkstore.client.restoring.planner import Plan, is_ephemeral, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER
 from zkstore.model.identity_names import identity_text
 from zkstore.model.paths import parent_of, text_of
+from zkstore.model.record import stat_of
 
 _NAMED_MAX: Final = 5
 _PERMISSIONS: Final = {
@@ -27,6 +29,14 @@ _PERMISSIONS: Final = {
     acls.DELETE: "delete",
     acls.ADMIN: "admin",
 }
+
+
+class EphemeralEffect(Enum):
+    """What a plan can do to live ephemerals."""
+
+    DELETED = "live ephemerals are deleted, so a held lock can get a second holder"
+    KEEP_PARENTS = "live ephemerals stay, and so do the znodes above them"
+    RESTRICTED = "live ephemerals come under a stricter ACL, so their owners may be unable to release them"
 
 
 class Preview(NamedTuple):
@@ -44,15 +54,11 @@ class Preview(NamedTuple):
     ephemerals: list[str]
     cautions: list[str]
 
-    @property
-    def sentences(self) -> list[str]:
-        """All sentences."""
-        return [*self.access, *self.new_access, *self.ephemerals, *self.cautions]
-
 
 def of(plan: Plan, bytes_max: int = limits.FRAME_BYTES_MAX) -> Preview:
     """Return a plan's preview. `bytes_max` is the server's request limit."""
-    return Preview(_access(plan), _new_access(plan), _ephemerals(plan), _cautions(plan, bytes_max))
+    ephemerals = [f"{effect.value}: {listed(paths)}" for effect, paths in affected_ephemerals(plan).items()]
+    return Preview(_access(plan), _new_access(plan), ephemerals, _cautions(plan, bytes_max))
 
 
 def _changed_acls(plan: Plan) -> Iterator[tuple[bytes, tuple[Acl, ...], tuple[Acl, ...]]]:
@@ -118,7 +124,8 @@ def _permissions(perms: int) -> str:
     return ", ".join(name for bit, name in _PERMISSIONS.items() if perms & bit)
 
 
-def _ephemerals(plan: Plan) -> list[str]:
+def affected_ephemerals(plan: Plan) -> dict[EphemeralEffect, list[bytes]]:
+    """Return each effect that the plan has on live ephemerals, with their paths."""
     written = [change for change in plan.changes if is_ephemeral(change.now)]
     staying = [*plan.live_ephemerals, *(change.path for change in written if change.then is not None)]
     narrowed = {path for path, old, new in _changed_acls(plan) if not interim_acls.is_within(old, new)}
@@ -126,25 +133,32 @@ def _ephemerals(plan: Plan) -> list[str]:
     keeping_parents = [path for path in staying if parent_of(path) in plan.kept_parents]
     restricted = [path for path in staying if path in narrowed or parent_of(path) in narrowed]
     effects = {
-        "live ephemerals are deleted, so a held lock can get a second holder": deleted,
-        "live ephemerals stay, and so do the znodes above them": keeping_parents,
-        "live ephemerals come under a stricter ACL, so their owners may be unable to release them": restricted,
+        EphemeralEffect.DELETED: deleted,
+        EphemeralEffect.KEEP_PARENTS: keeping_parents,
+        EphemeralEffect.RESTRICTED: restricted,
     }
-    return [f"{effect}: {listed(paths)}" for effect, paths in effects.items() if paths]
+    return {effect: paths for effect, paths in effects.items() if paths}
 
 
 def _cautions(plan: Plan, bytes_max: int) -> list[str]:
-    cautions = list(plan.cautions)
-    if queues := [path.encode() for path in executor.closed_queues(plan, bytes_max)]:
+    cautions = []
+    if changed := [path for path, now, then in plan.changes if now is None and then and stat_of(then).version]:
         cautions.append(
-            f"until all writes are made, creates below {listed(queues)} may fail with NoAuth, so that no sequence"
-            " number is given twice. That cannot hold back a writer that is super or has your login; stop such writers"
-            " first"
+            "new znodes begin again at version 0, which matters if a program counts by versions. These had a higher"
+            f" one: {listed(changed)}"
+        )
+    schedule = scheduling.of(plan, bytes_max)
+    if staying_open := [path.encode() for path in schedule.later_gaps if not schedule.goals[path].is_new_queue]:
+        cautions.append(f"until the writes are finished, old sequential names can recur below {listed(staying_open)}")
+    if queues := [path.encode() for path in schedule.closed_queues]:
+        cautions.append(
+            f"creates below {listed(queues)} may fail with NoAuth until each is complete, so that no sequence number is"
+            " given twice. That cannot hold back a writer that is super or has your login; stop such writers first"
         )
     # History shows a placeholder of the same length for a value that was erased ("forgotten"). For one byte, it is "(".
     if doubtful := [step.path.encode() for step in plan.steps if step.data == AMBIGUOUS_PLACEHOLDER]:
         cautions.append(f'the value "(" is written, although it could stand for a forgotten byte: {listed(doubtful)}')
-    return cautions
+    return [*cautions, *plan.cautions]
 
 
 def listed(paths: Sequence[bytes]) -> str:

@@ -14,7 +14,7 @@ from zkstore.client.chroot import Chroot
 from zkstore.client.client import Client
 from zkstore.client.operations import Operations
 from zkstore.client.restoring import subtrees
-from zkstore.client.restoring.planner import Plan
+from zkstore.client.restoring.planner import Plan, SubtreeWrite
 from zkstore.model import client_limits
 from zkstore.model.client_limits import LIMITS, ClientLimit, Kind
 from zkstore.model.paths import is_at_or_below
@@ -26,7 +26,7 @@ _HARM: Final = "then wait, and a busy lock holder can lose its lock"
 
 async def with_cautions(client: Client, plan: Plan) -> Plan:
     """Add a caution for each rate limit that the plan would use up for more than a second."""
-    if _requests_below(client, plan, b"/") <= _HARMLESS_REQUESTS_MAX:
+    if sum(map(_requests_of, plan.steps)) <= _HARMLESS_REQUESTS_MAX:
         return plan
     try:
         limits = await _read(Operations(client._sender, Chroot(""), client._watches))
@@ -49,12 +49,14 @@ async def with_cautions(client: Client, plan: Plan) -> Plan:
 
 
 def _requests_below(client: Client, plan: Plan, top: bytes) -> int:
-    """Count the requests below a server path. This is an estimate, and may be too high.
-
-    A step is one request. Restoring its sequence counter takes up to `step.counter` creates, and as many deletes.
-    """
+    """Count the requests below a server path. This is an estimate, and may be too high."""
     prefix = client._chroot.to_server("/").rstrip(b"/")
-    return sum(1 + 2 * step.counter for step in plan.steps if is_at_or_below(prefix + step.path.encode(), top))
+    return sum(_requests_of(step) for step in plan.steps if is_at_or_below(prefix + step.path.encode(), top))
+
+
+def _requests_of(step: SubtreeWrite) -> int:
+    """A step is one request. Restoring its sequence counter takes up to `step.counter` creates, and as many deletes."""
+    return 1 + 2 * step.counter
 
 
 async def _read(without_chroot: Operations) -> list[ClientLimit]:

@@ -1,12 +1,11 @@
 """Deletes a whole subtree, or gives it one ACL. The user asks for every znode, so ephemerals are included.
 
-Both plans are made from an `Outline`. A delete removes only the znodes of its plan. A new ACL is also set on the znodes
-that are created meanwhile, because otherwise a busy subtree could never be protected completely.
+Both previews are made from an `Outline`. A delete removes only the znodes that were listed. A new ACL is also set on
+the znodes that are created meanwhile, because otherwise a busy subtree could never be protected completely.
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -14,14 +13,13 @@ from typing import Final, NamedTuple
 
 from zkstore import errors, limits
 from zkstore.client import keeper_requests
-from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
+from zkstore.client.recursive_delete import list_subtree
 from zkstore.client.reply_errors import error_for
-from zkstore.client.restoring import executor, logins, permissions, pipelining, planner
+from zkstore.client.restoring import executor, pipelining, planner
 from zkstore.client.restoring.executor import Outcome, Progress, Stop
-from zkstore.client.restoring.planner import Omission, Plan, RecordChange
+from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite
 from zkstore.client.session.frames import PlannedRequest
-from zkstore.model import acl as acls
 from zkstore.model import record
 from zkstore.model.acl import Acl
 from zkstore.model.client_limits import LIMITS
@@ -33,8 +31,7 @@ from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import PathWatchRequest, SetAclRequest
 from zkstore.protocol.responses import Children2Response, StatResponse
 
-NOTHING_DELETED: Final = "nothing was deleted"
-
+_NOTHING_DELETED: Final = "nothing was deleted"
 _UNDELETABLE: Final = (ROOT, b"/zookeeper", CONFIG, QUOTA_ROOT)
 _MAY_NOT_LIST: Final = "you may not list its children, so the new ACL does not reach them"
 _MAY_NOT_SET: Final = "you may not change its ACL"
@@ -46,25 +43,15 @@ class Outline(NamedTuple):
     Attributes:
         unreadable: the znodes that the client may not read. Their children are unknown, and their own records may be
             missing from `records`.
-        is_whole: False if `read_outline` stopped early, after `visits_max` visits.
     """
 
     records: dict[bytes, bytes]
     unreadable: list[bytes]
-    is_whole: bool = True
 
 
-async def read_outline(
-    client: Client, top: str, progress: Progress = lambda _: None, *, with_acls: bool, visits_max: float = math.inf
-) -> Outline:
+async def read_outline(client: Client, top: str, progress: Progress = lambda _: None, *, with_acls: bool) -> Outline:
     """Read a subtree without its values. Raises NoNodeError."""
     outline = Outline({}, [])
-    visits = 1
-
-    def is_within_bound(_: str) -> bool:
-        nonlocal visits
-        visits += 1
-        return visits <= visits_max
 
     async def visit(path: str) -> tuple[None, list[str]]:
         """Add a znode to `outline`. Return an unused value and the children to visit, for `pipelining.subtrees`."""
@@ -83,9 +70,9 @@ async def read_outline(
         return None, to_visit
 
     await client.sync()
-    async for _ in pipelining.subtrees([top], visit, is_within_bound):
+    async for _ in pipelining.subtrees([top], visit, lambda _: True):
         progress(f"{len(outline.records):,} znodes listed")
-    return Outline(dict(sorted(outline.records.items())), sorted(outline.unreadable), visits <= visits_max)
+    return Outline(dict(sorted(outline.records.items())), sorted(outline.unreadable))
 
 
 async def _note_children(client: Client, path: str, outline: Outline) -> list[str]:
@@ -112,67 +99,69 @@ def check_deletable(client: Client, top: str) -> None:
         raise errors.BadArgumentsError(top, reason="it belongs to the server, and cannot be deleted with all below it")
 
 
-def plan_delete(outline: Outline, *, checks_versions: bool) -> Plan:
-    """Plan to delete a subtree.
-
-    The plan omits the znodes' ACLs, so that the executor does not loosen them. An ACL that forbids a delete is meant to
-    prevent that delete.
-    """
-    changes = (
-        RecordChange(path, record.make(None, record.stat_of(each)), None) for path, each in outline.records.items()
-    )
-    plan = planner.plan(changes, checks_versions=checks_versions, spares_ephemerals=False)
+def plan_delete(outline: Outline) -> Plan:
+    """Plan to delete a subtree, with the records that a preview needs."""
+    changes = (RecordChange(path, each, None) for path, each in outline.records.items())
+    plan = planner.plan(changes, checks_versions=False, spares_ephemerals=False)
     reason = "you may not read it, so it is unknown what is there"
     return plan._replace(omissions=[Omission(path.decode(), reason) for path in outline.unreadable])
 
 
+async def list_deletes(client: Client, top: str, progress: Progress) -> list[SubtreeWrite]:
+    """Return the steps that delete a subtree. This reads only names, which costs far less than an `Outline`.
+
+    Raises NoNodeError, and NoAuthError if a znode may have children that the client cannot list.
+    """
+    chroot = client._chroot
+    await client.sync()
+    with suppress(errors.NoAuthError):
+        if await client.exists(top) is None:
+            raise errors.NoNodeError(top)
+    paths, unreadable = await list_subtree(
+        client._sender, chroot, chroot.to_server(top), lambda count: progress(f"{count:,} znodes listed")
+    )
+    for path in map(chroot.to_user, sorted(unreadable)):
+        try:
+            _, stat = await client.get_acl(path)  # The admin permission is enough for this.
+        except errors.NoAuthError:
+            raise refusal(path) from None
+        except errors.NoNodeError:
+            continue
+        if stat.num_children:
+            raise refusal(path)
+    paths.sort(reverse=True)
+    return [SubtreeWrite(StepVerb.DELETE, chroot.to_user(path)) for path in paths]
+
+
+def refusal(path: str) -> errors.NoAuthError:
+    """Return the error of a delete that an ACL forbids before it has begun."""
+    error = errors.NoAuthError(path)
+    error.add_note(_NOTHING_DELETED)
+    return error
+
+
 async def delete(
     client: Client,
-    plan: Plan,
+    steps: list[SubtreeWrite],
     progress: Progress = lambda _: None,
     *,
     bytes_max: int = limits.FRAME_BYTES_MAX,
     steps_max: int | None = None,
     merges: bool = False,
 ) -> Outcome:
-    """Execute a plan of `plan_delete`. Raises NoAuthError, and deletes nothing, if an ACL forbids a part of it."""
-    # The plan's omissions are the znodes that the client may not read.
-    refused = plan.omissions[0].path if plan.omissions else await _find_refused_delete(client, plan)
-    if refused is not None:
-        error = errors.NoAuthError(refused)
-        error.add_note(NOTHING_DELETED)
-        raise error
+    """Delete znodes. Raises NoAuthError, and deletes nothing, if an ACL forbids one of the steps."""
+    # Without changes, the executor loosens no ACL. An ACL that forbids a delete is meant to prevent that delete.
+    plan = Plan([], steps)
 
     def explain(stop: Stop) -> str:
         if stop.is_refused and not stop.may_have_written:
-            return NOTHING_DELETED
+            return _NOTHING_DELETED
         # If only the reply to the last transaction was lost, the subtree is already gone.
         return stop.text(f"Run it again, unless {escape_line(plan.steps[-1].path)} is gone")
 
     return await executor.execute(
         client, plan, progress, bytes_max=bytes_max, steps_max=steps_max, merges=merges, explain=explain
     )
-
-
-async def _find_refused_delete(client: Client, plan: Plan) -> str | None:
-    rights = await logins.rights_of(client)
-    if rights.is_super:
-        return None
-    step_by_parent = {parent_of(step.path): step for step in plan.steps}
-
-    async def is_refused(parent: str) -> bool:
-        with suppress(errors.NoAuthError, errors.NoNodeError):
-            acl, _ = await client.get_acl(parent)
-            if rights.allow(acl, acls.DELETE):
-                return False
-        try:
-            await permissions.ask_server(client, step_by_parent[parent])
-        except errors.NoAuthError:
-            return True
-        return False
-
-    replies = pipelining.pipelined(list(step_by_parent), is_refused)
-    return min([step_by_parent[parent].path async for parent, refuses in replies if refuses], default=None)
 
 
 # --- changing ACLs ------------------------------------------------------------------------------------

@@ -7,6 +7,7 @@ In a `RecordChange`, `now` is the record that the plan expects to find, and `the
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from zkstore import errors
 from zkstore.client.client import Client
@@ -14,6 +15,7 @@ from zkstore.client.restoring import interim_acls, logins, pipelining, planner, 
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange, own_acl
 from zkstore.model import record
 from zkstore.model import zxid as zxids
+from zkstore.model.acl import OPEN_ACL
 from zkstore.model.stat import Stat
 
 
@@ -30,9 +32,26 @@ async def refreshed(client: Client, plan: Plan, advice: str, *, merges: bool = F
     conflicts: list[Omission] = []
     current = await verify_unchanged(client, plan.written, advice, conflicts if merges else None)
     by_path = {change.path: change for change in current}
+    by_path |= await _with_interim_acls(client, [each for each in plan.changes if each.path not in by_path])
     fresh = planner.plan(by_path.get(change.path, change) for change in plan.changes)
     omissions = [*plan.omissions, *sorted(conflicts), *fresh.omissions]
     return plan._replace(changes=fresh.changes, steps=fresh.steps, omissions=omissions)
+
+
+async def _with_interim_acls(client: Client, unwritten: list[RecordChange]) -> dict[bytes, RecordChange]:
+    """Return changes that remove the temporary entries which an earlier run has added only to write below a znode."""
+
+    async def read(path: str) -> bytes | None:
+        with suppress(errors.NoAuthError):
+            return await subtrees.record(client, path)
+        return None
+
+    guarded = [path.decode() for path, now, _ in unwritten if now is not None and record.acl_of(now) != OPEN_ACL]
+    return {
+        path.encode(): RecordChange(path.encode(), current, current)
+        async for path, current in pipelining.pipelined(guarded, read)
+        if current is not None and planner.has_interim_acl(current)
+    }
 
 
 async def verify_unchanged(

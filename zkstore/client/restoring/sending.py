@@ -137,13 +137,13 @@ def written_path(step: SubtreeWrite) -> str:
     return f"{step.path.rstrip('/')}/{_FILLER_NAME}" if step.verb is StepVerb.ADVANCE else step.path
 
 
-def fit_together(steps: Iterable[SubtreeWrite], bytes_max: int) -> bool:
-    """Return whether the steps fit into one transaction."""
+def room_after(steps: Iterable[SubtreeWrite], bytes_max: int) -> int:
+    """Return how many bytes the steps leave free in one transaction, or a negative number if they do not fit."""
     for step in steps:
         bytes_max -= bytes_of(step)
         if bytes_max < 0:
-            return False
-    return True
+            break
+    return bytes_max
 
 
 def bytes_of(step: SubtreeWrite) -> int:

@@ -7,9 +7,9 @@ from typing import Final, NamedTuple
 
 from zkstore import errors
 from zkstore.client.client import Client
-from zkstore.client.restoring import planner, preview
+from zkstore.client.restoring import permissions, planner, preview
 from zkstore.client.restoring.executor import Outcome
-from zkstore.client.restoring.planner import Plan, StepVerb
+from zkstore.client.restoring.planner import Plan
 from zkstore.history.access import HistoryAccess
 from zkstore.history.tree_at import TreeAt
 from zkstore.model import acl as acls
@@ -59,6 +59,15 @@ class Writer(NamedTuple):
         if not self.may(perms, acl_of(parent)):
             raise errors.NoAuthError(path)
 
+    def denials(self, plan: Plan) -> list[permissions.Denial]:
+        """Return the steps of a plan that ACLs deny to the user."""
+
+        def acl_at(path: str) -> tuple[Acl, ...] | None:
+            record = self.tree.get(path.encode())
+            return None if record is None else acl_of(record)
+
+        return permissions.denials(permissions.examples_of(plan), acl_at, lambda acl, perms: self.may(perms, acl))
+
 
 class Action(NamedTuple):
     """A planned write of many znodes.
@@ -96,17 +105,13 @@ def public_below_closed(plan: Plan, tree: TreeAt) -> list[str]:
     return [f"everybody can read these new znodes, below a closed parent: {preview.listed(paths)}"] if paths else []
 
 
-def with_live_ephemerals(plan: Plan, tree: TreeAt, access: HistoryAccess) -> Plan:
-    """Add to `plan.live_ephemerals` the ephemeral children of the znodes whose ACLs the plan changes.
-
-    A plan that was made from a file or from history does not know which ephemerals exist now.
-    """
+def ephemerals_below(parents: list[str], tree: TreeAt, access: HistoryAccess) -> list[bytes]:
+    """Return the ephemeral children that the user may see."""
 
     def readable(path: bytes) -> bytes | None:
         record = tree.get(path)
         return record if record is not None and access.has_permission(acls.READ, acl_of(record)) else None
 
-    parents = (step.path.encode() for step in plan.steps if step.verb is StepVerb.SET_ACL)
-    children = (join(parent, name) for parent in parents if readable(parent) for name in tree.names(parent))
-    found = (path for path in children if planner.is_ephemeral(readable(path)))
-    return plan._replace(live_ephemerals=list(dict.fromkeys([*plan.live_ephemerals, *found])))
+    listable = filter(readable, map(str.encode, parents))
+    children = (join(parent, name) for parent in listable for name in tree.names(parent))
+    return [path for path in children if planner.is_ephemeral(readable(path))]

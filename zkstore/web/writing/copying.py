@@ -19,7 +19,7 @@ from typing import Final
 
 from zkstore import errors
 from zkstore.client.client import Client
-from zkstore.client.restoring import executor, logins, planner, preview, refreshing, subtrees
+from zkstore.client.restoring import executor, logins, planner, preview, refreshing, scheduling, subtrees
 from zkstore.client.restoring.executor import Outcome, Stop
 from zkstore.client.restoring.planner import Plan, RecordChange, own_acl
 from zkstore.common.slicing import sorted_in_steps
@@ -35,7 +35,6 @@ from zkstore.web.writing.actions import COPIES, PLANNED_ZNODE_BYTES, Action, Wri
 from zkstore.web.writing.single import ConflictError
 
 _COPIED_BYTES_MAX: Final = 64 << 20  # the server holds the whole subtree in memory while it copies
-_ADVANCED_AT_ONCE_MAX: Final = 1_000  # how far one transaction may advance the copies' sequence counters, in total
 _NEEDED_ON_PARENTS: Final = acls.READ | acls.CREATE | acls.DELETE
 
 
@@ -84,8 +83,8 @@ class _Copy:
         if self.moves:
             if creates.omissions:
                 raise ConflictError(f"nothing was moved, because the copy would lack a value ({creates.omissions[0]})")
-            cautions += self._check_deletable()
             deletes = planner.plan(RecordChange(path, record, None) for path, record in self.source.items())
+            cautions += self._uses_of_admin(deletes)
 
         whole = _joined(creates, deletes)._replace(ephemerals=len(self.source) - len(self.wanted))
         executor.check_request_sizes(whole, self.writer.bytes_max)
@@ -114,23 +113,16 @@ class _Copy:
     def _is_one_transaction(self, whole: Plan) -> bool:
         """Return whether one transaction does all the work, with no ACL or sequence counter left to set afterwards."""
         parents = (then for _, _, then in whole.changes if then is not None and children_ever(then))
-        return (
-            executor.fits(whole, self.writer.bytes_max)
-            and sum(step.counter for step in whole.steps) <= _ADVANCED_AT_ONCE_MAX
-            # No new parent of sequential znodes has to refuse other clients until its counter is set.
-            and not executor.closed_queues(whole, self.writer.bytes_max)
-            and all(self.writer.may(_NEEDED_ON_PARENTS, own_acl(record)) for record in parents)
-        )
+        needs_no_temporary_entry = all(self.writer.may(_NEEDED_ON_PARENTS, own_acl(record)) for record in parents)
+        return needs_no_temporary_entry and scheduling.is_atomic(whole, self.writer.bytes_max)
 
-    def _check_deletable(self) -> list[str]:
-        """Raise NoAuthError now if the source could not be deleted later. Return cautions."""
-        self.writer.check_parent(self.top.encode(), acls.DELETE)
+    def _uses_of_admin(self, deletes: Plan) -> list[str]:
+        """Return a caution if the move must change the source's ACLs to delete it. Raises NoAuthError if it may not."""
         guarded = []
-        for path, record in self.source.items():
-            if stat_of(record).num_children and not self.writer.may(acls.DELETE, own_acl(record)):
-                if not self.writer.may(acls.ADMIN, own_acl(record)):
-                    raise errors.NoAuthError(path)
-                guarded.append(path)
+        for step, path, may_change_acl in self.writer.denials(deletes):
+            if not (may_change_acl and path.encode() in self.source):
+                raise errors.NoAuthError(step.path)
+            guarded.append(path.encode())
         caution = f"you may not delete below {preview.listed(guarded)}, so the move uses your admin permission there"
         return [caution] if guarded else []
 

@@ -106,7 +106,7 @@ def _action(writer: Writer, file: ImportedFile, existing: dict[bytes, bytes], ch
             f" ACLs: {preview.listed(exposed)}"
         )
     return Action(
-        actions.with_live_ephemerals(planned, writer.tree, writer.access),
+        planned.with_live_ephemerals(actions.ephemerals_below(planned.paths_with_new_acl, writer.tree, writer.access)),
         partial(executor.execute, plan=planned, bytes_max=writer.bytes_max),
         lambda: [_writes_of(planned)],
         cautions,

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from zkstore import errors
-from zkstore.client.restoring import executor, preview
+from zkstore.client.restoring import preview, scheduling
 from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.escaping import shorten
@@ -31,7 +31,7 @@ class StalePreviewError(errors.ZkStoreError):
     """The action would now do something that its preview did not show."""
 
 
-def mark(action: Action, effects: preview.Preview) -> str:
+def mark(action: Action) -> str:
     """Return a fingerprint, which has one hash for each of the action's terms and each effect on ephemerals.
 
     A term is one thing that the user agrees to, such as the set of znodes to delete; see `Action.terms`.
@@ -40,8 +40,7 @@ def mark(action: Action, effects: preview.Preview) -> str:
     hashes = sorted({_hash(term) for term in action.terms()})
     if len(hashes) > _TERMS_MAX:
         hashes = [_hash(hashes)]
-    # Each sentence describes an effect, and lists the names after a colon. Hash only the part before the colon.
-    hashes += (_hash([sentence.partition(":")[0]]) for sentence in effects.ephemerals)
+    hashes += (_hash([effect.value]) for effect in preview.affected_ephemerals(action.plan))
     return "-".join(hashes)
 
 
@@ -65,18 +64,22 @@ def value(action: Action, bytes_max: int) -> dict[str, Any]:
     plan = action.plan
     effects = preview.of(plan, bytes_max)
     counts = {verb.value: sum(step.verb is verb for step in plan.steps) for verb in StepVerb}
+    is_at_once = action.may_be_atomic and scheduling.is_atomic(plan, bytes_max)
+    cautions = [*action.cautions, *effects.cautions]
+    if not is_at_once and counts[StepVerb.CREATE.value]:  # A server that dies meanwhile cannot say this afterwards.
+        cautions.append("if these writes are interrupted, repeat this action to finish them")
     return {
-        "mark": mark(action, effects),
+        "mark": mark(action),
         "access": first(effects.access),
         "new_access": first(effects.new_access),
         "live_ephemerals": first(effects.ephemerals),
-        "cautions": first([*action.cautions, *effects.cautions]),
+        "cautions": first(cautions),
         "omissions": first(plan.omissions),
         "ephemerals": plan.ephemerals,
         "count": len(plan.steps),
         "counts": {verb: count for verb, count in counts.items() if count or verb != StepVerb.ADVANCE.value},
         "steps": list(_first_steps(plan)),
-        "is_at_once": action.may_be_atomic and executor.is_atomic(plan, bytes_max),
+        "is_at_once": is_at_once,
     }
 
 

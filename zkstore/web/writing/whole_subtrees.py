@@ -20,7 +20,7 @@ from zkstore.client.restoring.planner import own_acl
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
-from zkstore.model.paths import join, parent_of
+from zkstore.model.paths import join
 from zkstore.model.record import acl_of, czxid_of, stat_of
 from zkstore.model.stat import Stat
 from zkstore.net.http import memory
@@ -84,28 +84,23 @@ async def plan_delete(writer: Writer, top: str, version: int) -> Action:
     By confirming the preview, the user agrees to delete exactly the znodes that exist now.
     """
     recursive.check_deletable(writer.client, top)
-    return await report_thread.run(_deletion, writer, top, version, await _walk(writer, top))
+    return await report_thread.run(_delete_action, writer, top, version, await _walk(writer, top))
 
 
-def _deletion(writer: Writer, top: str, version: int, found: dict[bytes, bytes]) -> Action:
+def _delete_action(writer: Writer, top: str, version: int, found: dict[bytes, bytes]) -> Action:
     unreadable = _unreadable_leaves(writer, top, found)
-    # The permission to delete a znode comes from its parent's ACL, so checking one child of each parent is enough.
-    for child in {parent_of(path): path for path in found}.values():
-        parent = writer.tree.get(parent_of(child))
-        if parent is not None and not writer.may(acls.DELETE, acl_of(parent)):
-            error = errors.NoAuthError(child)
-            error.add_note("nothing was deleted")
-            raise error
+    records = found | dict.fromkeys(unreadable, _UNKNOWN_RECORD)
+    plan = recursive.plan_delete(recursive.Outline(records, []))
+    if denials := writer.denials(plan):
+        raise recursive.refusal(denials[0].step.path)
     if version not in (ANY_VERSION, stat_of(found[top.encode()]).version):
         raise errors.BadVersionError(top)
 
-    records = found | dict.fromkeys(unreadable, _UNKNOWN_RECORD)
-    plan = recursive.plan_delete(recursive.Outline(records, []), checks_versions=False)
     plan.steps[-1] = plan.steps[-1]._replace(version=version)  # The last step deletes `top`.
     caution = f"you may not read these znodes, so they could be live ephemerals: {preview.listed(unreadable)}"
     return Action(
         plan,
-        partial(recursive.delete, plan=plan, bytes_max=writer.bytes_max),
+        partial(recursive.delete, steps=plan.steps, bytes_max=writer.bytes_max),
         # The action's only term, which the user confirms: the paths, with czxids that reveal a recreated znode.
         lambda: [((path, czxid_of(record)) for path, record in records.items())],
         [caution] if unreadable else [],

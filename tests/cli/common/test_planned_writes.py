@@ -1,0 +1,32 @@
+"""The output of the commands that write many znodes."""
+
+import sys
+
+import pytest
+
+from tests.client.restoring.records import znode
+from zkstore.cli.common import finishing, planned_writes
+from zkstore.client.restoring import planner, preview
+from zkstore.client.restoring.planner import Omission, RecordChange
+from zkstore.model.acl import ALL, Acl
+
+
+@pytest.mark.parametrize(("is_terminal", "counts"), [(True, [9, 6, 5]), (False, [200, 201, 200])])
+def test_long_lists_are_capped_only_on_a_terminal_and_the_warnings_come_last(capsys, monkeypatch, is_terminal, counts):
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: is_terminal)
+    plan = planner.plan(
+        RecordChange(b"/t%d" % number, None, znode((Acl(ALL, "sasl", f"tenant{number}"),), version=int(number == 77)))
+        for number in range(200)
+    )
+    planned_writes.print_steps(plan.steps)
+    steps = capsys.readouterr().out.splitlines()
+    effects = planned_writes.preview_lines(preview.of(plan))
+    omissions = planned_writes.omission_lines([Omission(step.path, "why") for step in plan.steps])
+    assert list(map(len, (steps, effects, omissions))) == counts
+    assert steps[-1].startswith("and 192 more writes") == is_terminal
+    assert "begin again at version 0" in effects[-1] and effects[-1].endswith(": /t77")
+
+
+def test_a_printed_command_has_neither_a_password_nor_a_replaced_option():
+    given = ["data", "--at=1h ago", "--auth", "digest:me:secret", "--json", "--to", "zk1", "--at", "now"]
+    assert finishing.repeatable(given, without=["--at"]) == ["data", "--auth", "...", "--to", "zk1"]
