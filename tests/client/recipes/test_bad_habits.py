@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from types import SimpleNamespace
 
 import anyio
@@ -30,6 +30,17 @@ async def stubborn(work: Work, held: Held | None = None) -> None:
 async def in_a_task_group(work: Work, held: Held) -> None:
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(stubborn(work))
+        await work()
+
+
+async def in_a_context_managers_group(work: Work, held: Held) -> None:
+    @asynccontextmanager
+    async def helped() -> AsyncIterator[None]:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(stubborn(work))
+            yield
+
+    async with helped():
         await work()
 
 
@@ -125,6 +136,7 @@ def test_a_former_holder_stops_whatever_it_swallows(
     for habit in (
         stubborn,
         in_a_task_group,
+        in_a_context_managers_group,
         beside_a_task_that_ends,
         within_nested_limits,
         with_an_endless_clean_up,

@@ -12,6 +12,9 @@ Unlike asyncio's own cancellation, the cancellation of a body respects anyio's s
 cancellation from a task to the tasks that it waits for, straight through their shields. This module instead cancels a
 shielded task when it leaves its shield. A task that waits for a shielded task is cancelled when that wait ends. All
 other tasks are cancelled at once.
+
+Waiting for a thread is no shield, although `anyio.to_thread.run_sync` uses one. That call lasts until its thread ends,
+and then raises the cancellation, so the line after it does not run.
 """
 
 from __future__ import annotations
@@ -21,14 +24,14 @@ import logging
 from collections.abc import Callable
 from functools import partial
 from types import TracebackType
-from typing import Final
-from weakref import WeakKeyDictionary
+from typing import Any, Final
+from weakref import WeakKeyDictionary, WeakSet
 
 import anyio
 
 from zkstore.client import loops
 from zkstore.client.recipes import asyncio_tasks
-from zkstore.client.recipes.asyncio_tasks import Task, children_of, scopes_of, with_descendants
+from zkstore.client.recipes.asyncio_tasks import Task, children_of, scopes_of, thread_of, with_descendants
 from zkstore.errors import LockLostError
 
 _open: Final[WeakKeyDictionary[Task, list[AsyncioBody]]] = WeakKeyDictionary()
@@ -54,6 +57,7 @@ class AsyncioBody:
         self._timer: asyncio.TimerHandle | None = None
         self._awaited: set[Task] = set()  # the tasks to which a cancellation was passed on
         self._postponed: set[Task] = set()  # the tasks whose cancellation waits for a shield
+        self._threads: WeakSet[asyncio.Future[Any]] = WeakSet()  # the threads whose callers were cancelled
         self._is_unwinding = False  # An error or a cancellation is propagating, and clean-up may be running.
         self._ends_outer = False  # whether the cancellation belongs to an enclosing body, and must propagate to it
         self._is_overdue = False  # The first cancellation has not ended the body within the grace period.
@@ -119,7 +123,7 @@ class AsyncioBody:
             return
         tasks = with_descendants(self._awaited - {asyncio.current_task()})
         if is_lost:
-            tasks = set(filter(self._is_shielded, tasks))
+            tasks = {task for task in tasks if self._is_shielded(task) or thread_of(task)}
         if tasks:
             with anyio.CancelScope(shield=True):
                 await asyncio.wait(tasks)
@@ -152,12 +156,16 @@ class AsyncioBody:
             for body in bodies:
                 body._awaited |= awaited
             self._cancel(task)
-            for body in _open[task]:
-                if body._timer is not None:  # Otherwise another body could interrupt the clean-up that begins now.
-                    body._start_grace(task.get_loop())
+            self._begin_clean_up(task.get_loop())
         for body in bodies:
             body._is_unwinding = True
             body._ends_outer |= body is not self
+
+    def _begin_clean_up(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Restart the grace period, also that of the task's other bodies, which could else interrupt the clean-up."""
+        for body in [self] if self._task is None else _open[self._task]:
+            if body._timer is not None:
+                body._start_grace(loop)
 
     def _start_grace(self, loop: asyncio.AbstractEventLoop) -> None:
         if self._timer is not None:
@@ -233,12 +241,23 @@ class AsyncioBody:
             self._postponed.remove(task)
             cancel(task)
             if task not in self._postponed:  # Its clean-up begins only now.
-                self._start_grace(task.get_loop())
+                self._begin_clean_up(task.get_loop())
 
     def _deliver(self, task: Task) -> None:
         self._postponed.discard(task)
+        for thread in map(thread_of, with_descendants([task])):
+            if thread is not None and thread not in self._threads:
+                self._threads.add(thread)
+                thread.add_done_callback(self._after_thread)
         if task.cancel() and task is self._task:
             self._cancels += 1
+
+    def _after_thread(self, thread: asyncio.Future[Any]) -> None:
+        """The thread's caller now gets its cancellation, in place of the thread's result or error."""
+        self._begin_clean_up(thread.get_loop())
+        error = None if thread.cancelled() else thread.exception()
+        if isinstance(error, Exception) and not isinstance(error, LockLostError):
+            _log.warning("%s had to stop, and the thread that it waited for has failed", self._name, exc_info=error)
 
     def _leads_to_shield(self, task: Task) -> bool:
         """Return whether cancelling this task would interrupt shielded code, in it or in a task that it waits for.
@@ -247,10 +266,15 @@ class AsyncioBody:
         on after the cancellation, while the next member already has the partition.
         """
         tasks = with_descendants([task])
+        if any(map(asyncio_tasks.would_abandon_thread, tasks)):
+            return True
         if self._is_handover and self._is_overdue:
             if any(map(asyncio_tasks.awaits_unstoppable_work, tasks)):
                 return True
             tasks |= with_descendants(watched for each in tasks for watched in asyncio_tasks.watched_by(each))
+        # A second cancellation cannot hurry anyio's thread, but would make Python 3.11's `wait_for` abandon it.
+        if self._is_overdue and any(map(thread_of, tasks)):
+            return True
         return any(map(self._is_shielded, tasks))
 
     def _is_shielded(self, task: Task) -> bool:
@@ -258,8 +282,12 @@ class AsyncioBody:
 
         A scope that is being cancelled counts, because it would swallow our cancellation along with its own.
         """
-        for scope in scopes_of(task):
-            if scope.cancel_called:
+        scopes = scopes_of(task)
+        awaits_thread = thread_of(task) is not None
+        if awaits_thread:
+            del scopes[:1]  # This is anyio's own shield, which also keeps the other scopes' cancellations away.
+        for scope in scopes:
+            if scope.cancel_called and not awaits_thread:
                 return True
             if scope.shield:
                 return scope not in self._scopes_before

@@ -6,13 +6,18 @@ Neither library has a public way to ask. This module holds every private name th
 from __future__ import annotations
 
 import asyncio
+import gc
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, TypeAlias
+from types import AsyncGeneratorType, FrameType, GeneratorType
+from typing import Any, Final, TypeAlias
 
 import anyio
 
 Task: TypeAlias = asyncio.Task[Any]
+
+_WRAPPERS: Final = ("async_generator_asend", "async_generator_athrow", "anext_awaitable", "coroutine_wrapper")
+"""Python's awaitables that drive a generator or a coroutine, but have no attribute that leads to it."""
 
 
 def scopes_of(task: Task) -> list[anyio.CancelScope]:
@@ -72,6 +77,27 @@ def awaits_unstoppable_work(task: Task) -> bool:
     )
 
 
+def thread_of(task: Task) -> asyncio.Future[Any] | None:
+    """Return the future of the thread that the task waits for in `anyio.to_thread.run_sync`, or None.
+
+    The task's innermost scope is then anyio's own shield. A call with `abandon_on_cancel` has none, and does not count.
+    """
+    for frame in _frames_of(task):
+        if frame.f_code.co_name == "run_sync_in_worker_thread":
+            variables = frame.f_locals
+            return None if variables.get("abandon_on_cancel") else variables.get("future")
+    return None
+
+
+def would_abandon_thread(task: Task) -> bool:
+    """Return whether a cancellation would end the task's wait for anyio's thread, while that thread runs on.
+
+    Before 4.17, anyio awaits the thread's future directly. Since then, it raises the cancellation after the thread.
+    """
+    thread = thread_of(task)
+    return thread is not None and thread is _waiter_of(task)
+
+
 def call_after_next_step(task: Task, function: Callable[[], object]) -> None:
     """Call `function` once the task has woken, and has reached its next `await` or its end."""
     if (waiter := _waiter_of(task)) is None:
@@ -117,11 +143,25 @@ def _waiter_of(task: Task) -> asyncio.Future[Any] | None:
 
 def _variables_in_asyncio(task: Task) -> Iterator[dict[str, Any]]:
     """Yield the local variables of each function of asyncio in which the task is suspended."""
-    coroutine: object = task.get_coro()
-    while frame := getattr(coroutine, "cr_frame", None):
+    for frame in _frames_of(task):
         if frame.f_globals.get("__name__") in ("asyncio.tasks", "asyncio.taskgroups"):
             yield frame.f_locals
-        coroutine = getattr(coroutine, "cr_await", None)
+
+
+def _frames_of(task: Task) -> Iterator[FrameType]:
+    """Yield the frames of the coroutines in which the task is suspended, outermost first."""
+    awaited: object = task.get_coro()
+    while awaited is not None:
+        if isinstance(awaited, AsyncGeneratorType):
+            awaited = awaited.ag_await
+        elif isinstance(awaited, GeneratorType):
+            awaited = awaited.gi_yieldfrom
+        elif type(awaited).__name__ in _WRAPPERS:
+            awaited = next(iter(gc.get_referents(awaited)), None)
+        else:
+            if frame := getattr(awaited, "cr_frame", None):
+                yield frame
+            awaited = getattr(awaited, "cr_await", None)
 
 
 def _ungathered(futures: Iterable[object]) -> Iterator[asyncio.Future[Any]]:

@@ -39,7 +39,8 @@ class Body(Protocol):
     async def wait_for_tasks(self, *, is_lost: bool) -> None:
         """After the block, wait for the tasks that were cancelled with it. `gather` waits only for the first of them.
 
-        If the lock `is_lost`, only shielded tasks are awaited, because waiting can no longer delay the next holder.
+        If the lock `is_lost`, waiting can no longer delay the next holder. Then only the tasks that are shielded, or
+        that wait for anyio's threads, are awaited.
         """
 
 
