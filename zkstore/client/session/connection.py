@@ -7,7 +7,7 @@ import random
 import re
 import socket
 import struct
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -20,6 +20,7 @@ from zkstore.client.loops import Latch, Loop, release
 from zkstore.client.session import sasl_login
 from zkstore.client.session.deadline import SessionLifetime
 from zkstore.client.session.frames import PING, FrameBuffer, Reply
+from zkstore.client.session.window import Window
 from zkstore.common.ipv6_zones import with_numeric_zone
 from zkstore.errors import ConnectionLossError, UnimplementedError, ZkStoreError
 from zkstore.limits import RECEIVE_BYTES
@@ -42,10 +43,6 @@ _NEXT_ADDRESS_AFTER_S: Final = 0.5
 _IPV4: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}")
 _UNIMPLEMENTED: Final = UnimplementedError.code
 _REQUEST_HEAD: Final = struct.Struct(">iii")  # the length, the xid and the opcode
-
-_WINDOW_MIN: Final = 16
-_PROMPT_REPLY: Final = 1 / 20
-"""A reply is prompt if it comes within this fraction of the session timeout."""
 
 _NEWER_OPCODES: Final = frozenset(
     {
@@ -260,9 +257,9 @@ class Connection:
     def __init__(self, number: int, loop: Loop, unsupported: set[int], reconnect: Callable[[str], None]) -> None:
         self.sent: deque[Call] = deque()
         self.sent_identities: list[Call] = []  # the auth requests in flight, which all have the same xid
-        self.backlog: deque[Call] = deque()
+        self.backlog: OrderedDict[Call, None] = OrderedDict()  # A cancelled call is removed from anywhere in it.
         self.is_paced = False
-        self._window = _WINDOW_MIN
+        self.window = Window()
         self.pings: list[float] = []  # the send times of the pings in flight
         self.is_ping_due = False
         self.sent_s = self.received_s = loop.now()
@@ -306,9 +303,11 @@ class Connection:
         frames = []
 
         if not sent and not self.backlog:
-            self._window = _WINDOW_MIN  # The server may have become slower since the last pipeline.
+            self.window.reset()  # The server may have become slower since the last pipeline.
         while self.backlog and self._has_room():
-            frames.append(self._put_in_flight(self.backlog.popleft(), now_s))
+            call, _ = self.backlog.popitem(last=False)
+            if not call.done.done():
+                frames.append(self._put_in_flight(call, now_s))
 
         calls = iter(list(waiting))
         waiting.clear()
@@ -328,7 +327,7 @@ class Connection:
                 if self._has_room() or call is probe:
                     frames.append(self._put_in_flight(call, now_s))
                 else:
-                    self.backlog.append(call)
+                    self.backlog[call] = None
 
         if self.is_ping_due and not frames:
             self.pings.append(now_s)
@@ -339,23 +338,13 @@ class Connection:
         return b"".join(frames)
 
     def _has_room(self) -> bool:
-        return not self.is_paced or len(self.sent) < self._window
+        return not self.is_paced or len(self.sent) < self.window.size
 
     def _put_in_flight(self, call: Call, now_s: float) -> bytes:
         call.sent_s = now_s
         in_flight = self.sent_identities if call.xid == XID_AUTH else self.sent
         in_flight.append(call)
         return call.frame
-
-    def adapt_window(self, latency_s: float, timeout_s: float) -> None:
-        """Widen the window by one after a prompt reply, and narrow it by one after a late reply.
-
-        If all replies are prompt, the window doubles with each round trip.
-        """
-        if latency_s <= timeout_s * _PROMPT_REPLY:
-            self._window += 1
-        elif self._window > _WINDOW_MIN:
-            self._window -= 1
 
     def _must_wait(self, call: Call) -> bool:
         """Return whether `call`, or the oldest request in flight, has an untried opcode that must be sent alone."""

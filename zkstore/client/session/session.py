@@ -300,7 +300,7 @@ class Session:
         try:
             await call.done
         except BaseException:
-            self._waiting.pop(call, None)  # If it was not sent yet, it never will be.
+            self._withdraw(call)
             raise
         if call.failure is not None:
             raise call.failure()
@@ -317,11 +317,17 @@ class Session:
                 await call.done
         finally:
             for call in calls:
-                self._waiting.pop(call, None)
+                self._withdraw(call)
         for call in calls:
             if call.failure is not None:
                 raise call.failure()
         return [call.reply for call in calls]
+
+    def _withdraw(self, call: Call) -> None:
+        """Make sure that a call which has not been sent yet never will be."""
+        self._waiting.pop(call, None)
+        if self._connection is not None:
+            self._connection.backlog.pop(call, None)
 
     def _enqueue(
         self, opcode: int, body: bytes, on_reply: Callable[[int], None] | None, life: SessionLifetime | None
@@ -910,8 +916,9 @@ class Session:
                 if zxid > 0:
                     self.last_zxid = zxid
                 call = sent.popleft()
-                if connection.backlog:
-                    connection.adapt_window(now_s - call.sent_s, self.timeout_ms / 1000)
+                if connection.is_paced:
+                    is_full = bool(connection.backlog)
+                    connection.window.on_reply(call.sent_s, now_s, self.timeout_ms / 1000, is_full=is_full)
                 if code not in NO_SESSION_CODES:
                     answered_sent_s = call.sent_s
                 if code == 0 and call.opcode in WRITES and (call.opcode != _MULTI or is_committed(frame)):

@@ -1,0 +1,109 @@
+"""The pacing of a lock's holder, against servers that are slow in different ways, in virtual time."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+
+import pytest
+import trio
+
+from tests.client.conftest import FakeServer
+from tests.client.session.test_deadline import CHECKED, STAT, Connect, serving
+from zkstore.client import connect
+from zkstore.client.operations import Operations
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.opcodes import Opcode
+from zkstore.protocol.records import RequestHeader
+from zkstore.protocol.responses import StatResponse
+
+pytestmark = pytest.mark.trio
+
+Slowness = Callable[[float, float], float]
+"""Returns the time of a reply, from the arrival of its request and the time of the previous reply."""
+
+
+def slow_disk(sync_s: float) -> Slowness:
+    return lambda arrived_s, _: (math.floor(arrived_s / sync_s + 0.01) + 2) * sync_s
+
+
+def far_server(round_trip_s: float) -> Slowness:
+    return lambda arrived_s, _: arrived_s + round_trip_s
+
+
+def rate_limit(rate: float) -> Slowness:
+    return lambda arrived_s, previous_s: max(arrived_s, previous_s + 1 / rate)
+
+
+@asynccontextmanager
+async def holding(slowness: Slowness, timeout_ms: int) -> AsyncIterator[Operations]:
+    """Yield operations that fail once the session, which is relied on, is lost."""
+    server = FakeServer()
+    sender, replies = trio.open_memory_channel[tuple[float, int, bytes]](math.inf)
+
+    async def receive() -> None:
+        connection = await server.welcome()
+        nursery.start_soon(reply, connection)
+        due_s = 0.0
+        while (payload := await connection.frame()) is not None:
+            xid, opcode = RequestHeader.decode(Reader(payload))
+            due_s = slowness(trio.current_time(), due_s)
+            sender.send_nowait((due_s, xid, CHECKED if opcode == Opcode.MULTI else StatResponse(STAT).encode()))
+
+    async def reply(connection: Any) -> None:
+        with suppress(trio.BrokenResourceError):
+            async for due_s, xid, body in replies:
+                await trio.sleep_until(due_s)
+                await connection.reply(xid, body)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(receive)
+        async with connect("one:1", dial=server.dial, timeout_ms=timeout_ms) as client:
+            lease = await client.session_lease()
+            with lease.relied_on():
+                yield lease.client
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("slowness", "timeout_ms"),
+    [(slow_disk(0.3), 10_000), (slow_disk(0.8), 10_000), (slow_disk(0.35), 4000), (far_server(0.7), 4000)],
+    ids=["a slow disk", "a very slow disk", "a short timeout", "a far server"],
+)
+async def test_late_batches_of_replies_do_not_starve_a_holder(
+    slowness: Slowness, timeout_ms: int, autojump_clock: Any
+) -> None:
+    async def write() -> None:
+        with trio.fail_after(5):
+            assert await client.set("/a", b"") == STAT
+
+    async with holding(slowness, timeout_ms) as client, trio.open_nursery() as nursery:
+        for _ in range(600):
+            nursery.start_soon(write)
+            await trio.sleep(1 / 50)
+
+
+@pytest.mark.parametrize("is_reading", [False, True])
+async def test_a_holder_with_a_short_timeout_outlasts_a_rate_limit(is_reading: bool, autojump_clock: Any) -> None:
+    async def ask() -> None:
+        assert await (client.exists("/a") if is_reading else client.set("/a", b"")) == STAT
+
+    async with holding(rate_limit(60), 4000) as client, trio.open_nursery() as nursery:
+        for _ in range(600):
+            nursery.start_soon(ask)
+
+
+async def test_a_request_that_is_cancelled_while_it_is_held_back_is_never_sent(
+    server: Any, connect: Connect, autojump_clock: Any
+) -> None:
+    async with serving(server) as ensemble, connect() as client:
+        with (await client.session_lease()).relied_on():
+            ensemble.delay_s = 0.02
+            with trio.move_on_after(0.01):
+                async with trio.open_nursery() as nursery:
+                    for _ in range(100):
+                        nursery.start_soon(client.set, "/a", b"")
+            await client.exists("/a")
+        assert ensemble.opcodes.count(Opcode.SET_DATA) == 16
