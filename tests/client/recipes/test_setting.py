@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
 
 import anyio
 import pydantic
@@ -12,7 +14,7 @@ import pytest
 
 from tests.client.recipes.harness import Harness, expire
 from tests.client.recipes.running import both_loops, with_harness
-from tests.waiting import until
+from tests.waiting import DEADLINE_S, until
 from zkstore import manual
 from zkstore.client import Acl, InvalidSettingError, connect_blocking
 from zkstore.client.recipes import setting as setting_module
@@ -217,3 +219,54 @@ async def test_a_large_update_is_encoded_outside_the_loop(harness: Harness) -> N
         assert threads == {threading.get_ident()}
         await text.update(str.upper)
         assert (text.value, len(threads)) == ("A" * 200_000, 2)
+
+
+@dataclass
+class Front:
+    is_open: bool = False
+    theme: str = "light"
+
+
+@dataclass
+class Back:
+    is_open: bool = False
+    threads: int = 1
+
+
+def test_two_dataclasses_with_fields_of_their_own_share_a_setting(port: int, caplog: pytest.LogCaptureFixture) -> None:
+    with (
+        connect_blocking(f"127.0.0.1:{port}") as client,
+        client.setting("/both", Front, default=Front()) as front,
+        client.setting("/both", Back, default=Back()) as back,
+    ):
+        front.update(lambda old: replace(old, is_open=True))
+        front.update(lambda old: replace(old, theme="dark"))
+        assert back.update(lambda old: replace(old, threads=8)) == Back(True, 8)
+        front.update(lambda old: replace(old, is_open=False))
+        assert client.get("/both")[0] == b'{"is_open": false, "theme": "dark", "threads": 8}'
+        [warning] = caplog.messages
+        assert re.match(r"/both has the keys \['theme'\], which Back .* fields \['threads'\]", warning)
+
+        client.set("/both", b'{"theme": "dark", "threds": 8}')
+        with pytest.raises(InvalidSettingError, match=r"edit the znode to correct that, and keep its other keys$"):
+            back.update(replace)
+
+
+def test_threads_whose_updates_collide_take_turns(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkstore.client.threads.objects._TURN_MS_MAX", DEADLINE_S * 1000)
+    together = threading.Barrier(12)
+    tries = []
+
+    def add_one(old: int) -> int:
+        tries.append(old)
+        if old == 0:
+            together.wait(DEADLINE_S)
+        return old + 1
+
+    with (
+        connect_blocking(f"127.0.0.1:{port}") as client,
+        client.setting("/turns", int, default=0) as count,
+        ThreadPoolExecutor(12) as pool,
+    ):
+        assert sorted(pool.map(count.update, [add_one] * 12)) == list(range(1, 13))
+    assert len(tries) == 12 + 11

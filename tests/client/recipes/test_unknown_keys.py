@@ -133,9 +133,69 @@ class Rule:
 RULES = [{"priority": 1, "pattern": "/a", "note": "for a"}, {"priority": 2, "pattern": "/b"}]
 
 
-def test_copies_that_exchange_their_first_fields_get_a_warning() -> None:
-    _, warned = updated(list[Rule], RULES, lambda old: [Rule(3 - each.priority, each.pattern) for each in old])
-    assert warned == {"note"}
+def assert_refused(kind: Any, stored: Any, function: Callable[[Any], Any]) -> None:
+    with pytest.raises(ValueError, match=r"unclear which .* keys \['note'\].* in place"):
+        updated(kind, stored, function)
+
+
+def exchanged(rules: list[Any]) -> list[Any]:
+    return [replace(each, priority=3 - each.priority) for each in rules]
+
+
+def test_copies_that_exchange_their_first_fields_are_refused_and_the_advice_works() -> None:
+    def in_place(rules: list[Rule]) -> list[Rule]:
+        for rule in rules:
+            rule.priority = 3 - rule.priority
+        return rules
+
+    assert_refused(list[Rule], RULES, exchanged)
+    assert updated(list[Rule], RULES, in_place) == ([RULES[0] | {"priority": 2}, RULES[1] | {"priority": 1}], set())
+
+
+def test_a_copy_that_would_lose_its_key_to_an_item_without_one_is_refused() -> None:
+    assert_refused(list[Rule], RULES, lambda old: exchanged(old[:1]))
+
+
+def test_copies_with_equal_unknown_keys_are_stored() -> None:
+    result, _ = updated(list[Rule], [each | {"note": ""} for each in RULES], exchanged)
+    assert [each["note"] for each in result] == ["", ""]
+
+
+@dataclass
+class RoutedRule(Rule):
+    fallback: Rule
+
+
+def test_the_keys_within_an_item_are_unclear_only_if_their_object_was_copied_too() -> None:
+    stored = [{"priority": each["priority"], "pattern": "/", "fallback": each} for each in RULES]
+    assert_refused(list[RoutedRule], stored, lambda old: exchanged(deepcopy(old)))
+    assert [each["fallback"] for each in updated(list[RoutedRule], stored, exchanged)[0]] == RULES
+
+
+@dataclass
+class Backend:
+    priority: int
+    host: str
+    port: int
+
+
+def test_a_name_that_two_items_share_does_not_tell_their_copies_apart() -> None:
+    stored = [{"priority": number, "host": "db", "port": number, "note": number} for number in (1, 2)]
+    assert_refused(list[Backend], stored, exchanged)
+
+
+def test_a_name_that_is_unique_in_its_list_confirms_the_first_field() -> None:
+    stored = {zone: [{"priority": 1, "host": "db", "port": int(zone), "note": zone}] for zone in "12"}
+    result, _ = updated(
+        dict[str, list[Backend]], stored, lambda old: {zone: [Backend(1, "db", 3 - int(zone))] for zone in old}
+    )
+    assert [items[0]["note"] for items in result.values()] == ["1", "2"]
+
+
+def test_a_dict_key_tells_copies_apart() -> None:
+    stored = dict(zip("ab", RULES, strict=True))
+    result, warned = updated(dict[str, Rule], stored, lambda _: {"a": Rule(1, "/b"), "b": Rule(2, "/a")})
+    assert (result["a"]["note"], warned) == ("for a", {"note"})
 
 
 @dataclass
@@ -145,11 +205,10 @@ class CountedRule(Rule):
 
 @pytest.mark.parametrize("patterns", [["/b", "/a"], ["/new", "/a", "/b"], ["/b"]])
 @pytest.mark.parametrize("hits", [0, 7])
-def test_renumbered_copies_get_a_warning_whatever_else_changes(patterns: list[str], hits: int) -> None:
+def test_renumbered_copies_are_refused_whatever_else_changes(patterns: list[str], hits: int) -> None:
     rules = [CountedRule(priority, pattern, hits) for priority, pattern in enumerate(patterns, start=1)]
     stored = [{**each, "hits": 0} for each in RULES]
-    _, warned = updated(dict[str, list[CountedRule]], {"in": stored, "out": stored}, lambda old: {**old, "in": rules})
-    assert warned == {"note"}
+    assert_refused(dict[str, list[CountedRule]], {"in": stored, "out": stored}, lambda old: {**old, "in": rules})
 
 
 @pytest.mark.parametrize("pattern", ["/b", "/c"])

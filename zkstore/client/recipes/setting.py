@@ -6,7 +6,7 @@ import logging
 import reprlib
 import weakref
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from typing import Final, Generic, NamedTuple, Self, TypeVar
@@ -118,6 +118,7 @@ class LiveSetting(AsyncOnly, Generic[T]):
         self._readers: weakref.WeakSet[SettingChanges[T]] = weakref.WeakSet()
         self._writing = anyio.Lock()
         self._has_warned_of_secret = False
+        self._mismatches: set[setting_codec.Mismatch] = set()  # those of the last good value
 
     def __repr__(self) -> str:
         return f"<setting {self.path}: {reprlib.repr(self._value)}>"
@@ -194,8 +195,9 @@ class LiveSetting(AsyncOnly, Generic[T]):
         data = self._stored(znode)
         if znode is None:
             _log.info("%s is deleted or unreadable, so the setting has its default again", self.path)
+        mismatches: set[setting_codec.Mismatch] = set()
         try:
-            value = self._decode(data)
+            value = self._checked(setting_codec.decode(self._kind, data, mismatches))
         except Exception as error:  # noqa: BLE001  # The user's `validate` may raise anything.
             self._error = self._invalid("the stored value", error)
             _log.warning("%s; the setting keeps its last good value", self._error)
@@ -205,6 +207,20 @@ class LiveSetting(AsyncOnly, Generic[T]):
         self._value, self._size, self._error = value, len(data), None
         for reader in self._readers:
             reader._add(value, len(data))
+        self._warn_of_mismatches(mismatches - self._mismatches)
+        self._mismatches = mismatches
+
+    def _warn_of_mismatches(self, mismatches: Collection[setting_codec.Mismatch]) -> None:
+        for class_name in sorted({each.class_name for each in mismatches}):
+            own = [each for each in mismatches if each.class_name == class_name]
+            _log.warning(
+                "%s has the keys %s, which %s does not declare, and lacks the fields %s, which take their defaults;"
+                " that is fine if the keys are another program's, but if you have renamed a field, rename its key too",
+                self.path,
+                sorted({key for each in own for key in each.unknown}),
+                class_name,
+                sorted({name for each in own for name in each.defaulted}),
+            )
 
     def _stored(self, znode: Znode | None) -> bytes:
         """Return the data to decode, which is the encoded default if the znode is missing.
@@ -249,6 +265,8 @@ class LiveSetting(AsyncOnly, Generic[T]):
         When the call returns, the value was stored, and the setting shows it or a newer one. A retry after a lost reply
         never overwrites a newer value. If other writes hide whether it was stored, ConnectionLossError is raised.
 
+        This replaces the whole value. To keep the keys of other programs, use `update`.
+
         Example:
             await limit.set(20)
         """
@@ -269,7 +287,8 @@ class LiveSetting(AsyncOnly, Generic[T]):
 
         The result is stored at most once. If a reply is lost and the client cannot tell whether its write was applied,
         ConnectionLossError is raised. Raises InvalidSettingError if the stored value or the result is invalid. A stored
-        key that your type does not declare stays with its object, since it may belong to a newer program.
+        key that your type does not declare stays with its object, since it may belong to another program. If it is
+        unclear which copy of a list item owns such a key, InvalidSettingError is raised, and nothing is written.
 
         Above 128 KiB, the result is encoded and validated in a worker thread. A few types need care:
 
@@ -293,9 +312,11 @@ class LiveSetting(AsyncOnly, Generic[T]):
 
     async def _begin_update(self) -> tuple[_Basis, Update, T]:
         basis = await self._basis()
-        if self._error is not None:
-            raise InvalidSettingError(f"{self._error}; set a good value before you update it")
         stored = self._stored(basis.znode)
+        if self._error is not None:
+            if b"{" in stored:  # Even broken JSON may hold other programs' keys, which `set` would erase.
+                raise InvalidSettingError(f"{self._error}; edit the znode to correct that, and keep its other keys")
+            raise InvalidSettingError(f"{self._error}; set a good value before you update it")
         old = self._decode(stored)  # A copy, which the function may change in place.
         try:
             update = await _compute(len(stored), partial(Update, self._kind, stored, old))

@@ -20,6 +20,7 @@ from enum import Enum
 from types import NoneType, UnionType
 from typing import Any, Final, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
 
+from zkstore.client.recipes.misspellings import is_misspelling
 from zkstore.client.recipes.setting_dumps import (
     MASK,
     Mend,
@@ -228,8 +229,16 @@ def _text_of(data: bytes) -> str:
     return data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
 
 
-def decode(kind: Any, data: bytes) -> Any:
-    """Decode `data` as `kind`. Raises a ValueError that says what was expected, and where."""
+class Mismatch(NamedTuple):
+    """A dataclass that was read from an object with unknown keys, while some of its fields took their defaults."""
+
+    class_name: str
+    unknown: tuple[str, ...]
+    defaulted: tuple[str, ...]
+
+
+def decode(kind: Any, data: bytes, mismatches: set[Mismatch] | None = None) -> Any:
+    """Decode `data` as `kind`, and add to `mismatches`. Raises a ValueError that says what was expected, and where."""
     if kind is bytes:
         return data
     text = _text_of(data)
@@ -250,7 +259,7 @@ def decode(kind: Any, data: bytes) -> Any:
         if is_dataclass(kind) or (get_origin(kind) or kind) in (list, tuple, dict) or text.startswith(("{", "[")):
             raise
         plain = text
-    return _typed(kind, plain)
+    return _typed(kind, plain, set() if mismatches is None else mismatches)
 
 
 def json_in(kind: Any, data: bytes) -> Any:
@@ -272,23 +281,13 @@ def _parse(text: str) -> Any:
         raise ValueError(f"{reprlib.repr(text)} is not JSON: {error}") from None
 
 
-def _typed(kind: Any, plain: Any, is_exact: bool = False) -> Any:
-    """Convert parsed JSON to `kind`. With `is_exact`, no dataclass may ignore a key."""
+def _typed(kind: Any, plain: Any, mismatches: set[Mismatch] | None = None) -> Any:
+    """Convert parsed JSON to `kind`, and add to `mismatches`. Without that set, no dataclass may ignore a key."""
     if kind is Any or (type(plain) is kind and kind is not float):
         return plain
     origin, parts = get_origin(kind) or kind, get_args(kind)
     if origin in (Union, UnionType):
-        # The first round accepts only a member of the union that uses every key. The second round, which `is_exact`
-        # omits, lets a member ignore keys. In each round, the JSON value's own type is tried first.
-        rounds = [True] if is_exact else [True, False]
-        for is_exact_now in rounds:
-            reasons = []
-            for part in sorted(parts, key=lambda part: part is not type(plain)):
-                try:
-                    return _typed(part, plain, is_exact_now)
-                except ValueError as error:
-                    reasons.append(str(error))
-        raise ValueError("; or ".join(reasons))
+        return _one_of(parts, plain, mismatches)
     if origin is Literal:
         return _choice(plain, [(plain_of(part), part) for part in parts])
     if _is_enum(kind):
@@ -296,11 +295,11 @@ def _typed(kind: Any, plain: Any, is_exact: bool = False) -> Any:
     if is_model(kind):
         return kind.model_validate_json(json.dumps(plain))  # pydantic's ValidationError is a ValueError.
     if is_dataclass(kind):
-        return _instance(kind, _typed(dict, plain), is_exact)
+        return _instance(kind, _typed(dict, plain), mismatches)
     if origin in (list, tuple) and isinstance(plain, list):
-        return origin(_at(index, parts[0], item, is_exact) for index, item in enumerate(plain)) if parts else plain
+        return origin(_at(index, parts[0], item, mismatches) for index, item in enumerate(plain)) if parts else plain
     if origin is dict and isinstance(plain, dict):
-        return {key: _at(key, parts[1], item, is_exact) for key, item in plain.items()} if parts else plain
+        return {key: _at(key, parts[1], item, mismatches) for key, item in plain.items()} if parts else plain
     if kind is float and type(plain) in (int, float):
         with suppress(OverflowError):
             if math.isfinite(plain):
@@ -308,9 +307,51 @@ def _typed(kind: Any, plain: Any, is_exact: bool = False) -> Any:
     raise _unexpected(origin, plain)
 
 
-def _at(key: int | str, kind: Any, plain: Any, is_exact: bool) -> Any:
+def _one_of(members: tuple[Any, ...], plain: Any, mismatches: set[Mismatch] | None) -> Any:
+    """Convert parsed JSON to the member of a union that fits best.
+
+    That is the first member that uses every key, or else the first without a mismatch. A dataclass with defaults can
+    read almost any object, so a member with a mismatch must be the only one to fit among those that know the most keys.
+    """
+    ordered = sorted(members, key=lambda member: member is not type(plain))
+    for member in ordered:
+        with suppress(ValueError):
+            return _typed(member, plain)
+    if mismatches is None:
+        raise ValueError("no member of the union uses every key")
+
+    candidates = []
+    reasons = []
+    for member in ordered:
+        found: set[Mismatch] = set()
+        try:
+            value = _typed(member, plain, found)
+        except ValueError as error:
+            reasons.append(str(error))
+            continue
+        if not found:
+            return value
+        first = min(found)
+        reasons.append(f"{first.class_name} has no field {reprlib.repr(first.unknown[0])}")
+        if _count_known(member, plain) == max(_count_known(each, plain) for each in members):
+            candidates.append((value, found))
+    if len(candidates) != 1:
+        raise ValueError("; or ".join(reasons))
+    value, found = candidates[0]
+    mismatches.update(found)
+    return value
+
+
+def _count_known(kind: Any, plain: Any) -> int:
+    """Count the keys of `plain` that a dataclass declares, even if misspelt. For a collection, add up its items."""
+    if is_dataclass(kind):
+        return sum(any(is_misspelling(str(key), name) for name in _fields(kind)) for key in parts_of(plain))
+    return sum(_count_known(part, item) for part in get_args(kind) for item in parts_of(plain).values())
+
+
+def _at(key: int | str, kind: Any, plain: Any, mismatches: set[Mismatch] | None) -> Any:
     try:
-        return _typed(kind, plain, is_exact)
+        return _typed(kind, plain, mismatches)
     except ValueError as error:
         raise ValueError(f"at {reprlib.repr(key)}: {error}") from None
 
@@ -333,16 +374,22 @@ def _choice(plain: Any, choices: list[tuple[Any, Any]]) -> Any:
     raise ValueError(f"expected one of {', '.join(str(written) for written, _ in choices)}, got {reprlib.repr(plain)}")
 
 
-def _instance(kind: Any, plain: dict[str, Any], is_exact: bool) -> Any:
+def _instance(kind: Any, plain: dict[str, Any], mismatches: set[Mismatch] | None) -> Any:
     fields = _fields(kind)
-    # An unknown key may come from a newer program, but that program would write all the known fields too. So if a known
-    # field is missing, the unknown key is taken to be a misspelt or renamed field.
-    if (unknown := [name for name in plain if name not in fields]) and (is_exact or fields.keys() - plain.keys()):
-        raise ValueError(f"{kind.__name__} has no field {reprlib.repr(unknown[0])}; it has {', '.join(fields)}")
+    unknown = tuple(key for key in plain if key not in fields)
+    missing = tuple(name for name in fields if name not in plain) if unknown else ()
+    for key in unknown:
+        meant = [name for name in missing if is_misspelling(key, name)]
+        if meant or mismatches is None:
+            hint = f"; correct the key to {meant[0]!r}, or add that key too if both are meant" if meant else ""
+            raise ValueError(f"{kind.__name__} has no field {reprlib.repr(key)}; it has {', '.join(fields)}{hint}")
+    if missing and mismatches is not None:
+        mismatches.add(Mismatch(kind.__name__, unknown, missing))
     try:
-        return kind(**{name: _at(name, fields[name], item, is_exact) for name, item in plain.items() if name in fields})
+        return kind(**{key: _at(key, fields[key], item, mismatches) for key, item in plain.items() if key in fields})
     except TypeError as error:  # Its message names the missing fields.
-        raise ValueError(str(error)) from None
+        hint = f", beside the unknown keys {list(unknown)}; a field that another program omits needs a default"
+        raise ValueError(f"{error}{hint if missing else ''}") from None
 
 
 @per_class

@@ -79,7 +79,7 @@ class Update:
         if len(kept) > _SUSPECTS_MAX:
             raise ValueError(
                 f"one of {len(kept)} stored keys that your type does not declare would undo the change; remove the key"
-                " that your validator reads from the znode, or use `set`, which drops them all"
+                " that your validator reads from the znode, or declare it as an alias of its field"
             )
         data = encoded.data
         for key, heirs in kept.items():
