@@ -164,6 +164,14 @@ def test_a_subtree_beyond_the_servers_limit_is_deleted_in_parts(
     assert client.children("/") == []
 
 
+def test_a_deleteall_in_one_txn_needs_no_event_loop(
+    servers: str, client: BlockingClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr("zkstore.cli.shell.repl.run")
+    assert zkstore(["shell", "-server", servers, "deleteall", "/top"]) == 0
+    assert client.children("/") == []
+
+
 def test_deleteall_takes_one_txn_and_counts_the_znodes(
     servers: str, client: BlockingClient, capsys: pytest.CaptureFixture[str]
 ) -> None:

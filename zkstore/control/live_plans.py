@@ -85,7 +85,10 @@ class _LiveZnodes(NamedTuple):
         return [each for each in changes if self.unreadable.isdisjoint((each.path, *paths.ancestors(each.path)))]
 
     def noted_in(self, plan: Plan) -> Plan:
-        reason = "you may not read it, so it and the znodes below it are neither compared nor written"
+        reason = (
+            "you may not read it, so it and the znodes below it are neither compared nor written. That needs a login"
+            " from its ACL"
+        )
         omissions = [Omission(path.decode(), reason) for path in sorted(self.unreadable)]
         return plan._replace(omissions=[*plan.omissions, *omissions])
 

@@ -137,7 +137,8 @@ def is_one_shot(words: list[str]) -> bool:
     except UsageError:
         return True
     sets_many_acls = command.name == "setAcl" and "-R" in line.flags
-    return not (command.needs_live_shell or sets_many_acls or "-w" in line.flags)
+    deletes_in_steps = command.name == "deleteall" and bool(line.flags or line.values)
+    return not (command.needs_live_shell or sets_many_acls or deletes_in_steps or "-w" in line.flags)
 
 
 def _find_command(name: str) -> Command:

@@ -11,7 +11,7 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.tls_flags import tls_context
 from zkstore.cli.shell import java_login
 from zkstore.cli.shell.commands import execute, is_offline, is_one_shot
-from zkstore.cli.shell.shell import INTERRUPTED, Settings, Shell
+from zkstore.cli.shell.shell import INTERRUPTED, NeedsLiveShellError, Settings, Shell
 from zkstore.client import connect_string
 from zkstore.client.chroot import Chroot
 from zkstore.client.operations import Operations
@@ -139,7 +139,7 @@ def _parser() -> Parser:
 def _run_blocking(settings: Settings, command: list[str]) -> int | None:
     """Run the command on a blocking socket and return its exit status.
 
-    Return None if the command was not sent. The caller then uses `repl`, which can retry and explain failures.
+    Return None if the command is yet to run. The caller then uses `repl`, which can retry and explain failures.
     The coroutines never suspend here, so `finish` can run them to their end without an event loop.
     """
     if not is_one_shot(command):
@@ -160,5 +160,7 @@ def _run_blocking(settings: Settings, command: list[str]) -> int | None:
     chroot = Chroot(servers.chroot)
     try:
         return finish(execute(Shell(settings, Operations(session, chroot, WatchTable(chroot.to_user))), command))
+    except NeedsLiveShellError:
+        return None
     finally:
         finish(session.close())

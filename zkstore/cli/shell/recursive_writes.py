@@ -1,4 +1,4 @@
-"""The shell's `deleteall` and `setAcl -R`. They need an event loop, so the shell imports this module only for them.
+"""`setAcl -R`, and a `deleteall` in steps. They need an event loop, so the shell imports this module only for them.
 
 An outline is the list of a subtree's znodes, from which a preview is made. An omission is a znode that the writes
 leave out, with the reason.
@@ -30,15 +30,13 @@ _DELETE_FAILED: Final = "Failed to delete some node(s) in the subtree!"  # as in
 
 
 async def delete_all(shell: LiveShell, top: str, batch: int | None, *, is_dry_run: bool) -> CommandResult:
-    """Delete a subtree. Use a single txn if the server supports that, unless `batch` limits the deletes per txn."""
+    """Delete a subtree in txns of at most `batch` deletes, or say what that would do."""
     client = shell.client
     with _reporting(shell) as progress:
         recursive.check_deletable(client, top)
         if is_dry_run:
             outline = await recursive.read_outline(client, top, progress, with_acls=False)
             return _preview_delete(await rate_limits.with_cautions(client, recursive.plan_delete(outline)))
-        if batch is None and (count := await _delete_at_once(shell, top)):
-            return CommandResult(value=count)
         try:
             steps = await recursive.list_deletes(client, top, progress)
             for caution in (await rate_limits.with_cautions(client, Plan([], steps))).cautions:
@@ -63,18 +61,6 @@ def _preview_delete(plan: Plan) -> CommandResult:
         summary += " and what you may not read, or nothing if an ACL forbids that"
         plan = plan._replace(omissions=(), cautions=[*plan.cautions, *map(str, plan.omissions)])
     return _dry_run(plan, summary)
-
-
-async def _delete_at_once(shell: LiveShell, top: str) -> int | None:
-    """Delete the subtree in one txn. Return the number of znodes, or None if nothing was deleted."""
-    try:
-        return await shell.client._delete_atomically(top)
-    except BaseException as error:
-        if not isinstance(error, RequestError):
-            error.add_note(
-                f"either everything was deleted, or nothing. Run it again, unless {escape_line(top)} is gone"
-            )
-        raise
 
 
 async def preview_set_acl(shell: LiveShell, top: str, acl: tuple[Acl, ...]) -> CommandResult:

@@ -47,6 +47,10 @@ class Settings:
         self.tls = tls
 
 
+class NeedsLiveShellError(Exception):
+    """A single command has changed nothing so far, and must run again in a `LiveShell`."""
+
+
 class Shell:
     """The state of one run of the shell. This base class serves a single command; `LiveShell` serves many.
 

@@ -7,19 +7,21 @@ import binascii
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import can_redraw, clear_status, on_a_line
 from zkstore.cli.shell import formatting, history
 from zkstore.cli.shell.formatting import CommandResult
-from zkstore.cli.shell.shell import Shell
+from zkstore.cli.shell.shell import NeedsLiveShellError, Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path, data_of, parse_acl
 from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
 from zkstore.client.watch_table import EventReceiver
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
 from zkstore.model.acl import OPEN_ACL, READ, Acl
+from zkstore.model.escaping import escape_line
+from zkstore.model.paths import ROOT, is_reserved
 
 if TYPE_CHECKING:
     from zkstore.cli.shell.live_shell import LiveShell
@@ -196,14 +198,36 @@ async def _delete(shell: Shell, line: CommandLine) -> CommandResult:
     return CommandResult()
 
 
-async def _deleteall(shell: LiveShell, line: CommandLine) -> CommandResult:
-    from zkstore.cli.shell import recursive_writes
-
+async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
     batch = line.number("-b", default=0) if "-b" in line.values else None
     if batch is not None and batch < 1:
         raise UsageError("-b takes a number greater than zero")
     top = check_path(line.word(0))
-    return await recursive_writes.delete_all(shell, top, batch, is_dry_run="--dry-run" in line.flags)
+    is_dry_run = "--dry-run" in line.flags
+    if batch is None and not is_dry_run and (count := await _delete_at_once(shell, top)):
+        return CommandResult(value=count)
+    if shell.watch is None:
+        raise NeedsLiveShellError
+    from zkstore.cli.shell import recursive_writes
+
+    return await recursive_writes.delete_all(cast("LiveShell", shell), top, batch, is_dry_run=is_dry_run)
+
+
+async def _delete_at_once(shell: Shell, top: str) -> int | None:
+    """Delete a user's subtree in one txn. Return the number of znodes, or None if nothing was deleted."""
+    server_path = shell.client._chroot.to_server(top)
+    if server_path == ROOT or is_reserved(server_path):
+        return None
+    unknown = f"either everything was deleted, or nothing. Run it again, unless {escape_line(top)} is gone"
+    try:
+        return await shell.client._delete_atomically(top)
+    except RequestError:
+        raise
+    except ClientError as error:
+        raise ClientError(f"{formatting.error_line(error)}\n{unknown}") from error
+    except BaseException:
+        shell.print_error(f"stopped; {unknown}")
+        raise
 
 
 async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
@@ -312,7 +336,6 @@ COMMANDS = (
         value_options=("-b",),
         min_words=1,
         max_words=1,
-        needs_live_shell=True,
     ),
     Command("tree", "[path] [--depth N]", _tree, value_options=("--depth",), max_words=1),
     Command("getEphemerals", "[path]", _get_ephemerals, max_words=1),
