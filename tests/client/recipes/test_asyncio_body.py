@@ -10,7 +10,7 @@ import anyio
 import anyio.to_thread
 import pytest
 
-from tests.client.recipes.test_bad_habits import WRAPS, Loop, Work, gathered
+from tests.client.recipes.bodies import WRAPS, Loop, Work, gathered
 from tests.waiting import DEADLINE_S
 from zkstore.client.recipes.body import new_body
 

@@ -11,13 +11,12 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
+from tests.client.recipes.bodies import WRAPS, Loop, Work, as_a_task, gathered, grouped, limited
 from tests.client.recipes.harness import expire, open_harness
 from tests.client.recipes.running import port  # noqa: F401
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import Client, Held, LockLostError
 from zkstore.client.recipes import asyncio_tasks, body, partitioner
-
-Work = Callable[[], Awaitable[None]]
 
 
 async def stubborn(work: Work, held: Held | None = None) -> None:
@@ -148,20 +147,6 @@ def test_a_former_holder_stops_whatever_it_swallows(
         assert habit is returns or "cancelling it again" in caplog.text, habit.__name__
 
 
-class Loop(asyncio.SelectorEventLoop):
-    """Its clock jumps to the next timer."""
-
-    now_s = 0.0
-
-    def time(self) -> float:
-        return self.now_s
-
-    def _run_once(self) -> None:
-        if not self._ready and (due := [each.when() for each in self._scheduled if not each.cancelled()]):
-            self.now_s = min(due)
-        super()._run_once()
-
-
 def test_each_cancellation_leaves_the_whole_grace_period_for_clean_up() -> None:
     async def main() -> tuple[float, int]:
         outer, inner = body.new_body(grace_s=2), body.new_body(grace_s=2)
@@ -214,27 +199,6 @@ def test_a_shielded_clean_up_gets_no_warning(caplog: pytest.LogCaptureFixture) -
     with asyncio.Runner(loop_factory=Loop) as runner:
         runner.run(main())
     assert not caplog.records
-
-
-async def grouped(*works: Awaitable[object]) -> None:
-    async with asyncio.TaskGroup() as tasks:
-        for work in works:
-            tasks.create_task(work)
-
-
-async def limited(work: Awaitable[object]) -> None:
-    await asyncio.wait_for(work, 500)
-
-
-async def gathered(*works: Awaitable[object]) -> None:
-    await asyncio.gather(*works)
-
-
-async def as_a_task(work: Awaitable[object]) -> None:
-    await asyncio.create_task(work)
-
-
-WRAPS = [grouped, limited, gathered, as_a_task]
 
 
 def time_to_stop(work: Work, *, is_handover: bool = False) -> float:

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from tests.client.conftest import FakeServer
-from tests.client.session.test_deadline import CHECKED, STAT, Connect, serving
+from tests.client.session.scripted_ensemble import CHECKED, STAT, Connect, serving
 from zkstore.client import connect
 from zkstore.client.operations import Operations
 from zkstore.protocol.jute import Reader
