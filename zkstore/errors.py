@@ -192,6 +192,18 @@ class TruncatedRecordError(ProtocolError):
     """A record ends before its last field."""
 
 
+class ClientLimitError(ProtocolError):
+    """A request exceeds one of the server's limits, so its connection is closed."""
+
+
+class TlsError(ProtocolError):
+    """TLS has failed, or only one of the two sides speaks it."""
+
+
+class WrongServerError(ProtocolError):
+    """A server with another id has answered in place of the dialled one."""
+
+
 class PeerMessageError(ProtocolError):
     """A message between servers is malformed, or unexpected at this point of the protocol."""
 
@@ -203,17 +215,15 @@ class StorageError(ZkStoreError):
     """A problem with the disk or its data. `where` is the file or directory, and `advice` says what to do."""
 
     def __init__(self, message: str, *, where: Path | str | None = None, advice: str | None = None) -> None:
-        parts = [f"{where}: {message}" if where is not None else message]
-        if advice:
-            parts.append(advice)
-        super().__init__(". ".join(parts))
+        self.message = message
         self.where = where
         self.advice = advice
+        super().__init__(f"{self.problem}. {advice}" if advice else self.problem)
 
     @property
     def problem(self) -> str:
         """The message without the advice."""
-        return str(self).removesuffix(f". {self.advice}")
+        return self.message if self.where is None else f"{self.where}: {self.message}"
 
 
 class DirectoryInUseError(StorageError):

@@ -19,13 +19,13 @@ from tools.harness.fake_apache import formats
 from tools.harness.fake_apache.server import Server
 from zkstore.cli import import_, main
 from zkstore.cli.common.start_advice import start_advice
+from zkstore.common.progress import Progress
 from zkstore.errors import StorageError
 from zkstore.offline.apache import importing
 from zkstore.offline.apache.importing import Recovery
 from zkstore.offline.apache.layout import ApacheFiles
 from zkstore.offline.inspection.backup_file import MAGIC
 from zkstore.storage.store import Store
-from zkstore.storage.tree_image import Progress
 
 SESSION = 0x0100000000000001
 

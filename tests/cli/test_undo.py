@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -275,3 +276,23 @@ def test_a_merging_undo_names_a_znode_that_its_user_may_not_read_and_does_the_re
     client.set_acls("/app/a", [make_acl("world", "anyone", all=True)])
     assert (code, client.get("/app/a")[0], client.get("/app/b/c")[0]) == (1, b"spoilt", b"deep")
     assert "/app/a: you may not read it" in capsys.readouterr().err
+
+
+def test_a_terminal_gets_few_writes_and_the_warnings_after_them(
+    server: ServerProcess, client: KazooClient, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, *others = (client.create(f"/app/n{number}") for number in range(41))
+    client.delete(first)
+    first_zxid = client.last_zxid + 1
+    for path in others:
+        client.delete(path)
+    asked = [str(server.data_dir), "--subtree", "/app", "--deleted", f"{first_zxid:#x}..{client.last_zxid:#x}"]
+    assert undo.main(asked) == 0
+    assert capsys.readouterr().out.count("create /app/n") == 40
+
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    monkeypatch.setattr(sys, "stderr", sys.stdout)
+    assert undo.main(asked) == 0
+    shown = capsys.readouterr().out
+    assert shown.count("\n") < 24
+    assert shown.rindex("create /app/n") < shown.index("holds 40 subtrees") < shown.index("warning:")

@@ -20,7 +20,7 @@ from zkstore.apache.adapter import LeaderAdapter
 from zkstore.apache.quorum_auth import QuorumAuth
 from zkstore.consensus.membership import PeerAddress, ServerLine
 from zkstore.net import apache_link
-from zkstore.net.apache_link import ApacheLink, NoLeaderError, QuorumCredentials, find_leader
+from zkstore.net.apache_link import ApacheLink, FailureKind, NoLeaderError, QuorumCredentials, find_leader
 from zkstore.net.peers.frames import HelloReply, encode_hello_reply
 from zkstore.net.tls.certificates import Certificates, TlsSettings
 from zkstore.protocol.versions import FIRST
@@ -118,6 +118,7 @@ async def test_where_nobody_leads_each_server_has_its_reason() -> None:
     refused, unknown = str(caught.value).split("; ")
     assert refused == f"127.0.0.1:{port}: connection refused"
     assert unknown.startswith("a..b:2888: ") and unknown.count("a..b") == 1
+    assert [each.kind for each in caught.value.failures] == [FailureKind.REFUSED, FailureKind.UNKNOWN_HOST]
 
 
 async def test_a_silent_server_may_not_expect_this_servers_settings(monkeypatch: pytest.MonkeyPatch) -> None:

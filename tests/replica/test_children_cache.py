@@ -110,6 +110,7 @@ def test_a_multi_read_that_is_too_large_closes_its_connection_after_slices_too(m
     turn(world, (reader, Frames().multi_read(Ops.get_data(b"/"), Ops.get_children(b"/large"))))
     finish(world)
     assert reader.connection.end_reason == "the reply to its multiRead is too large (jute.maxbuffer)"
+    assert reader.connection.has_hit_limit
 
 
 def test_replies_and_multi_reads_share_their_bytes_and_count_them_once(client: Client) -> None:

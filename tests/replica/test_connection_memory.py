@@ -215,6 +215,7 @@ def test_a_client_that_holds_far_less_gets_its_watches_at_the_cost_of_the_larges
     assert fill_with_watches(second) > taken // 2
     assert first.is_ended
     assert "this connection holds the most" in str(first.connection.end_reason)
+    assert first.connection.has_hit_limit
     assert first.reconnect().session_id == first.session_id
 
 

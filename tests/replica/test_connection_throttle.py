@@ -58,6 +58,7 @@ def test_a_client_without_a_token_is_disconnected_and_may_come_again() -> None:
     late.send_connect()
     assert late.is_ended
     assert "connection_throttle_tokens" in (late.connection.end_reason or "")
+    assert late.connection.has_hit_limit
     world.replica.now_ms += 1000
     assert world.client().create(b"/n").code == 0
 

@@ -163,6 +163,7 @@ def test_a_refusal_closes_connections_and_admits_only_super_at_the_http_port(wor
     again, operator = world.raw_client("10.0.0.9"), world.raw_client("10.0.0.9")
     again.send_connect()
     assert "an operator has refused 10.0.0.0/24" in (again.connection.end_reason or "")
+    assert again.connection.has_hit_limit
     assert world.replica.stats.connections_refused == 2
     operator.connection.is_preauthenticated = True
     add_identities(world.replica, operator.connection, [SUPER])

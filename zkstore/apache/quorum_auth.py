@@ -19,6 +19,10 @@ _TOKEN_BYTES_MAX: Final = 4096
 _DIGEST_URI: Final = "zookeeper-quorum/zk-quorum-sasl-md5"
 
 
+class MechanismError(PeerMessageError):
+    """The other server does not offer DIGEST-MD5."""
+
+
 class QuorumAuth:
     """The learner's side of one DIGEST-MD5 exchange.
 
@@ -59,7 +63,7 @@ class QuorumAuth:
             try:
                 response, self._expected = digest_md5.respond(*self._credentials, token, _DIGEST_URI, self._nonce)
             except AuthFailedError as error:
-                raise PeerMessageError(
+                raise MechanismError(
                     "the leader's challenge is not DIGEST-MD5, the only mechanism that an observer speaks"
                 ) from error
             self.outgoing += _packet(response)

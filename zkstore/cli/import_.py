@@ -12,6 +12,7 @@ from zkstore.cli.common.progress import NEW_DIRECTORY_STEPS, progress_to_stderr
 from zkstore.cli.common.start_advice import start_advice, tree_fields, tree_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result, conclude
+from zkstore.common.progress import Progress, Stage
 from zkstore.control import import_sources
 from zkstore.control.import_sources import ImportKind
 from zkstore.errors import StorageError
@@ -21,7 +22,7 @@ from zkstore.offline.apache import importing
 from zkstore.offline.backup import jsonlines_reader, new_directory
 from zkstore.offline.inspection.placeholders import report_hidden_digests
 from zkstore.offline.inspection.report import Report
-from zkstore.storage.tree_image import Progress, gc_paused
+from zkstore.storage.tree_image import gc_paused
 
 _EPILOG: Final = """\
 SOURCE is one of these, and is never changed:
@@ -50,7 +51,7 @@ examples:
   ssh zk1 zkstore export --format jsonl /var/lib/zkstore - | zkstore import - /var/lib/zkstore
 """
 
-_STEPS: Final = {"KiB read": 4.5, **NEW_DIRECTORY_STEPS}
+_STEPS: Final = {Stage.READ_FILE: 4.5, **NEW_DIRECTORY_STEPS}
 """The relative duration of each step of an import, keyed by a phrase from that step's progress messages."""
 
 

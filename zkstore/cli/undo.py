@@ -226,7 +226,9 @@ async def _run_on_server(
 
 
 def _show_preview(reverted: undo.Undo) -> None:
-    """Say whom the undo affects."""
+    """Say what a deletion holds, and whom the undo affects."""
+    if reverted.deleted is not None:
+        put_back.print_subtrees("undo", reverted.deleted)
     planned_writes.print_preview("undo", preview.of(reverted.plan))
     for warning in reverted.quota_warnings:
         terminal.print_error(f"zkstore undo: warning: {warning}")

@@ -30,6 +30,11 @@ HISTORY_DISABLED: Final = (
 _UNREADABLE_REPLY: Final = "cannot parse the server's history reply; it may run another version of zkstore"
 _CODES_WITH_MESSAGE: Final = (BadArgumentsError.code, SystemFailureError.code)
 
+
+class HistoryDisabledError(HistoryError):
+    """The server offers no history to this client."""
+
+
 T = TypeVar("T")
 
 
@@ -206,7 +211,7 @@ class History:
         server_path = b"/" if path is None else self._chroot.to_server(path)
         reply = await self._session.request(HISTORY, HistoryRequest(kind, zxid, server_path, after, text).encode())
         if reply.code == UnimplementedError.code:
-            raise HistoryError(HISTORY_DISABLED)
+            raise HistoryDisabledError(HISTORY_DISABLED)
         body: Reader = reply.body
         try:
             response = msgpack.unpackb(body.fixed(body.remaining), use_list=False, strict_map_key=False)

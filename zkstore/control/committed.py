@@ -51,6 +51,7 @@ class _SyncResult(NamedTuple):
 
     zxid: int | None = None
     failure: str | None = None
+    can_be_asked: bool = True
 
 
 def after_sync(data_dir: Path, reopen: Callable[[], Source], at: str | None) -> CopyPoint:
@@ -73,7 +74,7 @@ def after_sync(data_dir: Path, reopen: Callable[[], Source], at: str | None) -> 
     info.report.add(Kind.STALE, stale)
     # A server that cannot be asked is not known to be behind. Accept it, so that its scheduled backups keep working.
     # A server without any txn is not accepted.
-    if synced.failure == _CANNOT_ASK and info.end.zxid >= max(needed_zxid, 1):
+    if not synced.can_be_asked and info.end.zxid >= max(needed_zxid, 1):
         info.report.accepted.add(Kind.STALE)
     return CopyPoint(source, zxid if applied_zxid is None else _without_uncommitted(info, zxid))
 
@@ -145,7 +146,7 @@ def _sync(data_dir: Path) -> _SyncResult:
     except TimeoutError:
         return _SyncResult(failure=_NO_ANSWER)
     if zxid is None:
-        return _SyncResult(failure=_NO_ANSWER if has_marker else _CANNOT_ASK)
+        return _SyncResult(failure=_NO_ANSWER if has_marker else _CANNOT_ASK, can_be_asked=has_marker)
     return _SyncResult(zxid)
 
 

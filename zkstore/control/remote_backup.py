@@ -20,7 +20,7 @@ import trio
 
 from zkstore import errors
 from zkstore.client import Client, connect_string
-from zkstore.client.history import HISTORY_DISABLED, HistoryFacts, Slice
+from zkstore.client.history import HistoryDisabledError, HistoryFacts, Slice
 from zkstore.control import committed
 from zkstore.control.admin_ports import WRONG_PASSWORD
 from zkstore.control.status.query import Access, Query
@@ -231,7 +231,7 @@ async def _facts(client: Client, job: RemoteBackup) -> HistoryFacts:
         return await client.history.facts()
     except errors.HistoryError as error:
         where = str(client.server or job.servers)
-        if str(error) != HISTORY_DISABLED:
+        if not isinstance(error, HistoryDisabledError):
             raise errors.StorageError(str(error), where=where, advice=_RESCUE_ADVICE) from error
         query = Query(connect_string.parse(where).addresses[0], Access(job.tls, timeout_s=10))
         await query.ask_words("srvr")

@@ -7,14 +7,15 @@ The blocking planner runs in a worker thread.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 
 import trio
 
 from zkstore.client import Client
-from zkstore.client.history import HISTORY_DISABLED, HistoryFacts
+from zkstore.client.history import HistoryDisabledError, HistoryFacts
 from zkstore.control.remote_backup import RemoteSource, first_slice
-from zkstore.errors import HistoryError, StorageError
+from zkstore.errors import StorageError
 from zkstore.history import undo
 from zkstore.history.deletions import Selection
 from zkstore.model.txns import Txn
@@ -123,12 +124,9 @@ async def of_deletion(client: Client, selection: Selection) -> undo.Undo:
 
 async def _open(client: Client) -> _History:
     await client.sync()
-    try:
+    with suppress(HistoryDisabledError):
         if (facts := await client.history.facts()).sees_all:
             return _History(client, str(client.server), facts)
-    except HistoryError as error:
-        if str(error) != HISTORY_DISABLED:
-            raise
     raise StorageError(
         "only the user super may read this history over the network, and only from a zkstore server",
         where=str(client.server),

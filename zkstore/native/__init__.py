@@ -53,6 +53,7 @@ class ExtensionState(StrEnum):
     BROKEN = "broken"
 
 
+CURED_BY_INSTALLING: Final = (ExtensionState.NOT_BUILT, ExtensionState.STALE, ExtensionState.BROKEN)
 AGAIN: Final = "install zkstore again, as the server's log shows"  # Only the server knows how it was installed.
 STATE_DESCRIPTIONS: Final = {
     ExtensionState.USED: "with the C extension",

@@ -9,19 +9,20 @@ from __future__ import annotations
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 import trio
 
 from zkstore.apache import packets
 from zkstore.apache.adapter import LeaderAdapter
-from zkstore.apache.quorum_auth import QuorumAuth
+from zkstore.apache.quorum_auth import MechanismError, QuorumAuth
 from zkstore.consensus.membership import ServerLine
 from zkstore.errors import PeerMessageError, ProtocolError
 from zkstore.net.peers.dialler import Dialler
 from zkstore.net.peers.frames import MAGIC
 from zkstore.net.peers.tls import CertificateNames, PeerTls
-from zkstore.net.resolver import reason
+from zkstore.net.resolver import RESOLVER, reason
 from zkstore.net.tls.channel import is_hang_up
 from zkstore.protocol import jute
 
@@ -34,14 +35,38 @@ _RETRY_S: Final = 0.5
 
 _LEADER_INFO_PREFIX: Final = jute.int32(packets.LEADER_INFO)
 _TLS_ALERT: Final = b"\x15\x03"  # The first two bytes of a TLS alert record.
+_CERTIFICATE_ALERTS: Final = ("SSLV3_ALERT_BAD_CERTIFICATE", "SSLV3_ALERT_CERTIFICATE_UNKNOWN")
+
+
+class FailureKind(Enum):
+    """What a dial has met in place of a leader."""
+
+    UNKNOWN_HOST = auto()
+    REFUSED = auto()
+    UNREACHABLE = auto()
+    CERTIFICATE = auto()  # It may have rejected this server's certificate.
+    LOGIN = auto()  # It may not offer DIGEST-MD5.
+    ZKSTORE = auto()
+    HTTP = auto()
+    OTHER = auto()
 
 
 class Failure(NamedTuple):
-    """Why one server is not the leader. `is_unreachable` means that it did not accept the connection."""
+    """Why one server is not the leader."""
 
     dialler: Dialler
     reason: str
-    is_unreachable: bool
+    kind: FailureKind
+
+
+class _ProbeError(PeerMessageError):
+    def __init__(self, message: str, kind: FailureKind = FailureKind.OTHER) -> None:
+        super().__init__(message)
+        self.kind = kind
+
+
+class _ClosedAtLoginError(trio.BrokenResourceError):
+    pass
 
 
 class NoLeaderError(ProtocolError):
@@ -108,8 +133,7 @@ async def find_leader(
                 leading.add(number)
                 has_found.set()
             except (OSError, ProtocolError) as error:
-                text = str(error).removeprefix(f"{server.addresses[0].host}: ")
-                reasons[number] = Failure(dialler, text, isinstance(error, OSError))
+                reasons[number] = _failure_of(dialler, error)
             if len(leading | reasons.keys()) == len(servers):
                 probing.cancel_scope.cancel()
             await trio.sleep(_RETRY_S)
@@ -133,6 +157,21 @@ async def find_leader(
     return links[-1]
 
 
+def _failure_of(dialler: Dialler, error: OSError | ProtocolError) -> Failure:
+    if isinstance(error, _ProbeError):
+        return Failure(dialler, str(error), error.kind)
+    if isinstance(error, ProtocolError):
+        return Failure(
+            dialler, str(error), FailureKind.LOGIN if isinstance(error, MechanismError) else FailureKind.OTHER
+        )
+    if isinstance(error, ConnectionRefusedError):
+        return Failure(dialler, str(error), FailureKind.REFUSED)
+    if any(dialler.resolved.values()):
+        return Failure(dialler, str(error), FailureKind.UNREACHABLE)
+    problems = dict.fromkeys(RESOLVER.hosts[host].problem for host in dialler.resolved)
+    return Failure(dialler, "; ".join(problems) or str(error), FailureKind.UNKNOWN_HOST)
+
+
 async def _probe(server_id: int, dialler: Dialler, interpreter: LeaderAdapter, proof: QuorumCredentials) -> ApacheLink:
     """Connect to a server and read its epoch. Raises OSError or ProtocolError if it is not the leader."""
     dialled = await dialler.dial()
@@ -151,28 +190,37 @@ async def _probe(server_id: int, dialler: Dialler, interpreter: LeaderAdapter, p
             while not interpreter.epoch:
                 data = bytes(await stream.receive_some())
                 if not data:
-                    raise PeerMessageError(_closed_reason(proof))
+                    raise _closed_error(proof)
                 first_bytes = first_bytes or data
                 if not _LEADER_INFO_PREFIX.startswith(first_bytes[: len(_LEADER_INFO_PREFIX)]):
-                    raise PeerMessageError(_wrong_protocol_reason(first_bytes))
+                    raise _wrong_protocol_error(first_bytes)
                 interpreter.feed(data)
         if not interpreter.epoch:
             raise PeerMessageError(_timeout_reason(proof))
     except trio.BrokenResourceError as error:
         await trio.aclose_forcefully(stream)
-        is_rejected = proof.context is not None and is_hang_up(error.__cause__)
-        raise PeerMessageError(_closed_reason(proof) if is_rejected else break_reason(error)) from error
+        raise _broken_error(error, proof) from error
     except BaseException:
         await trio.aclose_forcefully(stream)
         raise
     return ApacheLink(server_id, dialler.text, stream, interpreter)
 
 
-def _closed_reason(proof: QuorumCredentials) -> str:
+def _broken_error(error: trio.BrokenResourceError, proof: QuorumCredentials) -> _ProbeError:
+    cause = error.__cause__
+    if proof.context is not None and is_hang_up(cause):
+        return _closed_error(proof)
+    if isinstance(cause, ssl.SSLError) and cause.reason in _CERTIFICATE_ALERTS:
+        return _ProbeError(break_reason(error), FailureKind.CERTIFICATE)
+    kind = FailureKind.LOGIN if isinstance(error, _ClosedAtLoginError) else FailureKind.OTHER
+    return _ProbeError(break_reason(error), kind)
+
+
+def _closed_error(proof: QuorumCredentials) -> _ProbeError:
     """List the possible reasons for a closed connection, because Apache's servers do not give one."""
     # A proxy, such as Docker's, accepts connections even when the server behind it is not listening.
     if proof.were_accepted:
-        return "it closes the connection without an answer: it does not lead"
+        return _ProbeError("it closes the connection without an answer: it does not lead")
 
     if proof.context is None:
         reasons = ["it wants TLS (sslQuorum)"]
@@ -181,18 +229,23 @@ def _closed_reason(proof: QuorumCredentials) -> str:
     if proof.login is None:
         reasons.append("it wants a login (quorum.auth.enableSasl, zkstore.observeUser)")
     reasons.append("this is its client port or election port (use the first port of its server.N line)")
-    return f"it closes the connection without an answer. Either {', or '.join(reasons)}"
+    kind = FailureKind.OTHER if proof.context is None else FailureKind.CERTIFICATE
+    return _ProbeError(f"it closes the connection without an answer. Either {', or '.join(reasons)}", kind)
 
 
-def _wrong_protocol_reason(first_bytes: bytes) -> str:
+def _wrong_protocol_error(first_bytes: bytes) -> _ProbeError:
     if first_bytes.startswith(_TLS_ALERT):
-        return "it speaks TLS: set sslQuorum=true, and copy the ssl.quorum.* settings from that server"
+        return _ProbeError("it speaks TLS: set sslQuorum=true, and copy the ssl.quorum.* settings from that server")
     if MAGIC.encode() in first_bytes[:32]:
-        return (
+        return _ProbeError(
             "it is a zkstore server, and you can observe only Apache ZooKeeper. To add a server to its ensemble, give"
-            " the new server its own server.N line (`zkstore manual ensemble`)"
+            " the new server its own server.N line (`zkstore manual ensemble`)",
+            FailureKind.ZKSTORE,
         )
-    return f"it is not a ZooKeeper server (it answers {first_bytes[:20]!r}): name the first port of a server.N line"
+    kind = FailureKind.HTTP if first_bytes.startswith(b"HTTP/") else FailureKind.OTHER
+    return _ProbeError(
+        f"it is not a ZooKeeper server (it answers {first_bytes[:20]!r}): name the first port of a server.N line", kind
+    )
 
 
 def _timeout_reason(proof: QuorumCredentials) -> str:
@@ -233,6 +286,6 @@ async def log_in(stream: trio.abc.Stream, login: QuorumAuth) -> bytes:
         await stream.send_all(outgoing)
         data = await stream.receive_some()
         if not data:
-            raise trio.BrokenResourceError("it has closed the connection at the login")
+            raise _ClosedAtLoginError("it has closed the connection at the login")
         login.feed(bytes(data))
     return login.rest

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.common.progress import Progress
 from zkstore.common.system import peak_resident_bytes
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.offline.apache import layout, snapshot_reader, startup
@@ -22,7 +23,6 @@ from zkstore.offline.inspection.source import Source, open_source
 from zkstore.offline.inspection.source_kind import recognise
 from zkstore.storage.directory import locate
 from zkstore.storage.durable_files import reject_dangling_link
-from zkstore.storage.tree_image import Progress
 
 _LMDB_MAGIC: Final = 0xBEEFC0DE.to_bytes(4, sys.byteorder)
 _LMDB_MAGIC_AT: Final = 16
@@ -121,8 +121,8 @@ def _opener(
         # If this is a data directory of Apache's whose files can all be opened, add why Apache would not start on it.
         if found.homes and not found.unopened:
             for problem in startup.predict(found.homes, {}).problems:
-                needs_repair = "--repair-to" in problem.cure  # A repair cannot open these files either.
-                error.add_note(problem.text if needs_repair else f"{problem.text}. Cure: {problem.cure}")
+                # A repair cannot open these files either.
+                error.add_note(problem.text if problem.needs_repair else f"{problem.text}. Cure: {problem.cure}")
         raise
 
     _reject_foreign_files(path, files)

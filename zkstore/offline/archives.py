@@ -17,10 +17,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any, Final
 
+from zkstore.common.progress import Progress
 from zkstore.errors import DirectoryUnusableError
 from zkstore.offline.inspection import source_kind
 from zkstore.offline.inspection.report import Kind, Report
-from zkstore.storage.tree_image import Progress
 
 BYTES_MAX: Final = 16 << 30
 FILES_MAX: Final = 100_000

@@ -8,6 +8,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Final
 
+from zkstore.common.progress import CountReport, Progress, Stage
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
 from zkstore.model.identity_names import shown_id
@@ -20,11 +21,9 @@ from zkstore.offline.backup.atomic_files import atomic_write
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.source import Source
-from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.offline.inspection.txn_listing import TXN_TYPE_NAMES
 from zkstore.offline.inspection.view import View
 from zkstore.offline.inspection.znode_versions import SessionLifetime, SessionTracker
-from zkstore.storage.tree_image import Progress
 
 _SCHEMA: Final = """
 PRAGMA journal_mode = OFF;
@@ -108,7 +107,7 @@ def _znodes(view: View, forgotten: ForgottenZnodes, progress: Progress) -> Itera
                 stat.version, stat.cversion, stat.aversion, owner, stat.data_length, stat.num_children, stat.pzxid,
             )  # fmt: skip
         count += len(rows)
-        progress(f"{progress_text(count, view.znodes_expected)} znodes written")
+        progress(CountReport(count, view.znodes_expected, "znodes written", Stage.WRITE_ZNODES))
 
 
 def _write_history(

@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Final, Protocol, final
 
+from zkstore.errors import ClientLimitError, ProtocolError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.integers import hex_text
@@ -203,6 +204,7 @@ class ClientConnection:
         state: see the module's docstring.
         wants_read_only_byte: whether the ConnectResponse ends with the flag readOnly, which old clients omit.
         end_reason: why the connection was ended, for the log, or None if that is not worth logging.
+        has_hit_limit: it was ended because of one of the server's limits.
         peer: the client's host and port.
         xid_bytes: the size of the xid in every header: 4, or 8 if ClickHouse has asked for that in its handshake.
         identities: the client's authenticated identities. The first is its IP address.
@@ -241,6 +243,7 @@ class ClientConnection:
         "fixed_bytes",
         "flow",
         "frozen_zxid",
+        "has_hit_limit",
         "has_keeper_flags",
         "has_size_limit",
         "http_address",
@@ -298,6 +301,7 @@ class ClientConnection:
         self.peer = peer
         self.state = _HANDSHAKE
         self.end_reason: str | None = None
+        self.has_hit_limit: bool = False
         self.out: list[bytes] = []
         self.out_bytes: i64 = 0
         self.unsent_bytes_max: i64 = 0
@@ -469,10 +473,10 @@ class ClientConnection:
             self.account_memory()
 
     def abort(self, reason: str) -> None:
-        """End the connection, and discard its unsent output."""
+        """End the connection because of a limit, and discard its unsent output."""
         self.out = []
         self.out_bytes = 0
-        self.end(reason)
+        self.end_at_limit(reason)
         self._ready[self] = None  # `end` does not do this if the connection had already ended.
 
     @compiled
@@ -509,6 +513,19 @@ class ClientConnection:
             self.drop_long_request()
             self._leave(self)
             self._ready[self] = None
+
+    def end_at_limit(self, reason: str) -> None:
+        """End the connection because its client has hit one of the server's limits."""
+        if self.state is not _ENDED:
+            self.has_hit_limit = True
+            self.end(reason)
+
+    def end_for(self, error: ProtocolError) -> None:
+        """End the connection because of what its client has sent."""
+        if isinstance(error, ClientLimitError):
+            self.end_at_limit(str(error))
+        else:
+            self.end(str(error))
 
     @compiled
     def on_socket_closed(self) -> None:

@@ -12,7 +12,7 @@ import io
 from typing import Final
 
 from zkstore import limits
-from zkstore.errors import ProtocolError
+from zkstore.errors import ClientLimitError
 
 COPIES: Final = 6
 """The most copies of a request that can be in memory: its frame, body, data, segment, LMDB page and record."""
@@ -41,12 +41,12 @@ class LongRequests:
         if length <= limits.FRAME_BYTES_MAX:
             return LongRequest(self, 0, length, head)
         if self.room_bytes is not None and COPIES * length + self.reserved_bytes > self.room_bytes:
-            raise ProtocolError(
+            raise ClientLimitError(
                 f"a request of {length} bytes needs {COPIES * length >> 20} MiB of memory, and {self.room_bytes >> 20}"
                 " MiB are left (zkstore.memoryBytesMax)"
             )
         if self.reserved_bytes and self.reserved_bytes + length > limits.LONG_REQUESTS_BYTES_MAX:
-            raise ProtocolError(
+            raise ClientLimitError(
                 f"there is no memory for a request of {length} bytes while others of {self.reserved_bytes} bytes arrive"
             )
         return LongRequest(self, length, length, head)

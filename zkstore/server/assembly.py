@@ -171,10 +171,8 @@ def _log_extension() -> None:
     is_missed = state is native.ExtensionState.NOT_BUILT and system.can_have_extension() and os.isatty(2)
     faults = native.ExtensionState.BUILD_FAILED, native.ExtensionState.STALE, native.ExtensionState.BROKEN
     level = logging.WARNING if is_missed or state in faults else logging.INFO
-    description = native.describe(state, error)
-    logger.log(level, "the server runs %s", description)
-    # If the description tells the user to install zkstore again, also log how to do that.
-    if native.AGAIN in description and system.can_have_extension():
+    logger.log(level, "the server runs %s", native.describe(state, error))
+    if state in native.CURED_BY_INSTALLING and system.can_have_extension():
         from zkstore.installation import rebuild_advice  # Imported lazily, to keep startup fast.
 
         logger.log(level, "to install zkstore again, %s", rebuild_advice())

@@ -39,7 +39,7 @@ from zkstore.storage.lmdb_env import INITIAL_MAP_BYTES, Environment, from_lmdb_e
 from zkstore.storage.lmdb_file import undo_record
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.paced_io import Urgency
-from zkstore.storage.tree_image import ImageMark, Progress, TreeCounts
+from zkstore.storage.tree_image import ImageMark, TreeCounts
 
 _COMMIT_BYTES: Final = 8 << 20
 _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
@@ -62,13 +62,13 @@ class Checkpoint:
     DiskFullError, the update is abandoned and the checkpoint is unchanged.
 
     Attributes:
-        progress: an optional callback for the progress of `load`.
+        progress: an optional callback for the number of znodes that `load` has read.
         batch_bytes_max: the memory that one write batch may use, or None for no limit.
     """
 
     def __init__(self, path: Path, *, map_bytes: int = INITIAL_MAP_BYTES) -> None:
         self.path = path
-        self.progress: Progress | None = None
+        self.progress: Callable[[int], None] | None = None
         self.batch_bytes_max: int | None = None
         self._map_bytes = map_bytes
         self._env: Environment | None = None

@@ -170,7 +170,7 @@ class Snapshots:
             logger.error("%s: the files of an old snapshot cannot be removed; delete this directory yourself", left)
 
 
-def load(snapshot: Snapshot, progress: tree_image.Progress | None = None) -> tuple[Tree, ImageMark]:
+def load(snapshot: Snapshot) -> tuple[Tree, ImageMark]:
     """Load a snapshot's tree, and verify its checksum, zxid and digest.
 
     Raises FormatTooNewError, DamageError and StorageError.
@@ -181,7 +181,7 @@ def load(snapshot: Snapshot, progress: tree_image.Progress | None = None) -> tup
         if isinstance(damage.__cause__, OSError):
             raise unreadable(damage.__cause__, damage) from damage
         raise
-    loaded = tree_image.load(snapshot.path, progress)
+    loaded = tree_image.load(snapshot.path)
     if loaded is not None:
         _, mark = loaded
         if mark.zxid == snapshot.zxid:

@@ -39,9 +39,6 @@ _record_of: Final = itemgetter(1)
 _KEY_BYTES_MAX: Final = 511  # LMDB's limit. A longer path goes into the table "long", under its hash.
 _PATH_LENGTH: Final = Struct(">I")
 
-Progress = Callable[[str], None]
-"""A callback that receives frequent progress reports. It decides how many of them to show."""
-
 
 class ImageMark(NamedTuple):
     """Identifies the state that a tree image holds.
@@ -196,7 +193,7 @@ def long_key(path: bytes) -> bytes | None:
     return sha256(path).digest() if len(path) > _KEY_BYTES_MAX else None
 
 
-def load(path: Path, progress: Progress | None = None) -> tuple[Tree, ImageMark] | None:
+def load(path: Path, progress: Callable[[int], None] | None = None) -> tuple[Tree, ImageMark] | None:
     """Load the tree from an image and verify its digest. Return None if the image is unfinished.
 
     This reads the file without LMDB and checks all its pages, including the free list, so that LMDB can safely open it
@@ -229,11 +226,11 @@ def load(path: Path, progress: Progress | None = None) -> tuple[Tree, ImageMark]
         return tree, mark
 
 
-def _with_progress(slices: Iterable[Columns], progress: Progress) -> Iterator[Columns]:
+def _with_progress(slices: Iterable[Columns], progress: Callable[[int], None]) -> Iterator[Columns]:
     count = 0
     for paths, records in slices:
         count += len(paths)
-        progress(f"{count:,} znodes read")
+        progress(count)
         yield paths, records
 
 

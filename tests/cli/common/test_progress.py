@@ -10,6 +10,7 @@ import pytest
 from tests.offline.inspection.directories import make
 from zkstore.cli import main
 from zkstore.cli.common import progress, terminal
+from zkstore.common.progress import CountReport, Stage
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +53,7 @@ class Terminal(io.StringIO):
         return True
 
 
-def shown(reports: list[str], stream: io.StringIO, steps: dict[str, float] | None = None) -> str:
+def shown(reports: list[str], stream: io.StringIO, steps: dict[Stage, float] | None = None) -> str:
     """Return what a meter prints for reports that arrive a second apart."""
     meter = progress.ProgressMeter("cmd", steps or {}, stream, 1.0, iter(range(len(reports) + 1)).__next__)
     for report in reports:
@@ -62,7 +63,7 @@ def shown(reports: list[str], stream: io.StringIO, steps: dict[str, float] | Non
 
 
 def test_a_log_gets_few_lines_with_the_share_and_the_time_left() -> None:
-    lines = shown([f"{done:,} of 1,000 znodes" for done in range(1, 1001)], io.StringIO()).splitlines()
+    lines = shown([CountReport(done, 1000, "znodes") for done in range(1, 1001)], io.StringIO()).splitlines()
 
     assert len(lines) < 25
     assert lines[5] == "cmd: 6%, about 16 min left: 63 of 1,000 znodes"
@@ -71,7 +72,7 @@ def test_a_log_gets_few_lines_with_the_share_and_the_time_left() -> None:
 def test_a_terminal_gets_one_line_that_is_replaced_and_then_erased(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TERM", "xterm")
 
-    assert shown(["1 of 4 read", "7 lines"], Terminal()).split("\r\x1b[K") == [
+    assert shown([CountReport(1, 4, "read"), "7 lines"], Terminal()).split("\r\x1b[K") == [
         "",
         "cmd: 25%, about 3 s left: 1 of 4 read",
         "cmd: 7 lines",
@@ -80,7 +81,9 @@ def test_a_terminal_gets_one_line_that_is_replaced_and_then_erased(monkeypatch: 
 
 
 def test_steps_of_known_length_make_one_estimate_and_others_one_each() -> None:
-    reports = ["1 of 2 read", "2 of 2 read", "1 of 2 written"]
+    steps = {Stage.READ_FILE: 1.0, Stage.WRITE_ZNODES: 1.0}
+    reports: list[str] = [CountReport(done, 2, "read", Stage.READ_FILE) for done in (1, 2)]
+    reports.append(CountReport(1, 2, "written", Stage.WRITE_ZNODES))
 
-    assert "cmd: 75%, about 1 s left: 1 of 2 written" in shown(reports, io.StringIO(), {"read": 1, "written": 1})
+    assert "cmd: 75%, about 1 s left: 1 of 2 written" in shown(reports, io.StringIO(), steps)
     assert "cmd: 50%, about 1 s left: 1 of 2 written" in shown(reports, io.StringIO())

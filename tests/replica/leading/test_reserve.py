@@ -158,6 +158,7 @@ def test_sessions_that_are_left_behind_are_bounded_while_the_tree_is_full(world:
         opened += 1
     world.run_disk()
     assert (opened, client.connection.end_reason) == (6_144, "the server has no memory for another session")
+    assert client.connection.has_hit_limit
     assert world.client("10.0.0.2").session_id
     for _ in range(15):
         world.pass_time(3_000)

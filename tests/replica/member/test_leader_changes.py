@@ -90,6 +90,7 @@ def test_a_server_without_a_quorum_serves_only_four_letter_words(ensemble: Ensem
     for refused in (anonymous, returning):
         assert refused.is_ended
         assert "no sessions are served" in (refused.connection.end_reason or "")
+        assert not refused.connection.has_hit_limit
         assert refused.output() == b""
     assert asking.output() == b"imok"
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import trio
 
-from zkstore.net.apache_link import Failure
+from zkstore.net.apache_link import Failure, FailureKind
 from zkstore.net.peers.dialler import Dialler
 from zkstore.server.cluster.leader_search import LeaderSearch
 
@@ -50,7 +50,7 @@ async def test_a_silent_port_is_probed_but_not_at_every_attempt(
 
     async with trio.open_nursery() as nursery:
         (listener,) = await nursery.start(partial(trio.serve_tcp, port, 0, host="127.0.0.1"))
-        failures = [Failure(Dialler([listener.socket.getsockname()], 5), SILENT, False)]
+        failures = [Failure(Dialler([listener.socket.getsockname()], 5), SILENT, FailureKind.OTHER)]
         searching = search()
         said = await searching._explain(failures)
         heard.clear()
@@ -60,18 +60,20 @@ async def test_a_silent_port_is_probed_but_not_at_every_attempt(
 
 
 @pytest.mark.parametrize(
-    ("reason", "is_out_of_reach", "advice"),
+    ("reason", "kind", "advice"),
     [
-        ("connection refused", True, "standalone server cannot"),
-        ("name or service not known", True, "spelling"),
-        ("no answer within 2 s", True, "firewall"),
-        ("it answers b'HTTP/1.1 400 Illegal'", False, "this is an HTTP port"),
-        ("TLS: the other server does not accept our certificate", False, "clientHostnameVerification=false"),
+        ("connection refused", FailureKind.REFUSED, "standalone server cannot"),
+        ("name or service not known", FailureKind.UNKNOWN_HOST, "spelling"),
+        ("no answer within 2 s", FailureKind.UNREACHABLE, "firewall"),
+        ("it answers b'HTTP/1.1 400 Illegal'", FailureKind.HTTP, "this is an HTTP port"),
+        (
+            "TLS: the other server does not accept our certificate",
+            FailureKind.CERTIFICATE,
+            "clientHostnameVerification=false",
+        ),
     ],
 )
-async def test_advice_that_holds_for_several_servers_is_given_once(
-    reason: str, is_out_of_reach: bool, advice: str
-) -> None:
-    said = await search()._explain([Failure(Dialler([], 1), reason, is_out_of_reach)] * 2)
+async def test_advice_that_holds_for_several_servers_is_given_once(reason: str, kind: FailureKind, advice: str) -> None:
+    said = await search()._explain([Failure(Dialler([], 1), reason, kind)] * 2)
     assert advice in said
     assert len(set(said.split(". "))) == len(said.split(". "))

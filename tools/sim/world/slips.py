@@ -187,7 +187,7 @@ class OperatorWorld(OddWorld):
 
     def is_told_to_reset(self, node: Node) -> bool:
         """Return whether the server's own warnings advise `zkstore reset` now."""
-        lines = fork_advice.warnings(node.host.peer.state, {}, _DIRECTORY, ran_alone=False) if node.host else []
+        lines = fork_advice.warnings(node.host.peer.state, {}, _DIRECTORY, ran_alone=False) if node.host else {}
         return any("`zkstore reset " in line for line in lines)
 
     def check_reset(self, node: Node, writes: set[bytes]) -> None:

@@ -10,13 +10,13 @@ from typing import Any, Final
 from zkstore.cli.common.screen import path_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result
+from zkstore.common.progress import Progress
 from zkstore.model.paths import text_of
 from zkstore.offline.apache.repair import ApacheRepair, repair
 from zkstore.offline.apache.snapshot_reader import JUTE_MAXBUFFER
 from zkstore.offline.apache.source import ApacheSource
 from zkstore.offline.apache.startup import NOT_CHECKED, Problem, Startup
 from zkstore.offline.inspection.source import Source
-from zkstore.storage.tree_image import Progress
 
 RESYNC: Final = "stop it, move version-2 out of its dataDir and dataLogDir, keep myid, and start it"
 _MEMBER_ADVICE: Final = (

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.progress import VERIFY_STEPS, ProgressMeter
+from zkstore.common.progress import CountReport
 from zkstore.common.sizes import size_text as size_text
 from zkstore.model import escaping
 from zkstore.model.escaping import escape_line
@@ -19,7 +20,6 @@ from zkstore.model.identity_names import identity_text
 from zkstore.model.origins import Origin
 from zkstore.model.paths import text_of
 from zkstore.offline.inspection.time_parsing import time_text as time_text
-from zkstore.offline.inspection.tree_usage import progress_text
 
 _CODES: Final = {"bold": "1", "dim": "2", "red": "31", "green": "32", "yellow": "33", "blue": "34", "cyan": "36"}
 _EIGHTHS: Final = " ▏▎▍▌▋▊▉"
@@ -98,7 +98,7 @@ class Screen:
         def count(more: int) -> None:
             nonlocal done
             done += more
-            meter(f"{progress_text(done, total)} {what} read")
+            meter(CountReport(done, total, f"{what} read"))
 
         return count
 

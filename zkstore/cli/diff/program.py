@@ -25,6 +25,7 @@ from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.client import connect_string
 from zkstore.client.restoring import logins, subtrees
+from zkstore.common.progress import CountReport
 from zkstore.errors import ConfigError, StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import ROOT, is_reserved
@@ -33,7 +34,6 @@ from zkstore.offline.inspection import diff
 from zkstore.offline.inspection.folding import FoldedTotals
 from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.report import Report
-from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _EPILOG: Final = """\
@@ -321,7 +321,7 @@ def _counted(side: _Side, progress: Callable[[str], None]) -> Iterator[Rows]:
     count = 0
     for rows in side.slices:
         count += len(rows)
-        progress(f"{progress_text(count, side.znodes)} znodes compared")
+        progress(CountReport(count, side.znodes, "znodes compared"))
         yield rows
 
 

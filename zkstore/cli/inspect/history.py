@@ -124,7 +124,8 @@ def _blame(source: Source, path: bytes, up_to_zxid: int, screen: Screen) -> int:
     for aspect, version in sorted(by_aspect.items(), key=lambda item: item[1].zxid):
         word = aspect
         if version.child:
-            word = f"children ({version.what.value.removeprefix('child ')} {path_text(version.child)})"
+            verb = "created" if version.what is ChangeKind.CHILD_CREATED else "deleted"
+            word = f"children ({verb} {path_text(version.child)})"
         who = _author_text(version, origins.at(version.session_id, version.zxid))
         rows.append((word, zxids.text(version.zxid), _time(version.time_ms), who))
     screen.table(rows)

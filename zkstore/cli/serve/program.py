@@ -195,15 +195,20 @@ def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, s
         return trio.run(LocalEnsemble(servers, flags, _announce).run)
 
 
+_announced: set[str] = set()
+
+
 def _announce(line: str) -> None:
     """Print that the server is ready. A single write keeps log output from separating the line from its newline."""
+    _announced.add(line.partition("\n")[0])
     print(f"{line}\n", end="", flush=True)
 
 
 def _log_unprinted(error: OSError, text: str) -> None:
     """Log the ready line if it cannot be printed. A closed output or a full disk is no reason not to serve."""
-    if text.startswith("zkstore "):  # The other line on stdout has the owner's token, which must not be logged.
-        logger.warning("stdout takes nothing (%s). %s", error.strerror, text.partition("\n")[0])
+    line, _, _ = text.partition("\n")
+    if line in _announced:  # The other line on stdout has the owner's token, which must not be logged.
+        logger.warning("stdout takes nothing (%s). %s", error.strerror, line)
 
 
 def _exit_at_once() -> None:

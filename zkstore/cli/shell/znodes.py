@@ -18,6 +18,7 @@ from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_pat
 from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
 from zkstore.client.watch_table import EventReceiver
+from zkstore.common.progress import CountReport
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
 from zkstore.model.acl import OPEN_ACL, READ, Acl
 from zkstore.model.escaping import escape_line
@@ -185,7 +186,7 @@ def _batches(paths: list[str]) -> Iterator[list[str]]:
         yield some
         count += len(some)
         if can_redraw(sys.stderr):
-            progress(f"{count:,} of {len(paths):,} znodes listed")
+            progress(CountReport(count, len(paths), "znodes listed"))
     clear_status()
 
 

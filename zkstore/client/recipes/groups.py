@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Self, TypeVar
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of, parent_of
-from zkstore.client.mistakes import AsyncOnly
+from zkstore.client.mistakes import AsyncOnly, NotOpenError
 from zkstore.client.recipes.mirror_copy import ChangeKind, LiveMapping, Znode
 from zkstore.client.recipes.protected import RecipeClient
 from zkstore.client.recipes.registration import Registration
@@ -86,7 +86,10 @@ class Members(AsyncOnly, LiveMapping[T]):
 
     def _opened(self) -> Mirror:
         if not self._mirror._is_entered:
-            raise RuntimeError(f"{self!r} is not open; use it inside its `async with` block")
+            raise NotOpenError(
+                f"{self!r} is not open; use it inside its `async with` block",
+                for_threads=f"{self!r} is not open; use it inside its `with` block",
+            )
         return self._mirror
 
     def _now(self) -> dict[str, T]:

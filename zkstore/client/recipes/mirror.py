@@ -19,7 +19,7 @@ import anyio
 import anyio.lowlevel
 
 from zkstore.client.chroot import Chroot
-from zkstore.client.mistakes import AsyncOnly
+from zkstore.client.mistakes import AsyncOnly, NotOpenError
 from zkstore.client.recipes import mirror_sources
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, LiveMapping, MirrorCopy, Znode, mark_last_changes
 from zkstore.client.recipes.protected import RecipeClient
@@ -100,7 +100,10 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
 
     def _entered(self) -> dict[str, Znode]:
         if not self._is_entered:
-            raise RuntimeError("this mirror is not open; write `async with client.mirror(path) as mirror:`")
+            raise NotOpenError(
+                "this mirror is not open; write `async with client.mirror(path) as mirror:`",
+                for_threads="this mirror is not open; write `with client.mirror(path) as mirror:`",
+            )
         return self._znodes
 
     def __getitem__(self, path: str) -> Znode:

@@ -17,7 +17,7 @@ import anyio.to_thread
 
 from zkstore.client import loops
 from zkstore.client.chroot import Chroot, parent_of
-from zkstore.client.mistakes import AsyncOnly
+from zkstore.client.mistakes import AsyncOnly, NotOpenError
 from zkstore.client.operations import Operations
 from zkstore.client.parents import make_parents
 from zkstore.client.recipes import setting_codec
@@ -185,7 +185,10 @@ class LiveSetting(AsyncOnly, Generic[T]):
 
     def _check_entered(self) -> None:
         if not self._mirror._is_entered:
-            raise RuntimeError("this setting is not open; write `async with client.setting(...) as setting:`")
+            raise NotOpenError(
+                "this setting is not open; write `async with client.setting(...) as setting:`",
+                for_threads="this setting is not open; write `with client.setting(...) as setting:`",
+            )
 
     def _take(self, znode: Znode | None) -> None:
         """Adopt a new version of the znode, or the default if it is gone."""

@@ -20,6 +20,7 @@ from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.client.restoring import pipelining, sending
 from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite
+from zkstore.common.progress import CountReport
 from zkstore.model.paths import sequence_number_of
 from zkstore.model.stat import children_created
 
@@ -184,7 +185,7 @@ async def advance(
                 reached.append(step.path)
         await on_done(reached)
         done += len(steps)
-        progress(f"{done:,} of {total:,} sequence numbers skipped")
+        progress(CountReport(done, total, "sequence numbers skipped"))
     return refused
 
 

@@ -34,6 +34,7 @@ from zkstore.client.restoring.acl_steps import AclSteps
 from zkstore.client.restoring.counters import ADVANCE_MAX
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite
 from zkstore.client.restoring.scheduling import Schedule
+from zkstore.common.progress import CountReport
 
 Progress: TypeAlias = Callable[[str], None]
 """A callback that is called often with a progress message."""
@@ -239,7 +240,7 @@ class _Run:
             count_max = min(steps_max, 2 * count_max)
             self._written += sum(step.verb is not StepVerb.ADVANCE for step in sent)
             await self.acls.finish(complete_queues)
-            self._progress(f"{self._written:,} of {self._total:,} writes are made")
+            self._progress(CountReport(self._written, self._total, "writes are made"))
 
     async def _resolve(
         self, error: errors.RequestError, steps: list[SubtreeWrite], start: int, *, goes_on: bool

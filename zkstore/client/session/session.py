@@ -35,6 +35,7 @@ import anyio
 from zkstore.client import loops
 from zkstore.client.connect_string import Address
 from zkstore.client.loops import Latch, Loop, Task, release
+from zkstore.client.mistakes import NotOpenError
 from zkstore.client.session import sasl_login
 from zkstore.client.session.connection import (
     CLOSED_BY_SERVER,
@@ -249,8 +250,10 @@ class Session:
     def check_caller(self) -> None:
         """Raise RuntimeError unless the caller runs in the session's process and loop."""
         if not self.is_started:
-            raise RuntimeError(
-                "this client is not connected; write `async with connect(...) as client:`, or await open()"
+            raise NotOpenError(
+                "this client is not connected; write `async with connect(...) as client:`, or await open()",
+                for_threads="this client is not connected; write `with connect_blocking(...) as client:`,"
+                " or call open()",
             )
         if self.is_forked:
             raise RuntimeError("this client was opened before a fork and belongs to the parent; call connect() again")

@@ -1,9 +1,11 @@
-"""Rewords the async client's docstrings and error messages, so that they are correct for threads."""
+"""Rewords the async client's docstrings for threads, and chooses the error messages for them."""
 
 from __future__ import annotations
 
 import re
 from typing import Final, TypeVar
+
+from zkstore.client.mistakes import NotOpenError
 
 E = TypeVar("E", bound=BaseException)
 
@@ -45,7 +47,7 @@ def doc_for_threads(doc: str | None) -> str | None:
 
 
 def error_for_threads(error: E) -> E:
-    """Reword the advice in `error` for threads, and return it. Only the RuntimeErrors for misuse have such advice."""
-    if type(error) is RuntimeError and error.args and isinstance(error.args[0], str) and "async with" in error.args[0]:
-        error.args = (for_threads(error.args[0]), *error.args[1:])
+    """Give `error` its message for threads, if it has one, and return it."""
+    if isinstance(error, NotOpenError):
+        error.args = (error.for_threads,)
     return error

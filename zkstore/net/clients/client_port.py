@@ -89,19 +89,6 @@ _LOG_INTERVAL_MS: Final = 10_000
 _SWEEP_MS: Final = 500
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)  # SO_LINGER on, for 0 seconds: `close` then resets the connection.
 _IGNORING_ERRORS: Final = contextlib.suppress(OSError)
-_LIMIT_WORDS: Final = (
-    "jute.maxbuffer",
-    "connection_throttle_tokens",
-    "request_stale_latency_check",
-    "zkstore limits",
-    "memory",
-    "bytes wait",
-    "bytes of events wait",
-)
-"""If the reason for closing a connection contains one of these phrases, the client has hit a limit.
-
-Such a reason is logged as a warning, because the client itself sees only ConnectionLoss.
-"""
 
 # Looking up an enum member is slow, and the loop needs these several times per request.
 _CLOSING: Final = ConnectionState.CLOSING
@@ -667,7 +654,8 @@ class ClientPort:
         else:  # Connections without a session that close for the same reason are logged in summary.
             is_logged = log.admits(f"connections without a session closed: {reason}", None, LINE_EVERY_MS)
         if is_logged:
-            level = logging.WARNING if any(words in reason for words in _LIMIT_WORDS) else logging.INFO
+            # The client itself sees only ConnectionLoss, so the operator must learn of a limit here.
+            level = logging.WARNING if connection.has_hit_limit else logging.INFO
             logger.log(level, "connection from %s closed: %s", name_of(connection), reason)
 
     # --- time -----------------------------------------------------------------------------------

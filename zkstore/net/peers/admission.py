@@ -17,7 +17,7 @@ from zkstore.common.packing import pack
 from zkstore.consensus.dialling.race import Address
 from zkstore.consensus.membership import PeerAddress
 from zkstore.consensus.wildcard_hosts import is_routable
-from zkstore.errors import PeerMessageError, ProtocolError
+from zkstore.errors import PeerMessageError, ProtocolError, WrongServerError
 from zkstore.native import compiled, use_compiled
 from zkstore.net.peers.authentication import EnsembleSecret
 from zkstore.net.peers.frames import ADDRESSES_MAX, GOSSIP, Hello, HelloReply, versions_of, with_highest_version
@@ -200,7 +200,9 @@ class PeerAdmission:
         Without `is_proved`, the sender has not authenticated, so its ensemble id is not recorded.
         """
         if reply.sender != wanted:
-            raise ProtocolError(f"server {reply.sender} answers there; correct the line server.{wanted}, or its myid")
+            raise WrongServerError(
+                f"server {reply.sender} answers there; correct the line server.{wanted}, or its myid"
+            )
         if is_proved:
             self._update_elders(reply.sender, reply.ensemble_id)
         if reply.refusal:

@@ -13,6 +13,7 @@ from typing import Final
 
 from zkstore.common import system
 from zkstore.consensus.dialling.race import Address
+from zkstore.errors import ProtocolError, TlsError, WrongServerError
 from zkstore.net.listeners import Encryption, unmapped
 from zkstore.net.peers.admission import PeerAdmission
 from zkstore.net.peers.connection import PeerConnection
@@ -127,12 +128,12 @@ class Connector:
             if reason is not None:
                 self.reach.failures[connection.server_id] = f"{dialler.text}: {reason}"
 
-    def refused(self, connection: PeerConnection, reason: str, admission: PeerAdmission) -> None:
+    def refused(self, connection: PeerConnection, error: ProtocolError, admission: PeerAdmission) -> None:
         """Record that the other server is running, although one of the two sides has refused the handshake."""
-        # `PeerAdmission.check` says "answers there" if a server with another id has replied instead of the dialled one.
-        if connection.is_dialled and "answers there" not in reason:
+        if connection.is_dialled and not isinstance(error, WrongServerError):
             admission.note_heard(connection.server_id)
-        elif not connection.is_dialled and "TLS" in reason:  # The caller has sent no id, so its address identifies it.
+        elif not connection.is_dialled and isinstance(error, TlsError):
+            # The caller has sent no id, so its address identifies it.
             caller = address_of(unmapped(connection.host))
             for server_id in admission.lines:
                 dialler = self._gossip().member_dialler(server_id)

@@ -81,15 +81,20 @@ class Dialler:
         RESOLVER.look_up(host for host, _ in self.addresses)
 
     async def dial(self) -> Dialled:
-        """Connect to the first address that responds. Raises OSError, with the error of each address."""
+        """Connect to the first address that responds. Raises OSError, with the error of each address.
+
+        That is a ConnectionRefusedError if some address has refused the connection.
+        """
         race = Race(self.destination, RESOLVER.hosts, trio.current_time(), self._timeout_s)
         alarm = Alarm()
         won: list[Dialled] = []
+        errors: list[OSError] = []
 
         async def attempt(target: Target) -> None:
             try:
                 won.append(Dialled(await self._connect(socket_address(target.ip, target.port)), target))
             except OSError as error:
+                errors.append(error)
                 race.failed(target, reason(error))
             alarm.wake()
 
@@ -105,7 +110,8 @@ class Dialler:
                         await alarm.sleep_until(race.due_s)
                     nursery.cancel_scope.cancel()
             if not won:
-                raise OSError(race.failure)
+                is_refused = any(isinstance(error, ConnectionRefusedError) for error in errors)
+                raise ConnectionRefusedError(race.failure) if is_refused else OSError(race.failure)
             return won.pop(0)
         finally:
             for unused in won:  # Two attempts may succeed at the same time, or one just as the dial is cancelled.

@@ -24,7 +24,7 @@ from typing import Any, Final, NamedTuple, TypeVar, final
 import msgpack
 
 from zkstore import limits
-from zkstore.errors import ProtocolError
+from zkstore.errors import ProtocolError, TlsError
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.net.tls.channel import TLS_FIRST_BYTE
 from zkstore.protocol.messages import ENSEMBLE_ID_BYTES
@@ -161,11 +161,13 @@ class FrameReader:
         self._rest = data[at:]
 
     def _check(self, kind: int, size: int) -> None:
+        if kind == TLS_FIRST_BYTE:
+            raise TlsError(
+                "the other side speaks TLS, and here it must not (sslQuorum=true, or portUnification=true to take both)"
+            )
         if kind > _URGENT:
             raise ProtocolError(
-                "the other side speaks TLS, and here it must not (sslQuorum=true, or portUnification=true to take both)"
-                if kind == TLS_FIRST_BYTE
-                else f"a frame begins with the byte {kind:#04x}: the other side is not a server of an ensemble"
+                f"a frame begins with the byte {kind:#04x}: the other side is not a server of an ensemble"
             )
         if not 0 < size <= limits.PEER_PART_BYTES_MAX:
             raise ProtocolError(f"a frame of {size} bytes; 1 to {limits.PEER_PART_BYTES_MAX} are allowed")

@@ -473,7 +473,7 @@ class PeerLinks:
             self._drop(connection, None if is_routine else str(gone))
         except ProtocolError as error:
             if connection.stage is _HANDSHAKE:
-                self._connector.refused(connection, str(error), self.admission)
+                self._connector.refused(connection, error, self.admission)
             connection.flush()  # Send any pending TLS alert.
             connection.discard()  # Closing with unread input would reset the connection.
             self._drop(connection, connection.reason or str(error))

@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any, Final, NamedTuple
 
-from zkstore.errors import ProtocolError
+from zkstore.errors import TlsError
 from zkstore.net.tls.channel import TlsChannel
 
 _ERROR_MESSAGES: Final = {
@@ -132,7 +132,7 @@ class PeerTls(TlsChannel):
         self.names = CertificateNames.of(self._tls.getpeercert() or {})
         if self._wanted and not any(map(self.names.matches, self._wanted)):
             self.is_established = False  # Queued messages must not be sent to an unverified server.
-            raise ProtocolError(
+            raise TlsError(
                 f"TLS: the other server's certificate is for {self.names}, not for {' or '.join(self._wanted)}: give "
                 "it one that names the host of its server line, or set ssl.quorum.hostnameVerification=false to accept "
                 "any certificate from a trusted authority"

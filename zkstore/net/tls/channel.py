@@ -10,7 +10,7 @@ import ssl
 from collections.abc import Mapping
 from typing import ClassVar, Final
 
-from zkstore.errors import ProtocolError
+from zkstore.errors import TlsError
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.net.tls.revocations import Revocations, verified_chain
 
@@ -72,7 +72,7 @@ class TlsChannel:
         except ssl.SSLZeroReturnError:
             self.is_closed = True
         except ssl.SSLError as error:
-            raise ProtocolError(f"TLS: {self.describe_error(error)}") from None
+            raise TlsError(f"TLS: {self.describe_error(error)}") from None
         finally:
             self.has_outgoing = self._outgoing.pending > 0
         return plain[0] if len(plain) == 1 else b"".join(plain)

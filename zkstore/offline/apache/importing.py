@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.apache import conversion
+from zkstore.common.progress import Progress
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.offline.apache import layout, past_trees, snapshot_reader
 from zkstore.offline.apache.layout import VERSION_DIRECTORY, ApacheFiles
@@ -28,7 +29,7 @@ from zkstore.offline.backup.new_directory import NewDirectory, create_data_direc
 from zkstore.offline.inspection.report import Kind, Report
 from zkstore.storage.durable_files import to_storage_error
 from zkstore.storage.log_metadata import Epochs
-from zkstore.storage.tree_image import Progress, gc_paused
+from zkstore.storage.tree_image import gc_paused
 
 # The names that a server gives its files, such as "log.1f" and "snapshot.1e.gz". Groups: kind, zxid, compression.
 _FILE_NAME: Final = re.compile(r"(snapshot|log)\.([0-9a-f]{1,15})(\.gz|\.snappy)?")

@@ -24,12 +24,12 @@ from typing import BinaryIO, Final, NamedTuple
 from zlib import adler32
 
 from zkstore.apache.txns import ERROR, HEADER_BYTES, header_of, is_same_txn
+from zkstore.common.progress import CountReport, Progress
 from zkstore.errors import DamageError
 from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.offline.apache.snapshot_reader import FORMAT_VERSION, check_version, may_be_newer
 from zkstore.offline.inspection.report import Kind, Report
 from zkstore.storage.durable_files import to_storage_error
-from zkstore.storage.tree_image import Progress
 
 MAGIC: Final = 0x5A4B4C47
 FILE_HEADER_BYTES: Final = 16
@@ -172,7 +172,7 @@ class LogIndex:
         for file in files:
             for block in self._scan(file):
                 found.append(block)
-                progress(f"{done + block.offset >> 10:,} of {total >> 10:,} KiB of the logs checked")
+                progress(CountReport(done + block.offset >> 10, total >> 10, "KiB of the logs checked"))
             done += file.stat().st_size
 
         # The blocks that follow a block of a later epoch in the same file.

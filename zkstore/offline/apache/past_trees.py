@@ -11,6 +11,7 @@ from typing import Final
 
 from zkstore.apache import conversion, txns
 from zkstore.apache.tree import ApacheTree, split
+from zkstore.common.progress import CountReport, Progress
 from zkstore.errors import DamageError, ProtocolError
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
@@ -24,7 +25,7 @@ from zkstore.offline.apache.snapshot_reader import SnapshotDigest
 from zkstore.offline.apache.translated_log import readable_parts
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
-from zkstore.storage.tree_image import ImageMark, Progress, TreeCounts
+from zkstore.storage.tree_image import ImageMark, TreeCounts
 
 TXN_ERRORS: Final = (DamageError, ProtocolError, StructError)
 """The errors from applying an unreadable txn. StructError means that a number is too large to store."""
@@ -145,7 +146,7 @@ class PastTree:
                     elif not self.mismatch_zxid:
                         self.mismatch_zxid = zxid
             if self.txns % _PROGRESS_TXNS == 0:
-                progress(f"{self.txns:,} of {total:,} txns replayed")
+                progress(CountReport(self.txns, total, "txns replayed"))
 
         if self.tree.missing_acl_keys() and not self.doubts():
             self.lacks.append(f"neither {self.name} nor the log has the ACLs that some znodes refer to")
@@ -169,7 +170,7 @@ def from_snapshot(file: Path, zxid: int, progress: Progress) -> PastTree:
     try:
         past.digest = snapshot_reader.read(file, progress, past.tree).digest
     except DamageError as error:
-        past.damage = error.problem.removeprefix(f"{file}: ")
+        past.damage = error.message
         count = len(past.tree.nodes)
         past.lacks.append(f"{file.name}: {past.damage}. Znodes may be missing or wrong; {count:,} could be read")
     return past

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.apache.replay_failures import ROOT_LIMITS
+from zkstore.common.progress import Progress
 from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.model.integers import hex_text
 from zkstore.model.txns import paths_of
@@ -30,7 +31,7 @@ from zkstore.offline.inspection.report import Kind
 from zkstore.offline.inspection.view import View
 from zkstore.storage.durable_files import replace_file, to_storage_error
 from zkstore.storage.log_metadata import Epochs
-from zkstore.storage.tree_image import Progress, gc_paused
+from zkstore.storage.tree_image import gc_paused
 
 _PATHS_MAX: Final = 20
 

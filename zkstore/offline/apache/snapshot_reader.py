@@ -103,7 +103,7 @@ def _read(
     try:
         with file.open("rb") as content, gc_paused():
             stream = amend(pieces(content, file))
-            window = StreamWindow(stream, file, lambda: progress(f"{file.name}: {read_so_far(content)}"))
+            window = StreamWindow(stream, file, lambda: progress(read_so_far(content, f"{file.name}: ")))
             _read_header(window)
             _feed(window, snapshot_records.read(window, tree, INT32_MAX))
             _check_seal(window)

@@ -15,6 +15,7 @@ from zlib import adler32
 from zkstore.apache.conversion import password_of
 from zkstore.apache.tree import OPEN_ACL_KEY, RawStat, is_ttl, node_digest
 from zkstore.apache.txns import DIGEST_VERSION
+from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import DamageError
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl
@@ -28,7 +29,6 @@ from zkstore.offline.apache.snapshot_reader import FORMAT_VERSION, MAGIC
 from zkstore.offline.backup.atomic_files import atomic_write, flush_for_reading_back
 from zkstore.offline.backup.content import TreeContent, verified_znodes, znode_count
 from zkstore.offline.backup.new_directory import require_empty
-from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.protocol import jute
 from zkstore.storage.durable_files import make_directory, replace_file, sync_directory, to_storage_error
 from zkstore.storage.log_metadata import Epochs
@@ -164,7 +164,7 @@ def _pieces(
             piece = []
             size = 0
         if totals.znodes % (_PIECE_ZNODES * _PROGRESS_PIECES) == 0:
-            progress(f"{progress_text(totals.znodes, znode_count(content))} znodes written")
+            progress(CountReport(totals.znodes, znode_count(content), "znodes written", Stage.WRITE_ZNODES))
     yield b"".join(piece) + jute.buffer(ROOT)
 
 

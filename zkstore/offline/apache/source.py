@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from zkstore.apache.txns import header_of
+from zkstore.common.progress import Progress
 from zkstore.errors import DamageError, ProtocolError, StorageError
 from zkstore.model.paths import text_of
 from zkstore.model.txns import Txn
@@ -37,7 +38,7 @@ from zkstore.offline.inspection.source_info import SourceInfo, ZxidRange
 from zkstore.offline.inspection.view import View
 from zkstore.storage.durable_files import to_storage_error
 from zkstore.storage.segment_chain import SegmentEnd
-from zkstore.storage.tree_image import Progress, gc_paused
+from zkstore.storage.tree_image import gc_paused
 
 _FIRST_ZXIDS: Final = (0x1, 0x100000001)
 """The first txn of a new server, and of a new ensemble. Before 3.5 no snapshot precedes it."""

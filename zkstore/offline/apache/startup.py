@@ -102,6 +102,11 @@ class Problem(NamedTuple):
     releases: str = ""
 
     @property
+    def needs_repair(self) -> bool:
+        """Whether the cure includes a repaired copy."""
+        return _REPAIR in self.cure
+
+    @property
     def text(self) -> str:
         """The text with which the problem is reported."""
         subject = f"Apache {self.releases}".rstrip()
@@ -208,6 +213,7 @@ class _Loader:
     def load_snapshot(self, states: Mapping[Path, SnapshotState]) -> None:
         skipped: list[Problem] = []
         has_candidates = False
+        large_cures: list[str] = []
         for zxid, file in reversed(self._snapshots):
             cure = "none is needed, as long as the logs since an older snapshot are whole"
             if flaw := _outward_flaw(file):
@@ -226,15 +232,15 @@ class _Loader:
             if not damage:
                 cause = f"{file.name} is intact, but has a value of {data_bytes:,} bytes, too large for jute.maxbuffer"
                 cure = maxbuffer_cure(data_bytes)
+                large_cures.append(cure)
             skipped.append(Problem(file, "problem reading snap file", cause, cure, Kind.REDUNDANT))
         if not self.problems:  # Otherwise the snapshots are in the wrong folder.
-            self._lack_snapshot(skipped, has_candidates=has_candidates)
+            self._lack_snapshot(skipped, large_cures[0] if large_cures else _REPAIR, has_candidates=has_candidates)
         self._is_continuous = False
 
-    def _lack_snapshot(self, skipped: list[Problem], *, has_candidates: bool) -> None:
+    def _lack_snapshot(self, skipped: list[Problem], cure: str, *, has_candidates: bool) -> None:
         home = self._homes.snapshots
         cause = "; ".join(each.cause for each in skipped[:3]) or "there are logs, but no snapshot"
-        cure = next((each.cure for each in skipped if "maxbuffer" in each.cure), _REPAIR)
         if has_candidates:
             self._add(home, f"Not able to find valid snapshots in {home}", cause, cure)
         elif self._logs:

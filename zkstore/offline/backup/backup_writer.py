@@ -14,6 +14,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple, Protocol
 
+from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.sessions import closing_session_id
@@ -23,7 +24,6 @@ from zkstore.offline.inspection.backup_format import BLOCK_BYTES, SEGMENTS, ZNOD
 from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.source import open_source
 from zkstore.offline.inspection.source_info import SourceInfo
-from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage import disk_space, rechaining
@@ -153,7 +153,7 @@ def read_back(path: Path, progress: Callable[[str], None]) -> None:
                 count = 0
                 for rows in backup.whole_view(image.zxid).slices():
                     count += len(rows)
-                    progress(f"{progress_text(count, image.znodes)} znodes read back")
+                    progress(CountReport(count, image.znodes, "znodes read back"))
     except StorageError as error:
         raise DamageError(f"the new backup cannot be read back: {error.problem}", advice="Check that disk") from error
 
@@ -222,7 +222,9 @@ class _Writer:
                     self._has_overflowed = True
             self._tree_bytes = max(self._tree_bytes, disk_space.tree_bytes(znodes, data_bytes))
             blocks.append((rows[0][0], self._put_block(ZNODES, rows)))
-            self._progress(f"{progress_text(znodes, znode_count(content) or self._znodes_expected)} znodes written")
+            self._progress(
+                CountReport(znodes, znode_count(content) or self._znodes_expected, "znodes written", Stage.WRITE_ZNODES)
+            )
         sessions = {number: (one.timeout_ms, one.password) for number, one in content.sessions.items()}
         return ImageEntry(content.zxid, content.digest, crc, znodes, data_bytes, ephemerals, sessions, tuple(blocks))
 
@@ -253,9 +255,7 @@ class _Writer:
                 written += size
                 size = 0
                 waiting = []
-                self._progress(
-                    f"{progress_text(written >> 10, source.info.log_used_bytes >> 10)} KiB of history written"
-                )
+                self._progress(CountReport(written >> 10, source.info.log_used_bytes >> 10, "KiB of history written"))
         if waiting:
             blocks.append((first_zxid, self._put_block(SEGMENTS, waiting)))
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import IO, Any, BinaryIO, Final, cast
 
 from zkstore.common import decoding
+from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import DamageError
 
 _GZIP_MAGIC: Final = b"\x1f\x8b"
@@ -36,13 +37,13 @@ def opened(file: Path) -> Iterator[io.BufferedReader[Any]]:
             ) from error
 
 
-def read_so_far(content: IO[Any]) -> str:
+def read_so_far(content: IO[Any], prefix: str = "") -> str:
     """Return a progress report on how much of the underlying file has been read, or "" for a pipe."""
     try:
         at = os.lseek(content.fileno(), 0, os.SEEK_CUR)
     except OSError:
         return ""
-    return f"{at >> 10:,} of {os.fstat(content.fileno()).st_size >> 10:,} KiB read"
+    return CountReport(at >> 10, os.fstat(content.fileno()).st_size >> 10, "KiB read", Stage.READ_FILE, prefix=prefix)
 
 
 @contextmanager

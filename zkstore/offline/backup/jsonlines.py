@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL
@@ -23,7 +24,6 @@ from zkstore.model.integers import hex_text
 from zkstore.offline.backup.atomic_files import atomic_write
 from zkstore.offline.backup.compressed_files import compressing
 from zkstore.offline.backup.content import TreeContent, verified_znodes, znode_count
-from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.storage.log_metadata import Epochs
 
 FORMAT: Final = "zkstore tree"
@@ -66,7 +66,7 @@ def lines(content: TreeContent, epochs: Epochs, progress: Callable[[str], None] 
     for count, (path, record) in enumerate(verified_znodes(content), 1):
         yield _line(as_json(path, record))
         if count % _PROGRESS_LINES == 0:
-            progress(f"{progress_text(count, total)} znodes written")
+            progress(CountReport(count, total, "znodes written", Stage.WRITE_ZNODES))
 
 
 def version_of(znodes: Iterable[tuple[bytes, bytes]]) -> int:

@@ -12,11 +12,13 @@ import shutil
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore import limits
 from zkstore.common.checksum import crc32
+from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.model import client_limits
 from zkstore.model import record as records_
@@ -27,7 +29,6 @@ from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.model.zxid import epoch_of
 from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.report import Report
-from zkstore.offline.inspection.tree_usage import progress_text
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.directory import IMPORT_TEMP_NAME
 from zkstore.storage.durable_files import is_in_place, make_directory, sync_directory, to_storage_error
@@ -205,7 +206,7 @@ def _build(
                 count += len(batch)
                 incoming.put_incoming(batch)
                 batch = []
-                progress(f"{progress_text(count, expected)} znodes written")
+                progress(CountReport(count, expected, "znodes written", Stage.WRITE_ZNODES))
         count += len(batch)
         incoming.put_incoming(batch)
 
@@ -220,10 +221,11 @@ def _build(
             next_epoch_zxid = (epochs.accepted + 1) << 32
             store.log.set_discarded_zxids(zxid, next_epoch_zxid)
 
-        # Add the total to the store's progress reports: "5 znodes" becomes "5 of 9 znodes".
-        of_all = f" of {count:,} znodes"
-        incoming.progress = lambda text: progress(f"reading back: {text.replace(' znodes', of_all)}")
-        store.checkpoint.progress = lambda text: progress(f"trying a start on it: {text.replace(' znodes', of_all)}")
+        def report_read(stage: Stage, prefix: str, done: int) -> None:
+            progress(CountReport(done, count, "znodes read", stage, prefix=prefix))
+
+        incoming.progress = partial(report_read, Stage.READ_BACK, "reading back: ")
+        store.checkpoint.progress = partial(report_read, Stage.TRY_START, "trying a start on it: ")
         store.install(incoming)
         marker = ShutdownMarker(zxid, digest, time.time_ns() // 1_000_000)
         forgotten.add_to(report, is_failure=True)

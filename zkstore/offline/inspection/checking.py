@@ -21,6 +21,7 @@ from pathlib import Path
 from struct import error as StructError
 from typing import Final, NamedTuple
 
+from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import DamageError, FormatTooNewError, MovedOnError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.integers import hex_text
@@ -31,7 +32,7 @@ from zkstore.offline.inspection.report import Finding, Kind, Report
 from zkstore.offline.inspection.source import Source, open_source
 from zkstore.offline.inspection.source_info import ImageInfo
 from zkstore.offline.inspection.source_kind import SourceKind, recognise
-from zkstore.offline.inspection.tree_usage import ProgressCounter, progress_text
+from zkstore.offline.inspection.tree_usage import ProgressCounter
 from zkstore.offline.inspection.view import View
 from zkstore.protocol import segment as segments_
 from zkstore.storage import directory, lmdb_probe, snapshots
@@ -213,12 +214,22 @@ class _Check:
             size += len(segment.data)
             if before >> _PROGRESS_INTERVAL_BITS != size >> _PROGRESS_INTERVAL_BITS:
                 self._progress(
-                    f"step 1/3: {progress_text(size >> 10, info.log_used_bytes >> 10)} KiB of the log checked"
+                    CountReport(
+                        size >> 10,
+                        info.log_used_bytes >> 10,
+                        "KiB of the log checked",
+                        Stage.CHECK_LOG,
+                        prefix="step 1/3: ",
+                    )
                 )
 
     def _count_znodes(self, more: int) -> None:
         self._znodes_seen += more
-        self._progress(f"step 2/3: {progress_text(self._znodes_seen, self._znodes_expected)} znodes checked")
+        self._progress(
+            CountReport(
+                self._znodes_seen, self._znodes_expected, "znodes checked", Stage.CHECK_ZNODES, prefix="step 2/3: "
+            )
+        )
 
     def _check_image(self, image: ImageInfo) -> None:
         """Check an image's znodes, and their digest."""
@@ -269,7 +280,11 @@ class _Check:
 
         stretches = list(pairwise(sorted(begins | {info.end.zxid})))
         for done, (begin, end) in enumerate(stretches):
-            self._progress(f"step 3/3: {progress_text(done, len(stretches))} stretches of the log replayed")
+            self._progress(
+                CountReport(
+                    done, len(stretches), "stretches of the log replayed", Stage.REPLAY_LOG, prefix="step 3/3: "
+                )
+            )
             try:
                 arrived = self._source.replay(begin, end)
             except StorageError as error:

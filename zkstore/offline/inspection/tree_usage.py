@@ -192,8 +192,3 @@ def ephemerals_by_session(view: View, progress: ProgressCounter) -> dict[int, li
                 owned.setdefault(owner, []).append(path)
         progress(len(rows))
     return owned
-
-
-def progress_text(done: int, total: int | None) -> str:
-    """Format a count for a progress report. Omit the total if it is unknown or has proved too low."""
-    return f"{done:,}" if total is None or done > total else f"{done:,} of {total:,}"

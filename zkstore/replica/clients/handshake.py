@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from zkstore import limits
-from zkstore.errors import AuthRequiredError, ProtocolError
+from zkstore.errors import AuthRequiredError, ClientLimitError, ProtocolError
 from zkstore.model.integers import INT32, unpack_int32
 from zkstore.native import compiled, use_compiled
 from zkstore.native.primitives import int32_at
@@ -50,7 +50,7 @@ def receive_handshake(replica: ReplicaState, connection: ClientConnection, data:
 
     length = int32_at(data, 0)
     if not 0 <= length <= _frame_limit(replica):
-        raise ProtocolError(frame_length_error(length, _frame_limit(replica)))
+        raise frame_length_error(length, _frame_limit(replica))
     if len(data) < 4 + length:
         connection.inbox = data
         return
@@ -83,7 +83,7 @@ def _report(connection: ClientConnection, pieces: Iterator[bytes]) -> Iterator[N
                 connection.stats.sent = 1  # The stats count the whole reply as one packet.
             yield
     except ProtocolError as error:
-        connection.end(str(error))
+        connection.end_for(error)
     connection.end(None)
 
 
@@ -97,7 +97,7 @@ def receive_login(replica: ReplicaState, connection: ClientConnection, data: byt
     while len(data) >= INT32.size:
         (length,) = unpack_int32(data)
         if not connection.xid_bytes + 4 <= length <= _frame_limit(replica):
-            raise ProtocolError(frame_length_error(length, _frame_limit(replica)))
+            raise frame_length_error(length, _frame_limit(replica))
         stop = 4 + length
         if len(data) < stop:
             break
@@ -148,15 +148,15 @@ def _count_packet(replica: ReplicaState, connection: ClientConnection) -> None:
     replica.stats.handshake_packets += 1
 
 
-def frame_length_error(length: int, frame_bytes_max: int) -> str:
-    """Return the error message for an invalid frame length."""
+def frame_length_error(length: int, frame_bytes_max: int) -> ProtocolError:
+    """Return the error for an invalid frame length."""
     if length >> 16 == _TLS_HELLO:
-        return "the client speaks TLS, and this port does not (secureClientPort does)"
+        return ProtocolError("the client speaks TLS, and this port does not (secureClientPort does)")
     if length < 0 or length > _PLAUSIBLE_FRAME_BYTES_MAX:
-        return f"a frame of {length} bytes: this is not the ZooKeeper protocol"
+        return ProtocolError(f"a frame of {length} bytes: this is not the ZooKeeper protocol")
     if length <= frame_bytes_max:
-        return f"a frame of {length} bytes is too short for a request"
-    return f"a frame of {length} bytes is longer than jute.maxbuffer allows ({frame_bytes_max})"
+        return ProtocolError(f"a frame of {length} bytes is too short for a request")
+    return ClientLimitError(f"a frame of {length} bytes is longer than jute.maxbuffer allows ({frame_bytes_max})")
 
 
 use_compiled(__name__)

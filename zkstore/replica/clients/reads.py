@@ -271,7 +271,7 @@ def multi_read_now(replica: ReplicaState, connection: ClientConnection, ops: lis
             _add_result(replica, connection, results, op.opcode, requested_path(op.request.path))
     except AnswerTooLargeError:
         if len(ops) > 1:
-            connection.end("the reply to its multiRead is too large (jute.maxbuffer)")
+            connection.end_at_limit("the reply to its multiRead is too large (jute.maxbuffer)")
         raise
     return results.finish()
 

@@ -15,7 +15,6 @@ has read Keeper's feature flags, and so sends Keeper's form of multiRead.
 from __future__ import annotations
 
 from zkstore import limits
-from zkstore.errors import ProtocolError
 from zkstore.model.integers import pack_int32, unpack_int32
 from zkstore.protocol import jute
 from zkstore.protocol.opcodes import Opcode
@@ -43,7 +42,7 @@ def check_length(replica: ReplicaState, connection: ClientConnection, data: byte
     if not connection.xid_bytes + 4 <= length <= most:
         if length > most:
             replica.stats.large_requests += 1
-        raise ProtocolError(frame_length_error(length, replica.frame_bytes_max))
+        raise frame_length_error(length, replica.frame_bytes_max)
 
 
 def refuses(replica: ReplicaState, connection: ClientConnection, opcode: int, length: int) -> bool:

@@ -101,7 +101,7 @@ def _receive(replica: ReplicaState, connection: ClientConnection, data: bytes) -
         if offset < len(data) and connection.state is _SERVING:
             _keep(replica, connection, data[offset:])
     except ProtocolError as error:
-        connection.end(str(error))
+        connection.end_for(error)
 
 
 def _answer_ping_behind_close(replica: ReplicaState, connection: ClientConnection, data: bytes) -> None:
@@ -195,7 +195,7 @@ def resume(replica: ReplicaState, connection: ClientConnection) -> None:
                 throttled_ms = waited_ms if replica.settings.requests_max else None
                 each.offset = _serve_frames(replica, connection, each.data, each.offset, each.end, throttled_ms)
     except ProtocolError as error:
-        connection.end(str(error))
+        connection.end_for(error)
     connection.flow.queued_ms = 0
     if connection.inbox and not has_requests:  # This input arrived right behind the ConnectRequest.
         _receive(replica, connection, b"")

@@ -107,7 +107,7 @@ def _reserve(replica: ReplicaState, connection: ClientConnection, request: SetWa
     size += (RECURSIVE_WATCH_BYTES - 2 * WATCH_BYTES) * len(request.persistent_recursive)
     replica.memory.allow_restored(connection, size)
     if not connection.try_reserve(size):
-        connection.end("the server has no memory to restore the client's watches (zkstore.memoryBytesMax)")
+        connection.end_at_limit("the server has no memory to restore the client's watches (zkstore.memoryBytesMax)")
         raise SystemFailureError
 
 

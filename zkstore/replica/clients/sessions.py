@@ -42,10 +42,10 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
     settings = replica.settings
     replica.stats.note_connect(connection, is_resumed=request.session_id != 0, deficit=replica.throttle.deficit)
     if replica.limiter.has_refusals and (refusal := replica.limiter.refusal_of(connection)) is not None:
-        connection.end(refusal)
+        connection.end_at_limit(refusal)
         return
     if not replica.throttle.take(replica.now_ms, is_renewed=request.session_id != 0, is_local=settings.local_sessions):
-        connection.end("too many connections at once (connection_throttle_tokens)")
+        connection.end_at_limit("too many connections at once (connection_throttle_tokens)")
         return
     if replica.role.is_read_only and not request.read_only:
         connection.end("this server is in read-only mode, which the client does not accept")
@@ -187,7 +187,7 @@ def _respond(
 
 def _open_local(replica: ReplicaState, connection: ClientConnection, timeout_ms: int) -> None:
     if replica.is_memory_tight and len(replica.local_sessions) > len(replica.connections) + _ABANDONED_MAX:
-        connection.end(NO_MEMORY)
+        connection.end_at_limit(NO_MEMORY)
         return
     session_id = new_session_id(replica)
     derive_password = replica.settings.derive_password

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from zkstore.errors import ProtocolError
+from zkstore.errors import ClientLimitError
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import UNTHROTTLED, WRITES, Opcode
@@ -94,7 +94,9 @@ def is_throttled(replica: FlowHost, connection: ClientConnection, opcode: int, w
         return False
     if settings.drop_stale_requests and settings.check_request_age and waited_ms > connection.timeout_ms:
         stats.requests_dropped += 1
-        raise ProtocolError("a request has waited for longer than its session's timeout (request_stale_latency_check)")
+        raise ClientLimitError(
+            "a request has waited for longer than its session's timeout (request_stale_latency_check)"
+        )
     is_late = 0 < settings.request_wait_ms_max < waited_ms
     if is_late:
         stats.requests_throttled += 1

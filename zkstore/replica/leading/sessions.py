@@ -123,7 +123,7 @@ class LeaderSessions:
         """Propose a new session for a client of this server."""
         session_id = sessions.new_session_id(self._replica)
         if not self._has_room_for(session_id, connection):
-            connection.end(sessions.NO_MEMORY)
+            connection.end_at_limit(sessions.NO_MEMORY)
             return
         self._queue.log_origin(session_id, connection.identities, connection.peer[1])
         connection.state = _CONNECTING

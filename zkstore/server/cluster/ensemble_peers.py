@@ -153,7 +153,7 @@ class EnsemblePeers:
         admission.on_lineage = peer.on_foreign_lineage
         return links
 
-    def fork_warnings(self) -> list[str]:
+    def fork_warnings(self) -> dict[str, str]:
         """Return a warning for each group of reachable servers whose history has diverged from this server's."""
         ran_alone = self._peer.state.adopted_epoch == self._standalone_epoch
         return fork_advice.warnings(self._peer.state, self.links.foreign_ids, self._directory, ran_alone=ran_alone)
@@ -178,7 +178,7 @@ class EnsemblePeers:
         return facts._replace(
             unreachable={one: links.problem_with(one) for one in unreachable},
             waits_to_join=self._peer.state.waits_to_join,
-            forks=self.fork_warnings(),
+            forks=list(self.fork_warnings()),
             fork_counts=fork_advice.counts(self._peer.state, links.foreign_ids),
             forked_ids=sorted({*self._peer.state.forked.by_id, *links.foreign_ids}),
             duplicate_ids=links.admission.duplicate_ids,

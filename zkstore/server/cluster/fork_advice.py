@@ -41,13 +41,17 @@ _TIME_MS_MAX: Final = 1 << 47  # A datetime ends with the year 9999.
 
 def warnings(
     state: PeerState, foreign_ids: Mapping[int, bytes], directory: DataDirectory, *, ran_alone: bool
-) -> list[str]:
-    """Return a line for each fork.
+) -> dict[str, str]:
+    """Map a line for each fork to that line without its counts of writes, which grow while a side serves.
 
     `foreign_ids` maps each member of another ensemble to that ensemble's id. `ran_alone` means that this server's
     newest epoch is from a standalone start.
     """
-    return [". ".join(_sentences(state, side, directory, ran_alone)) for side in _sides(state, foreign_ids)]
+    lines = {}
+    for side in _sides(state, foreign_ids):
+        what, cause, *advice = _sentences(state, side, directory, ran_alone)
+        lines[". ".join([what, cause, *_count(state, side), *advice])] = ". ".join([what, cause, *advice])
+    return lines
 
 
 def counts(state: PeerState, foreign_ids: Mapping[int, bytes]) -> list[str]:
@@ -105,6 +109,7 @@ def _count(state: PeerState, side: dict[int, ForkedPeer]) -> Iterator[str]:
 def _sentences(
     state: PeerState, side: dict[int, ForkedPeer], directory: DataDirectory, ran_alone: bool
 ) -> Iterator[str]:
+    """Yield a sentence on what has happened, one on its cause, and then the advice."""
     other_id = _best_id(state, side)
     other = side[other_id]
     others = servers_text(side)
@@ -115,7 +120,6 @@ def _sentences(
         yield _STANDALONE.format("this server")
     else:
         yield _CAUSES[other.fork.kind].format("this server" if other.fork.is_here else others)
-    yield from _count(state, side)
 
     # The other side has forced a change of members, and its log contains all of this server's log.
     is_prefix = other.fork == Fork(ForkKind.FORCED) and state.logged_zxid == other.shared_zxid

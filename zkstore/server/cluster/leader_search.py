@@ -20,7 +20,7 @@ from zkstore.apache.adapter import LeaderAdapter
 from zkstore.apache.quorum_auth import QuorumAuth
 from zkstore.consensus.membership import ServerLine
 from zkstore.errors import ConfigError
-from zkstore.net.apache_link import ApacheLink, Failure, NoLeaderError, QuorumCredentials, find_leader
+from zkstore.net.apache_link import ApacheLink, Failure, FailureKind, NoLeaderError, QuorumCredentials, find_leader
 from zkstore.net.peers.dialler import Dialler
 from zkstore.net.tls.certificates import Certificates
 from zkstore.replica.leading.reconfig import members_in
@@ -43,26 +43,22 @@ STANDALONE_ADVICE: Final = (
 )
 _QUORUM_PORT: Final = "Name the quorum port, the first one in the server.N line (usually 2888)"
 
-_UNREACHABLE_ADVICE: Final = (
-    # This matches only if the last clause of the reason mentions DNS.
-    ("DNS[^;]*$", "Check the spelling of the host and the name servers in /etc/resolv.conf, or give its IP address"),
-    (
-        "refused",
+_ADVICE: Final = {
+    FailureKind.UNKNOWN_HOST: (
+        "Check the spelling of the host and the name servers in /etc/resolv.conf, or give its IP address"
+    ),
+    FailureKind.REFUSED: (
         "Only a leader listens at its quorum port, so name all voters, and check that they run and have a leader."
-        f" {STANDALONE_ADVICE}",
+        f" {STANDALONE_ADVICE}"
     ),
-    ("no answer|unreachable|no route", "Check that the host is up, and that no firewall or container hides this port"),
-    ("name|label", "Check the spelling of the host, or give its IP address"),
-)
-_REJECTED_ADVICE: Final = (
-    (
-        "accept.*certificate",
+    FailureKind.UNREACHABLE: "Check that the host is up, and that no firewall or container hides this port",
+    FailureKind.CERTIFICATE: (
         "The leader must trust the certificate in ssl.quorum.keyStore.location. ZooKeeper 3.9.6 also wants this"
-        " machine's IP address in it, unless ssl.quorum.clientHostnameVerification=false is set there",
+        " machine's IP address in it, unless ssl.quorum.clientHostnameVerification=false is set there"
     ),
-    ("DIGEST-MD5|at the login", "ZooKeeper 3.9.6 accepts DIGEST-MD5 only with zookeeper.fips-mode=false"),
-)
-"""Advice for the operator, each with a pattern that matches the failure's reason."""
+    FailureKind.LOGIN: "ZooKeeper 3.9.6 accepts DIGEST-MD5 only with zookeeper.fips-mode=false",
+}
+_WORTH_PROBING: Final = (FailureKind.CERTIFICATE, FailureKind.LOGIN, FailureKind.OTHER)
 
 
 class LeaderSearch:
@@ -104,19 +100,17 @@ class LeaderSearch:
         found = []
         advice = []
         for failure in failures:
-            table = _UNREACHABLE_ADVICE if failure.is_unreachable else _REJECTED_ADVICE
-            usual = next((text for pattern, text in table if re.search(pattern, failure.reason)), "")
-            what, remedy = await self._finding(failure) or (failure.reason, usual)
+            what, remedy = await self._finding(failure) or (failure.reason, _ADVICE.get(failure.kind, ""))
             found.append(f"{failure.dialler.text}: {what}")
             advice.append(remedy)
         return ". ".join(["; ".join(found), *filter(None, dict.fromkeys(advice))])
 
     async def _finding(self, failure: Failure) -> tuple[str, str] | None:
         """Return (what listens at the address, advice), or None if there is nothing to add to the failure's reason."""
-        if failure.is_unreachable or "zkstore manual" in failure.reason:  # That text comes from a zkstore server.
-            return None
-        if "b'HTTP/" in failure.reason:
+        if failure.kind is FailureKind.HTTP:
             return "this is an HTTP port, such as the AdminServer's", _QUORUM_PORT
+        if failure.kind not in _WORTH_PROBING:
+            return None
         due_s, finding = self._findings.get(failure.dialler.text, (0.0, None))
         if trio.current_time() >= due_s:
             finding = await self._identify(failure.dialler)

@@ -39,16 +39,17 @@ class Disks:
         """Return a sentence about a disk that is full, or ""."""
         return next((_full_text(name, space) for name, space in self.spaces().items() if space.is_full), "")
 
-    def warnings(self, tree_bytes: int, age_ms_max: int) -> Iterator[str]:
-        """Yield a sentence for each disk that is low on space, or full."""
+    def warnings(self, tree_bytes: int, age_ms_max: int) -> Iterator[tuple[str, str]]:
+        """Yield a sentence for each disk that is low on space, or full, with its `HealthWarning.subject`."""
         for name, space in self.spaces(age_ms_max).items():
             low_bytes = space.low_bytes(tree_bytes if name == "data" else 0)
             if space.is_full:
-                yield _full_text(name, space)
+                yield _full_text(name, space), f"{name} is full"
             elif space.free_bytes < low_bytes:
+                subject = f"the disk of {_SETTINGS[name]} is low on space"
                 yield (
-                    f"the disk of {_SETTINGS[name]} is low on space: {space}; keep {mib_text(low_bytes)} free, because"
-                    " writes fail on a full disk"
+                    f"{subject}: {space}; keep {mib_text(low_bytes)} free, because writes fail on a full disk",
+                    subject,
                 )
 
 

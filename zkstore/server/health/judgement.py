@@ -247,7 +247,7 @@ class _Judge:
         faults = [*(fault for each in by_id.values() for fault in each), *self._of_ensemble()]
         able = {key for key, each in by_id.items() if all(fault.kind in _HARMLESS_TO_QUORUM for fault in each)}
         sound = set(filter(self._is_vouched_for, able))
-        unready = {key: why for key, each in self._facts.items() if (why := _why_unready(each, by_id[key]))}
+        unready = {key: why for key, each in self._facts.items() if (why := self._why_unready(each, by_id[key]))}
         notes = list(self._notes())
         votings = self._best.votings
         return Health(self._facts, faults, notes, self._leader_id, self._ids, votings, sound, able - sound, unready)
@@ -346,6 +346,23 @@ class _Judge:
         if facts.mode != "looking":
             state += ", and serves only reads, which may be stale"
         return FaultKind.NO_LEADER, _because(state, why), cure
+
+    def _why_unready(self, facts: Facts, faults: Sequence[Fault]) -> str:
+        """Return why a server should get no clients, or "".
+
+        A server that is out of memory or disk space stays ready. Only clients can delete znodes, and only their writes
+        show that a disk has space again.
+        """
+        if facts.mode == "read-only":
+            return "there is no leader: only reads are served"
+        cause = faults[0].cause if faults else ""
+        if not facts.has_leader:
+            if faults and faults[0].kind is FaultKind.NO_LEADER:
+                cause, _ = self._why_no_leader(facts)
+            return _because("this server is not in sync with a leader", cause)
+        is_stalled = max(facts.disk_wait_ms, facts.lag_ms, facts.commit_wait_ms) >= facts.sync_ms
+        has_just_failed = bool(facts.disk_error) and facts.disk_error_age_ms < facts.sync_ms
+        return cause if facts.is_stopping or is_stalled or has_just_failed else ""
 
     def _why_no_leader(self, facts: Facts) -> tuple[str, str]:
         """Return the reason and the cure for a server that has neither forked nor begun to catch up."""
@@ -521,22 +538,6 @@ def _lacks_quorum(facts: Facts, without: Set[int] = frozenset()) -> bool:
     """Return whether the members that a server can reach, less the servers in `without`, are too few for a quorum."""
     reached = {*facts.member_ids} - {*facts.unreachable} - without
     return any(voting.failures_tolerated(reached) < 0 for voting in facts.votings)
-
-
-def _why_unready(facts: Facts, faults: Sequence[Fault]) -> str:
-    """Return why a server should get no clients, or "".
-
-    A server that is out of memory or disk space stays ready. Only clients can delete znodes, and only their writes show
-    that a disk has space again.
-    """
-    if facts.mode == "read-only":
-        return "there is no leader: only reads are served"
-    cause = faults[0].cause if faults else ""
-    if not facts.has_leader:
-        return _because("this server is not in sync with a leader", cause.removeprefix("it has no leader").lstrip(": "))
-    is_stalled = max(facts.disk_wait_ms, facts.lag_ms, facts.commit_wait_ms) >= facts.sync_ms
-    has_just_failed = bool(facts.disk_error) and facts.disk_error_age_ms < facts.sync_ms
-    return cause if facts.is_stopping or is_stalled or has_just_failed else ""
 
 
 def _lag(lag_ms: int, catch_up: str = "") -> _Finding:

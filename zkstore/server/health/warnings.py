@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
@@ -54,6 +53,7 @@ class HealthWarning(NamedTuple):
         path, size_bytes: a large znode, and the size of its value or list.
         znodes: for a warning without a path, how many large znodes it stands for.
         time_ms: when the certificate expires, or when the newest backup was made.
+        subject: what stays the same while the figures in `message` change, so that the warning is logged only once.
     """
 
     kind: WarningKind
@@ -62,6 +62,7 @@ class HealthWarning(NamedTuple):
     size_bytes: int | None = None
     znodes: int | None = None
     time_ms: int | None = None
+    subject: str | None = None
 
 
 class Warnings:
@@ -70,7 +71,7 @@ class Warnings:
     def __init__(self, replica: Replica, config: Callable[[], Config]) -> None:
         self._replica = replica
         self._config = config
-        self.forks: Callable[[], list[str]] = list
+        self.forks: Callable[[], dict[str, str]] = dict
         self.certificates: dict[str, Certificates] = {}
         self.clients: ClientCertificates | None = None
         self.backups = BackupTracker(replica, config)
@@ -97,14 +98,14 @@ class Warnings:
         days = self._config().certificate_warning_days
         of_certificates = self._of_certificates(days) if days else ()
         return [
-            *(HealthWarning(WarningKind.DISK, text) for text in of_disks),
+            *(HealthWarning(WarningKind.DISK, text, subject=subject) for text, subject in of_disks),
             *self._of_backups(),
             *of_certificates,
             *self._of_clients(shows_names=acls.has_super(identities or ()), is_for_log=is_for_log),
             *(HealthWarning(WarningKind.DAMAGE, text) for text in self.scrubs.warnings(self._replica.now_ms)),
             *self._of_znodes(WarningKind.LARGE_VALUE, self.large_znodes.values(), identities),
             *self._of_znodes(WarningKind.LARGE_LIST, self.large_znodes.lists(), identities),
-            *(HealthWarning(WarningKind.FORK, text) for text in self.forks()),
+            *(HealthWarning(WarningKind.FORK, text, subject=subject) for text, subject in self.forks().items()),
         ]
 
     def counts(self) -> dict[str, int]:
@@ -138,7 +139,7 @@ class Warnings:
         logged = self._logged_ms = {key: at_ms for key, at_ms in self._logged_ms.items() if now_ms - at_ms < _DAY_MS}
         recent = Counter(kind for (kind, _), at_ms in logged.items() if now_ms - at_ms < _BURST_MS)
         for warning in self.current((SUPER,), is_for_log=True):
-            key = warning.kind, _subject(warning)
+            key = warning.kind, warning.subject or warning.message
             if key not in logged and recent[warning.kind] < _BURST_LINES_MAX:
                 logged[key] = now_ms
                 recent[warning.kind] += 1
@@ -192,10 +193,10 @@ class Warnings:
 
         for path in named:
             text = size_warnings.of_znode(what, path, sizes[path], limit_bytes)
-            yield HealthWarning(kind, text, text_of(path), sizes[path])
+            yield HealthWarning(kind, text, text_of(path), sizes[path], subject=shorten(text_of(path)))
         if others := len(sizes) - len(named):
             text = size_warnings.of_rest(what, others, limit_bytes, follows_named=bool(named))
-            yield HealthWarning(kind, text, znodes=others)
+            yield HealthWarning(kind, text, znodes=others, subject="others")
 
     def _may_know(self, path: bytes, identities: tuple[Identity, ...]) -> bool:
         if acls.has_super(identities):
@@ -205,18 +206,6 @@ class Warnings:
                 return True
             path = parent_of(path)
         return False
-
-
-def _subject(warning: HealthWarning) -> str:
-    """Return the part of a warning that stays the same while its figures change, so that it is logged only once."""
-    if warning.kind is WarningKind.FORK:  # If one side of the fork serves clients, its write count keeps growing.
-        # Drop counts such as "1,200 writes".
-        return re.sub(r"[\d,]+ (write|txn)s?", "", warning.message)
-    if warning.kind is WarningKind.DISK:
-        return warning.message.partition(":")[0]
-    if warning.path or warning.znodes:  # The warning that only counts znodes has the subject "".
-        return shorten(warning.path or "")
-    return warning.message
 
 
 def expiry_warnings(by_port: Mapping[str, Certificates | None], now_ms: int, days: float) -> Iterator[HealthWarning]:

@@ -67,7 +67,8 @@ def check_minute(minute: str | None) -> None:
 
 def warnings(view: ServerView, rights: HttpRights) -> list[Fields]:
     """Return the server's warnings, as far as the caller may see them."""
-    return [each._asdict() for each in view.warnings.current(rights.identities if rights.may_use_znodes else None)]
+    current = view.warnings.current(rights.identities if rights.may_use_znodes else None)
+    return [{name: value for name, value in each._asdict().items() if name != "subject"} for each in current]
 
 
 class _Report:

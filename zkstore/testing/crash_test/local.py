@@ -23,6 +23,7 @@ import trio
 from zkstore.client import connect
 from zkstore.client.retrying import TRANSIENT_ERRORS
 from zkstore.common import child_python
+from zkstore.common.progress import CountReport
 from zkstore.errors import ZkStoreError
 from zkstore.testing import environment
 from zkstore.testing.crash_test import disk
@@ -93,7 +94,7 @@ async def _crash_until(ledger: Ledger, folder: Path, duration_s: float, progress
         if (took_s := time.monotonic() - began_s) >= duration_s:
             break
         counts = f"{findings.crashes.total():,} crashes, {findings.acknowledged:,} writes"
-        progress(f"{counts}, {took_s:,.0f} of {duration_s:,.0f} s")
+        progress(CountReport(round(took_s), round(duration_s), "s", prefix=f"{counts}, "))
     await _ServerRun(ledger, server, port, None).run()
 
 

@@ -27,6 +27,7 @@ from typing import Final, NamedTuple, NoReturn
 
 from zkstore.common import system
 from zkstore.common.descendants import Descendants
+from zkstore.common.progress import CountReport
 from zkstore.common.system import clock_s
 from zkstore.testing.proxy import Proxy
 from zkstore.testing.requests import WRITE_KINDS, Request, split_point
@@ -334,7 +335,8 @@ def sweep(body: Callable[[Trial], None], plan: Plan, progress: Callable[[str], N
                         running.remove(child)
                         state.add(run, child.limits)
                         if len(state.cases) > 1:
-                            progress(f"{state.failures:,} failed, {len(state.runs):,} of {len(state.cases):,} runs")
+                            failed = f"{state.failures:,} failed, "
+                            progress(CountReport(len(state.runs), len(state.cases), "runs", prefix=failed))
         except KeyboardInterrupt:
             interrupts.append(signal.SIGINT)
         finally:
