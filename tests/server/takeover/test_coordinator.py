@@ -173,3 +173,10 @@ def test_of_five_voters_two_that_run_again_are_a_quorum_with_the_leader() -> Non
     assert takeover.step is Step.KILLING
     takeover.ran_again(4)
     assert takeover.step is Step.CALLED_OFF
+
+
+def test_it_is_called_off_if_the_snapshot_of_an_idle_leader_is_ahead_of_the_other_logs() -> None:
+    takeover = at(Step.PASSING)
+    for server, zxid in zip(SERVERS, (0x500000000, 0x400000003, 0x400000003), strict=True):
+        takeover.reported(server, ParticipantReport(TakeoverStage.PASSED, ORDER.name, 5, zxid, zxid))
+    assert takeover.step is Step.CALLED_OFF and "Make any write" in takeover.reason

@@ -180,9 +180,15 @@ class Coordinator:
             if len(trees) > len({zxid for zxid, _ in trees}):  # One zxid has two different digests.
                 self.fail("the new servers' trees are not the same")
                 return
+            end_zxid = min(each.barrier_zxid for each in reports)
+            # Until its first txn, Apache's leader labels a snapshot with the start of its epoch. A server that got such
+            # a snapshot is ahead of those that got txns, and cannot end its log where they do.
+            if any(each.digest_zxid > end_zxid for each in reports):
+                self.fail("the new servers' logs have no common end yet. Make any write, and try again")
+                return
             self.step = Step.ARMING
             self._has_sent_arm = True
-            self._broadcast(TakeoverVerb.ARM, min(each.barrier_zxid for each in reports))
+            self._broadcast(TakeoverVerb.ARM, end_zxid)
         else:
             self.step = Step.KILLING
             self.actions += map(KillVoter, self._held)
