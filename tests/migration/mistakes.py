@@ -23,9 +23,13 @@ def _reboot(story: Story, machines: Sequence[Machine], unit: str) -> None:
     story.site.administer(machines, "systemctl daemon-reload; systemctl start multi-user.target")
 
 
-def _await_refusal(machines: Sequence[Machine], words: str = "ZooKeeper is the newer side.*zkstore reset") -> None:
-    """Wait until these new servers have given way to ZooKeeper, with advice that keeps its data."""
-    wait_until(lambda: all(state_of(each, "zkstore") == "failed" for each in machines), "both sides run")
+def _start_in_vain(story: Story, words: str) -> None:
+    """Start the new servers beside ZooKeeper. They must refuse, with advice that keeps its data."""
+    machines = story.site.new
+    await_serving(*story.site.old)
+    with story.site.programs.writing():
+        story.site.administer(machines, "systemctl enable --now zkstore || true")
+        wait_until(lambda: all(state_of(each, "zkstore") == "failed" for each in machines), "both sides run")
     advice = f"journalctl -u zkstore | grep '{words}'"
     wait_until(lambda: all(each.attempt(advice, "root")[0] == 0 for each in machines), "the log gives no advice")
     assert not any(map(mode_of, machines))
@@ -176,7 +180,7 @@ class StartsAnOldServer(Story):
         _reboot(self, [site.audit.leader()], "zkstore")
         site.work(site.new)
         output = site.run(self.status_command, exit_code=1)
-        assert "zkstore's is newer. Stop that server, and disable it" in output
+        assert f"AN OLD SERVER RUNS at {machine.name}:" in output and "Stop and disable ZooKeeper" in output
         site.administer([machine], "systemctl disable --now zookeeper")
         await_count(0)
         super().remove_observe_line()
@@ -194,16 +198,39 @@ class LeavesTheNewServersEnabled(Story):
         await_serving(*self.site.old)
         with self.site.programs.writing():
             _reboot(self, self.site.new, "zkstore")
-            _await_refusal(self.site.new)
+        self.site.work(self.site.old, following=self.site.new)
 
 
 class LeavesTheNewServersRunning(Story):
-    def stop_new_servers(self) -> None:
-        self.site.administer(self.site.new, "systemctl disable zkstore")
+    """Both sides then serve, until the operator heeds the fault."""
+
+    def take_new_servers_out(self) -> None:
+        pass
 
     def start_old_servers(self) -> None:
+        site = self.site
         super().start_old_servers()
-        _await_refusal(self.site.new)
+        await_serving(*site.old)
+        status = f"zkstore status {pages.GIVE_ADDRESSES.code('new1:')}"
+        wait_until(lambda: f"answers at {len(site.old)} of" in site.laptop.attempt(status)[1], "no fault is shown")
+        assert all(map(mode_of, site.new))
+        site.administer(site.new, "systemctl disable --now zkstore")
+        self.put_observe_line_back()
+        self.reset_new_servers()
+
+
+class RetiresTheOldServersTooEarly(Story):
+    def go_back(self) -> None:
+        self._restart_after(f"echo {pages.CLEAN_UP.code('zkstore.oldServersRetired=')} >> {CONFIG_FILE}")
+        assert "does not look for old servers" in self.site.run(self.status_command)
+        self._restart_after(f"sed -i /^{pages.RETURN.code('zkstore.oldServersRetired')}/d {CONFIG_FILE}")
+        assert "finds no old server" in self.site.run(self.status_command)
+        super().go_back()
+
+    def _restart_after(self, edit: str) -> None:
+        for machine in self.site.new:
+            self.site.administer([machine], f"{edit}; systemctl restart zkstore")
+            await_serving(*self.site.new)
 
 
 class LeavesOneOldServerItsData(Story):
@@ -213,10 +240,11 @@ class LeavesOneOldServerItsData(Story):
 
 class MigratesAgainWithoutAReset(Story):
     def reset_new_servers(self) -> None:
-        await_serving(*self.site.old)
-        with self.site.programs.writing():
-            self.site.administer(self.site.new, "systemctl enable --now zkstore || true")
-            _await_refusal(self.site.new)
+        pass
+
+    def start_old_servers(self) -> None:
+        super().start_old_servers()
+        _start_in_vain(self, "runs on an export.*zkstore reset")
         super().reset_new_servers()
 
 
@@ -224,12 +252,9 @@ class ForgetsToPutTheObserveLineBack(Story):
     def put_observe_line_back(self) -> None:
         pass
 
-    def reset_new_servers(self) -> None:
-        super().reset_new_servers()
-        await_serving(*self.site.old)
-        with self.site.programs.writing():
-            self.site.administer(self.site.new, "systemctl enable --now zkstore || true")
-            _await_refusal(self.site.new, "put zkstore.observe back")
+    def start_old_servers(self) -> None:
+        super().start_old_servers()
+        _start_in_vain(self, "put zkstore.observe back")
         super().put_observe_line_back()
 
 
@@ -250,4 +275,5 @@ STORIES: Final[Sequence[type[Story]]] = (
     LeavesOneOldServerItsData,
     LosesTheTerminal,
     ForgetsToPutTheObserveLineBack,
+    RetiresTheOldServersTooEarly,
 )

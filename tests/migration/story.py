@@ -180,11 +180,9 @@ class Story:
         latecomer = site.programs.add_worker(self.rng.choice(site.new), {}, _SHORT_SESSION_S)
         source = self.export()
         site.audit.ask(Asked(ends=(latecomer.session_id,)))
-        self.stop_new_servers()
+        self.take_new_servers_out()
         self.hand_out_export(source, site.old)
         self.start_old_servers()
-        self.put_observe_line_back()
-        self.reset_new_servers()
         wait_until(lambda: not latecomer.is_holding(), "a session that began after the takeover has survived")
         wait_until(lambda: not latecomer.client.exists(latecomer.path), "an ephemeral znode outlives its session")
         site.work(site.old)
@@ -196,6 +194,11 @@ class Story:
         assert "note: 1 session " in output
         assert ("jute.maxbuffer" in output) == self.settings.has_raised_limits
         return source
+
+    def take_new_servers_out(self) -> None:
+        self.stop_new_servers()
+        self.put_observe_line_back()
+        self.reset_new_servers()
 
     def stop_new_servers(self) -> None:
         """The leader goes first, so that clients see an epoch which the export lacks."""
