@@ -610,7 +610,7 @@ class Member:
             return
         has_members = self._names_members and not self.peer.state.settings.is_standalone
         self.members = self.peer.state.config  # Until a membership is committed, the peer may know a more complete one.
-        self._contact.refresh()
+        self._contact.on_lead()
         # `keeper` says which of ClickHouse Keeper's extra requests clients may send. The leader must support them.
         self.replica.keeper.set_leader(takes_keeper_writes=True)
         self.has_been_in_sync = True

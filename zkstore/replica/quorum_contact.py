@@ -61,6 +61,7 @@ class QuorumContact:
             if state.keeps_connections:
                 replica.keep_alive = leases
                 leases.start()
+                self._report_changed_timeouts()
             else:
                 replica.keep_alive = NoLeases(replica)
                 leases.stop()
@@ -86,11 +87,31 @@ class QuorumContact:
         if state.is_lagging or state.forked.must_wait:
             replica.end_failover(reason)
 
+    def on_lead(self) -> None:
+        """Prepare to lead."""
+        self.refresh()
+        self._report_changed_timeouts()
+
     def on_follow(self, epoch: int) -> None:
         """Prepare to follow."""
         self.refresh()
+        if epoch != self._followed_epoch:
+            self._report_changed_timeouts()
         self._followed_epoch = epoch
         self._progress_ms = self.state.running_ms
+
+    def _report_changed_timeouts(self) -> None:
+        """Report the connected sessions that have got another timeout since they were created.
+
+        The log has only the first timeout, so a voter that has restarted knows no other. As the leader, it could expire
+        an idle client before its next ping. A report also renews the session, so call this only when all timeouts
+        restart anyway.
+        """
+        replica = self._replica
+        for session_id, connection in replica.by_session.items():
+            logged = replica.tree.sessions.get(session_id)
+            if logged is not None and logged.timeout_ms != connection.timeout_ms:
+                replica.keep_alive.tell_voters(session_id)
 
     def on_paused(self) -> None:
         """Close the connections whose clients may have left or expired while this process was paused.

@@ -13,7 +13,7 @@ from zkstore.protocol.versions import DEFAULT_SUPPORT, SUPPORTED_BY_0_1, Version
 TICK_MS = 2_000
 SYNC_MS = 10_000
 TIMEOUT_MS = 6_000
-FOLLOWER, OTHER, LEADER = 1, 2, 3
+FOLLOWER, OTHER, LEADER, OBSERVER = 1, 2, 3, 4
 
 
 @pytest.mark.parametrize("server_id", [FOLLOWER, LEADER])
@@ -197,6 +197,54 @@ def test_a_timeout_that_a_reconnect_has_changed_outlives_the_leader(ensemble: En
     client = ensemble[FOLLOWER].client(timeout_ms=4_000).reconnect(timeout_ms=12_000)
     ensemble.crash(LEADER)
     assert 12_000 < ms_until(ensemble, lambda: is_gone(ensemble, client)) <= 12_000 + TICK_MS
+
+
+@pytest.mark.parametrize(("before_ms", "after_ms"), [(4_000, 40_000), (40_000, 12_000)])
+@pytest.mark.parametrize("server_id", [FOLLOWER, OBSERVER])
+@pytest.mark.parametrize("hands_over", [False, True])
+def test_a_leader_that_has_restarted_learns_the_changed_timeout_of_a_connected_session(
+    before_ms: int, after_ms: int, server_id: int, hands_over: bool
+) -> None:
+    ensemble = Ensemble(1, 2, 3, observers=[OBSERVER])
+    client = ensemble[server_id].client(timeout_ms=before_ms).reconnect(timeout_ms=after_ms)
+    ensemble.crash(OTHER)
+    ensemble.start(OTHER)
+    ensemble.pass_time(TICK_MS)
+    if hands_over:
+        ensemble[LEADER].call("offer_leadership", OTHER)
+        ensemble.settle()
+    ensemble.crash(LEADER)
+    ensemble.pass_time(1_000)
+    ensemble.start(LEADER)
+    assert ensemble.leader().server_id == OTHER
+    waited_ms = 1_000 + ms_until(ensemble, lambda: is_gone(ensemble, client), limit_ms=60_000)
+    assert after_ms < waited_ms <= after_ms + TICK_MS
+
+
+@pytest.mark.parametrize(
+    ("server_id", "cause"),
+    [(FOLLOWER, "later zxid"), (LEADER, "later zxid"), (FOLLOWER, "no leader"), (FOLLOWER, "hung disk")],
+)
+def test_a_client_that_is_turned_away_again_and_again_loses_its_session_on_time(
+    ensemble: Ensemble, server_id: int, cause: str
+) -> None:
+    if cause == "no leader":
+        ensemble.mute(FOLLOWER, LEADER)
+    elif cause == "hung disk":
+        ensemble[FOLLOWER].hold_disk()
+        ensemble[LEADER].client()
+    ensemble.pass_time(2 * SYNC_MS)
+    client = ensemble[OTHER].client(timeout_ms=TIMEOUT_MS)
+    client.disconnect()
+
+    def is_gone_after_an_attempt() -> bool:
+        attempt = ensemble[server_id].raw_client()
+        last_zxid = 9 << 32 if cause == "later zxid" else 0
+        attempt.send_connect(session_id=client.session_id, password=client.password, last_zxid_seen=last_zxid)
+        assert attempt.connection.end_reason
+        return is_gone(ensemble, client)
+
+    assert TIMEOUT_MS < ms_until(ensemble, is_gone_after_an_attempt) <= TIMEOUT_MS + TICK_MS
 
 
 def test_a_server_that_was_cut_off_does_not_report_clients_that_have_long_left(ensemble: Ensemble) -> None:

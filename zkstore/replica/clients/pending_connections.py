@@ -60,23 +60,28 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
     if left_ms is not None and (request.session_id or replica.now_ms - left_ms >= replica.settings.tick_ms):
         connection.end(None)  # The client has given up, and its session may be in use elsewhere by now.
         return
-    if request.session_id and sessions.proved_session_id(replica, request):
-        if _has_seen_undone_txns(replica, request):
-            # The client may have taken or released a lock in those txns, so its session is left to time out. If it were
-            # told of an expiry now, its next session could take the remaining ephemerals for its own.
-            connection.end("the client has seen txns that a restore has undone, so its session must expire")
-            return
-        replica.keep_alive.tell_voters(request.session_id)  # The client is alive, whether or not it gets in here.
-        # A leader without a quorum may never tell the voters, so its own record of deadlines is updated directly.
-        replica.tracker.touch(request.session_id, replica.now_ms)
+    is_proved = request.session_id != 0 and sessions.proved_session_id(replica, request) != 0
+    if is_proved and _has_seen_undone_txns(replica, request):
+        # The client may have taken or released a lock in those txns, so its session is left to time out. If it were
+        # told of an expiry now, its next session could take the remaining ephemerals for its own.
+        connection.end("the client has seen txns that a restore has undone, so its session must expire")
+        return
+
     if should_hold(replica):
         connection.state = ConnectionState.CONNECTING
         if replica.held_for_switch is not None:
             replica.held_for_switch[connection] = request
     else:
         sessions.connect(replica, connection, request)
+
+    # Only a client that is kept waiting is renewed here. One that is turned away cannot work, and would otherwise keep
+    # its locks for as long as it retries.
     if connection.state == ConnectionState.CONNECTING:
         replica.pending_connections[connection] = request
+        if is_proved:
+            replica.keep_alive.tell_voters(request.session_id)
+            # A leader without a quorum may never tell the voters, so its own record of deadlines is updated directly.
+            replica.tracker.touch(request.session_id, replica.now_ms)
 
 
 def _has_seen_undone_txns(replica: ReplicaState, request: ConnectRequest) -> bool:
