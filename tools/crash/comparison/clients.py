@@ -28,6 +28,7 @@ from zkstore.protocol.records import ConnectRequest, ConnectResponse
 LOST, OVERLAP, LATE, WAIT, RELEASE = "sessions lost", "two holders", "late writes", "longest wait", "dead lock goes"
 STRANDED: Final = "not resumed"
 DEAD, MOVING, BUSY, ONE_ADDRESS = "dead", "moving", "busy", "one address"
+ONE_SERVER, AT_TARGET = "one server", "at the target"
 POLL_S: Final = 0.25
 
 _PLACES: Final = (0, 0, 0, 1)
@@ -55,7 +56,7 @@ class ClientId(NamedTuple):
     @property
     def traits(self) -> frozenset[str]:
         """The words that describe it."""
-        place = "at another server" if self.place else "at the target"
+        place = "at another server" if self.place else AT_TARGET
         return frozenset({self.library, self.activity, self.addresses, f"{self.timeout_ms / 1000:g} s", place} - {""})
 
 
@@ -63,9 +64,14 @@ Suffered = dict[ClientId, dict[str, float]]
 """For each client, its value in each column that applies to it."""
 
 
-def everybody(libraries: Iterable[str], timeouts_ms: Sequence[int]) -> list[ClientId]:
-    """Return the live and the dead clients of a run."""
-    live = product(libraries, ("idle", BUSY), ("three addresses", ONE_ADDRESS), timeouts_ms, _PLACES)
+def everybody(
+    libraries: Iterable[str], timeouts_ms: Sequence[int], single: str = ONE_ADDRESS, places: Sequence[int] = _PLACES
+) -> list[ClientId]:
+    """Return the live and the dead clients of a run.
+
+    Half of the live ones know a single address: a load balancer's (ONE_ADDRESS), or their first server's (ONE_SERVER).
+    """
+    live = product(libraries, ("idle", BUSY), ("three addresses", single), timeouts_ms, places)
     dead = product([DEAD], [""], [""], timeouts_ms, _DEAD_PLACES)
     found = [ClientId(*traits, number) for number, traits in enumerate([*live, *dead])]
     return [client._replace(place=client.place * Random(client.number).choice((1, 2))) for client in found]
@@ -168,6 +174,18 @@ def overlap_s(log: SessionLog, gone_s: float, end_s: float) -> float:
     """Return how long a client has believed that it held its lock while a rival could hold it."""
     spans = pairwise([*log.states, (end_s, EXPIRED)])
     return sum(max(0.0, until - max(since, gone_s)) for (since, state), (until, _) in spans if state == CONNECTED)
+
+
+def longest_absence_s(log: SessionLog, began_s: float, until_s: float) -> float:
+    """Return the longest time between these two in which a client had no connection, even if it had given up."""
+    spans = pairwise([*log.states, (until_s, EXPIRED)])
+    longest_s = 0.0
+    connected_s = began_s
+    for (_, state), (end_s, _) in spans:
+        if state == CONNECTED:
+            connected_s = max(began_s, end_s)
+        longest_s = max(longest_s, min(end_s, until_s) - connected_s)
+    return longest_s
 
 
 def longest_wait_s(log: SessionLog, began_s: float, end_s: float) -> float:

@@ -4,48 +4,32 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import cycle
 from signal import SIGCONT, SIGSTOP
-from typing import Final, NamedTuple
+from typing import Final
 
 import trio
 
-from tools.bench.delays import Delays
-from tools.crash.comparison import distance
+from tools.crash.comparison import distance, operations
+from tools.crash.comparison.scene import DEVICES, DISKS, NARROW_BYTES_PER_TICK, NETWORK, ComparedFault, Scene
 from tools.crash.nemesis.network import CLIENTS, Namespaces
 from tools.harness import load
 from tools.harness.load_requests import create_request, set_request
 from tools.harness.real_runs.faults import BOTH, IN, OUT, inject
-from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
-
-SYNC_LIMIT: Final = 5
-NETWORK, DISKS, DEVICES = "network namespaces", "a C compiler", "network namespaces and TUN devices"
 
 _SHORT: Final = 1.5
 _LONG: Final = 7.5
 """This outlasts `syncLimit` and the short session timeout, but not the long one, so that old writes can come back."""
 
 _LONGEST: Final = 15
-_ROLL_STEP: Final = 3
 _SLOW_SYNC: Final = 0.4
 _LASTING: Final = 20
 """A dead client's lock should go well within this time, although the fault goes on."""
 
 _BULK_WRITERS: Final = 4
 _BULK_BYTES: Final = 25_000
-_NARROW_BYTES_PER_TICK: Final = 200_000
-
-
-class Scene(NamedTuple):
-    """What a fault acts on. `ids` begins with its target, and the leader is the first or the second."""
-
-    ensemble: EnsembleUnderTest
-    ids: Sequence[int]
-    disks: dict[int, Delays]
-    tick_s: float
 
 
 async def _signal(kind: str, ticks: float, scene: Scene) -> None:
@@ -58,15 +42,6 @@ async def _cut(others: slice, way: str, ticks: float, scene: Scene) -> None:
     network.cut(scene.ids[0], [*scene.ids[1:], CLIENTS][others], way)
     await trio.sleep(ticks * scene.tick_s)
     network.heal()
-
-
-async def _roll(scene: Scene) -> None:
-    """Keep the same pace for all programs, because each new leader restarts the timeouts that are still running."""
-    for server_id in reversed(scene.ids):
-        next_s = trio.current_time() + _ROLL_STEP * scene.tick_s
-        await inject(scene.ensemble.servers[server_id], "restart", 0)
-        await trio.to_thread.run_sync(scene.ensemble.wait_until_serving)
-        await trio.sleep_until(max(next_s, trio.current_time() + scene.tick_s))
 
 
 async def _slow_disks(count: int, scene: Scene, *, kills: bool = False) -> None:
@@ -108,22 +83,10 @@ async def _narrow(scene: Scene) -> None:
                 session.call(set_request(1, b"/bulk", os.urandom(_BULK_BYTES)))
 
     address = scene.ensemble.servers[scene.ids[0]].address
-    with distance.slowed(network, scene.ids[0], scene.ids[1:], 0, scene.tick_s / _NARROW_BYTES_PER_TICK):
+    with distance.slowed(network, scene.ids[0], scene.ids[1:], 0, scene.tick_s / NARROW_BYTES_PER_TICK):
         async with trio.open_nursery() as writers:
             for _ in range(_BULK_WRITERS):
                 writers.start_soon(trio.to_thread.run_sync, write)
-
-
-class ComparedFault(NamedTuple):
-    """A row of `FAULTS`. `hides` says whether a load balancer's health checks fail meanwhile.
-
-    With `slows`, servers may be patient with a silent leader afterwards, so the next fault needs new ones.
-    """
-
-    do: Callable[[Scene], Awaitable[None]]
-    needs: str = ""
-    hides: bool = True
-    slows: bool = False
 
 
 _OF_ONE_SERVER: Final = {
@@ -143,9 +106,10 @@ FAULTS: Final = {
     **{f"{role}-{name}": fault for role in ("leader", "follower") for name, fault in _OF_ONE_SERVER.items()},
     "follower-cut-from-leader": ComparedFault(partial(_cut, slice(1), BOTH, _LONG), NETWORK),
     "all-stall-in-turn": ComparedFault(partial(_stall, 3, _SHORT, _SHORT), hides=False, slows=True),
-    "rolling-restart": ComparedFault(_roll, hides=False),
+    "rolling-restart": ComparedFault(partial(operations.roll, operations.LEADER_LAST), hides=False),
     "leader-disk-slow": ComparedFault(partial(_slow_disks, 1), DISKS, hides=False),
     "all-disks-slow": ComparedFault(partial(_slow_disks, 3), DISKS, hides=False),
     "leader-killed-disks-slow": ComparedFault(partial(_slow_disks, 3, kills=True), DISKS),
+    **operations.FAULTS,
 }
 """The target is a follower if the name begins with that word, and otherwise the leader."""

@@ -23,9 +23,11 @@ import trio
 from tools.bench.delays import Delays
 from tools.bench.measures.plan import progress
 from tools.crash.comparison import clients, distance, libraries
-from tools.crash.comparison.clients import BUSY, DEAD, ONE_ADDRESS, POLL_S, ClientId, Rivals, Suffered
-from tools.crash.comparison.faults import DEVICES, DISKS, FAULTS, NETWORK, SYNC_LIMIT, Scene
+from tools.crash.comparison.clients import BUSY, DEAD, ONE_ADDRESS, ONE_SERVER, POLL_S, ClientId, Rivals, Suffered
+from tools.crash.comparison.faults import FAULTS
 from tools.crash.comparison.libraries import CONNECTED, EXPIRED, Create, Library, SessionLog
+from tools.crash.comparison.scene import DEVICES, DISKS, MOUNTS, NETWORK, SYNC_LIMIT, Scene
+from tools.crash.nemesis.disk import SmallFileSystem
 from tools.crash.nemesis.network import Namespaces
 from tools.harness import load
 from tools.harness.command_line import clean_up_on_sigterm
@@ -33,7 +35,7 @@ from tools.harness.load_requests import EPHEMERAL, EXISTS, connect_request, crea
 from tools.harness.real_runs.loads import hosts
 from tools.harness.servers.ensemble_under_test import SERVING_S_MAX, EnsembleUnderTest, srvr_line
 from tools.harness.servers.process import ENDS_WITH_PARENT
-from tools.harness.servers.under_test import ServerUnderTest, ServerUnderTestError
+from tools.harness.servers.under_test import ServerUnderTest, ServerUnderTestError, scratch
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.records import ConnectRequest, ConnectResponse
 from zkstore.testing.ports import free_ports
@@ -73,6 +75,11 @@ def lacking() -> set[str]:
         Namespaces(_IDS).close()
     except OSError:
         absent |= {NETWORK, DEVICES}
+    try:
+        with scratch(None) as folder:
+            SmallFileSystem(folder).close()
+    except OSError:
+        absent.add(MOUNTS)
     return absent if os.access(distance.TUN, os.W_OK) else absent | {DEVICES}
 
 
@@ -86,19 +93,25 @@ def run_faults(program: ServerUnderTest, names: Sequence[str], timing: Timing, s
         everybody = clients.everybody(installed, timing.timeouts_ms)
         balanced = [client for client in everybody if client.addresses == ONE_ADDRESS]
         ports = dict(zip(balanced, free_ports(len(balanced)), strict=True))
+        sharing = [name for name in names if not FAULTS[name].has_own_servers]
         for name in names:
             progress(f"{program.name}: {name}")
+            fault = FAULTS[name]
             try:
-                scene = scene or _start(servers, program, names, timing, home / name)
+                if fault.has_own_servers:
+                    servers.close()
+                    scene = _start(servers, program, [name], timing, home / name)
+                elif scene is None:
+                    scene = _start(servers, program, sharing, timing, home / name)
                 leader = scene.ensemble.wait_until_serving() + 1
                 results.version = srvr_line(scene.ensemble.addresses[leader - 1], "Zookeeper version") or ""
                 one, other = (each for each in _IDS if each != leader)
                 ids = (one, leader, other) if name.startswith("follower") else (leader, one, other)
-                run = _FaultRun(name, scene._replace(ids=ids), everybody, seed)
+                run = _FaultRun(name, scene._replace(ids=ids), fault.everybody(installed, timing.timeouts_ms), seed)
                 results.suffered[name] = run.run(installed, ports)
             except (ServerUnderTestError, load.LoadError, OSError) as error:
                 results.failures[name] = str(error)
-            if name in results.failures or FAULTS[name].slows:
+            if name in results.failures or fault.slows or fault.has_own_servers:
                 scene = None
                 servers.close()
     return results
@@ -109,13 +122,18 @@ def _start(stack: ExitStack, program: ServerUnderTest, names: Sequence[str], tim
     network = stack.enter_context(closing(Namespaces(_IDS))) if needs & {NETWORK, DEVICES} else None
     settings = {"tickTime": str(timing.tick_ms), "syncLimit": str(SYNC_LIMIT), "admin.enableServer": "false"}
     settings["maxSessionTimeout"] = str(max(20 * timing.tick_ms, *timing.timeouts_ms))
+    for setting in filter(None, (FAULTS[name].first_setting for name in names)):
+        settings |= setting.in_zoo_cfg(timing.tick_ms / 1000)
     program = replace(program, command=[*ENDS_WITH_PARENT, *program.command], settings={})
     ensemble, disks = EnsembleUnderTest(program, home, settings, network=network), {}
     for server_id, server in ensemble.servers.items() if DISKS in needs else ():
         server.directory.parent.mkdir(parents=True)
         disks[server_id] = Delays(server.directory.parent)
         server.program = disks[server_id].preloaded(server.program)
-    return Scene(stack.enter_context(ensemble), _IDS, disks, timing.tick_ms / 1000)
+    volumes = {}
+    for server_id, server in ensemble.servers.items() if MOUNTS in needs else ():
+        volumes[server_id] = stack.enter_context(closing(SmallFileSystem(server.directory)))
+    return Scene(stack.enter_context(ensemble), _IDS, disks, volumes, timing.tick_ms / 1000)
 
 
 async def _until(holds: Callable[[], bool], failure: str) -> None:
@@ -174,6 +192,8 @@ class _FaultRun:
         log, lock = self._logs[client], f"{self._locks}/{client.name}"
         others = [address for place, address in enumerate(self._addresses) if place != client.place]
         Random(f"{self._seed} {client.number}").shuffle(others)
+        if client.addresses == ONE_SERVER:
+            others = []
         addresses = [("127.0.0.1", port)] if port else [self._addresses[client.place], *others]
         await self._connecting.acquire()
         async with library(hosts(addresses), client.timeout_ms, log) as create:
@@ -269,7 +289,7 @@ class _FaultRun:
     def _has_recovered(self, client: ClientId, rivals: Rivals, healed_s: float) -> bool:
         log = self._logs[client]
         if client.name in rivals.gone:
-            return client.library == DEAD or log.state == EXPIRED
+            return client.library == DEAD or log.state == EXPIRED or self._fault.shuts_out(client)
         is_served = client.activity != BUSY or max(list(log.succeeded.values())) > healed_s
         return log.state == CONNECTED and is_served
 
@@ -285,9 +305,13 @@ class _FaultRun:
                 }
                 if client.library == DEAD:
                     values[clients.RELEASE] = gone.get(client.name, end_s) - began_s - client.timeout_ms / 1000
+                elif self._fault.shuts_out(client):
+                    absent_s = clients.longest_absence_s(log, began_s, gone.get(client.name, end_s))
+                    values[clients.RELEASE] = absent_s - client.timeout_ms / 1000
                 else:
                     values[clients.LOST] = int(client.name in gone)
-                    values[clients.OVERLAP] = clients.overlap_s(log, gone.get(client.name, math.inf), end_s)
                     values[clients.WAIT] = clients.longest_wait_s(log, began_s, end_s)
+                if client.library != DEAD:
+                    values[clients.OVERLAP] = clients.overlap_s(log, gone.get(client.name, math.inf), end_s)
                 suffered[client] = values
         return suffered

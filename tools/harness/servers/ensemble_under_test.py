@@ -43,14 +43,14 @@ class EnsembleMember:
         self.running: RunningServer | None = None
         self._server_id = server_id
         self.program = replace(program, command=[*network.prefix(server_id), *program.command])
-        self._settings = {"clientPortAddress": self.address[0], **settings}
+        self.settings = {"clientPortAddress": self.address[0], **settings}
 
     def start(self) -> None:
         """Start the server on its existing data, without waiting."""
         self.directory.mkdir(parents=True, exist_ok=True)
-        if f"server.{self._server_id}" in self._settings:
+        if f"server.{self._server_id}" in self.settings:
             (self.directory / "myid").write_text(f"{self._server_id}\n")
-        self.running = RunningServer(self.program, self.directory.parent, port=self.address[1], settings=self._settings)
+        self.running = RunningServer(self.program, self.directory.parent, port=self.address[1], settings=self.settings)
 
     launch = start
 

@@ -10,8 +10,8 @@ import pytest
 
 from tools.crash.comparison import cli, libraries, table
 from tools.crash.comparison.clients import ClientId, everybody
-from tools.crash.comparison.faults import NETWORK
 from tools.crash.comparison.run import Results
+from tools.crash.comparison.scene import NETWORK
 from tools.crash.comparison.table import MARGINS_TICKS, chance
 from tools.harness.servers import apache_ensemble, under_test
 from tools.harness.servers.under_test import ServerUnderTest
@@ -57,7 +57,7 @@ def test_the_sign_test_ignores_twins_within_the_margin() -> None:
 def test_equal_programs_get_no_mark(compare: Compare, tmp_path: Path) -> None:
     code, lines = compare(lambda _, __, client: client.number % 3, "--json", str(tmp_path / "figures"))
     assert lines[0].startswith("Each cell shows zkstore / Apache 3.9.3 / old.")
-    assert (code, lines[-1]) == (0, "zkstore is worse in 0 of 6 cells of 1 of the 28 faults. Skipped: nothing.")
+    assert (code, lines[-1]) == (0, "zkstore is worse in 0 of 6 cells of 1 of the 46 faults. Skipped: nothing.")
     assert len(json.loads((tmp_path / "figures").read_text())) == 3 * len(CLIENTS)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from tools.crash.comparison.clients import everybody, late_writes, longest_wait_s, overlap_s
+from tools.crash.comparison.clients import everybody, late_writes, longest_absence_s, longest_wait_s, overlap_s
 from tools.crash.comparison.libraries import CONNECTED, DISCONNECTED, EXPIRED, NAMES, SessionLog
 
 
@@ -35,6 +35,12 @@ def test_a_write_is_late_if_it_is_old_and_its_client_had_given_up() -> None:
         failed={"late": 2, "young": 2, "awaited": 16, "dropped": 2},
     )
     assert late_writes(log, {"late": 15, "young": 5, "awaited": 15, "answered": 15}, 10) == 1
+
+
+def test_an_absence_lasts_until_the_lock_goes_even_if_the_client_has_given_up() -> None:
+    log = SessionLog([(0, DISCONNECTED), (1, CONNECTED), (10, DISCONNECTED), (13, CONNECTED), (20, DISCONNECTED)])
+    log.states.append((22, EXPIRED))
+    assert [longest_absence_s(log, 5, until_s) for until_s in (8, 12, 21, 30)] == [0, 2, 3, 10]
 
 
 def test_a_failed_write_waits_until_a_later_one_succeeds() -> None:
