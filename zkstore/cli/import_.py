@@ -52,7 +52,7 @@ examples:
 """
 
 _STEPS: Final = {Stage.READ_FILE: 4.5, **NEW_DIRECTORY_STEPS}
-"""The relative duration of each step of an import, keyed by a phrase from that step's progress messages."""
+"""The relative duration of each step of an import."""
 
 
 def main(arguments: list[str]) -> int:

@@ -88,8 +88,13 @@ _OF_ZNODES: Final = (WarningKind.LARGE_VALUE, WarningKind.LARGE_LIST)
 _ZNODES_BESIDE_FAULTS: Final = 2  # More warnings about large znodes would push the faults off the screen.
 _EVENTS: Final = 5
 _EVENTS_BESIDE_FAULTS: Final = 2
+_WARNING: Final = "warning:"
+_CURE: Final = "  ->"
 _COLOURED: Final = re.compile(
-    r"(?m)(?P<bold>^SERVER .*|  leader  )|(?P<green>  agrees\b)|(?P<red>  DIFFERS\b|^  ->)|(?P<yellow>^warning:)"
+    rf"(?m)(?P<bold>^{re.escape(_HEADINGS[0])} .*|  leader  )"
+    rf"|(?P<green>  {re.escape(_AGREEMENT[True])}\b)"
+    rf"|(?P<red>  {re.escape(_AGREEMENT[False])}\b|^{re.escape(_CURE)})"
+    rf"|(?P<yellow>^{re.escape(_WARNING)})"
 )
 """Matches the parts of the output that get a colour. Each group is named after its colour."""
 _WAIT_PAUSE_S: Final = 1.0
@@ -223,8 +228,8 @@ def as_text(surveyed: Survey, *, with_versions: bool = False, columns: int | Non
         *_summaries(surveyed),
         *_unlisted(surveyed),
         *_whitelist_advice(surveyed.servers),
-        *(f"warning: {note}" for note in (() if health is None else health.notes)),
-        *(f"warning: {address}: {note}" for address, own in surveyed.apart.items() for note in own.notes),
+        *(f"{_WARNING} {note}" for note in (() if health is None else health.notes)),
+        *(f"{_WARNING} {address}: {note}" for address, own in surveyed.apart.items() for note in own.notes),
         *_warnings(surveyed),
         *_events(surveyed),
         *_versions(surveyed.servers, is_asked=with_versions),
@@ -251,7 +256,7 @@ def _findings(surveyed: Survey) -> Iterator[str]:
     for cure, findings in groupby(surveyed.findings, lambda each: each.cure):
         yield from map(str, findings)
         if cure:
-            yield f"  -> {cure}."
+            yield f"{_CURE} {cure}."
     # Only a detailed report has the field "warnings".
     if surveyed.health and surveyed.health.faults and not any("warnings" in each for each in surveyed.reports.values()):
         yield (
@@ -410,7 +415,7 @@ def _warnings(surveyed: Survey) -> Iterator[str]:
         reports["", ""] = "there are more large znodes; --json lists them", [each.address for each in servers]
     for message, addresses in reports.values():
         where = "" if len(addresses) == len(servers) else f"{', '.join(addresses)}: "
-        yield f"warning: {where}{message}"
+        yield f"{_WARNING} {where}{message}"
 
 
 def _versions(servers: Sequence[MemberStatus], *, is_asked: bool) -> Iterator[str]:

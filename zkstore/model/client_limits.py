@@ -94,9 +94,14 @@ class ClientLimit(NamedTuple):
     since_ms: int = 0
 
     def __str__(self) -> str:
+        return f"{self.action} {self.terms}"
+
+    @property
+    def terms(self) -> str:
+        """The target, the rate and the duration, in words."""
         rate = "" if self.rate is None else f" to {self.rate:.10g} requests a second"
         duration = "" if self.duration_s is None or self.action is Action.END else f" for {self.duration_s} s"
-        return f"{self.action} {self.target}{rate}{duration}"
+        return f"{self.target}{rate}{duration}"
 
     @property
     def until_ms(self) -> int | None:

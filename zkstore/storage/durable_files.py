@@ -14,6 +14,7 @@ from typing import Final
 from zkstore.common import failpoints, system
 from zkstore.errors import DamageError, DirectoryUnusableError, DiskFullError, MissingFileError, StorageError
 
+NO_SPACE: Final = "no space left on the disk"
 FULL_CODES: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 DENIED_CODES: Final = (errno.EACCES, errno.EPERM)
 _LOST_CODES: Final = frozenset(
@@ -169,9 +170,7 @@ def out_of_memory(where: Path) -> StorageError:
 
 def disk_full(where: Path) -> DiskFullError:
     """Return the disk-full error, with advice."""
-    return DiskFullError(
-        "no space left on the disk", where=where, advice="Free some space; what was written before is intact"
-    )
+    return DiskFullError(NO_SPACE, where=where, advice="Free some space; what was written before is intact")
 
 
 def unusable(path: Path, error: OSError) -> StorageError:

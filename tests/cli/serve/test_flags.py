@@ -87,3 +87,8 @@ def test_a_flag_that_help_omits_is_accepted_and_suggested(capsys: pytest.Capture
         with pytest.raises(SystemExit):
             program.main([typed, "5"])
         assert capsys.readouterr().err.endswith("did you mean --checkpoint-txns?\n")
+
+
+def test_no_flag_lacks_its_default_or_states_it_twice() -> None:
+    explaining = {each.field for each in SETTINGS if each.default_text and "default" in each.help}
+    assert explaining == flags._DEFAULT_IN_HELP

@@ -60,7 +60,7 @@ def _cure(problem: Problem, source: Source, options: argparse.Namespace) -> str:
     """
     size = getattr(options, "jute_maxbuffer", None)
     limit = f" --jute-maxbuffer {size}" if size else ""
-    return problem.cure.replace("SOURCE", source_words(source.info.path, options) + limit)
+    return problem.cure_for(source_words(source.info.path, options) + limit)
 
 
 def startup_fields(source: Source, options: argparse.Namespace) -> dict[str, Any]:

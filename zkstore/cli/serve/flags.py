@@ -26,6 +26,9 @@ _COMMON: Final = frozenset(
 )
 """The settings that `--help` shows."""
 
+_DEFAULT_IN_HELP: Final = frozenset({"tick_ms", "session_timeout_ms_min", "session_timeout_ms_max", "digest_algorithm"})
+"""The settings whose own help explains their default."""
+
 _HEADINGS: Final = {
     "data_dir": "directories and the client port",
     "secure_client_host": "TLS with clients",
@@ -159,7 +162,7 @@ def _metavar(setting: Setting) -> str:
 
 def _help(setting: Setting, *, with_key: bool) -> str:
     notes = [setting.key] if with_key else []
-    if "default" not in setting.help and setting.default_text:
+    if setting.field not in _DEFAULT_IN_HELP and setting.default_text:
         notes.append(f"default: {setting.default_text}")
     text = f"{setting.help} ({'; '.join(notes)})" if notes else setting.help
     if setting.secret:

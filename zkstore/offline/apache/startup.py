@@ -47,7 +47,8 @@ NOT_CHECKED: Final = (
 
 _COMPRESSIONS: Final = {".gz": b"\x1f\x8b", ".snappy": snappy.MAGIC}
 _EXTRA_BYTES_MIN: Final = 1024
-_REPAIR: Final = "write a repaired copy with `zkstore verify SOURCE --repair-to NEWDIR`, which lists what is lost"
+_REPAIR_OF: Final = "write a repaired copy with `zkstore verify {} --repair-to NEWDIR`, which lists what is lost"
+_REPAIR: Final = _REPAIR_OF.format("SOURCE")
 
 # Apache's releases, by how they treat ACLs during a replay. `_OLD_ACLS` do not look them up, and `_CHECKED_ACLS` do.
 # `_RENEWED_ACLS` also replace a znode's ACL when they replay its create and the znode already exists.
@@ -105,6 +106,10 @@ class Problem(NamedTuple):
     def needs_repair(self) -> bool:
         """Whether the cure includes a repaired copy."""
         return _REPAIR in self.cure
+
+    def cure_for(self, arguments: str) -> str:
+        """Return the cure, with these arguments as the source of its repair command."""
+        return self.cure.replace(_REPAIR, _REPAIR_OF.format(arguments))
 
     @property
     def text(self) -> str:

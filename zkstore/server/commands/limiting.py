@@ -125,7 +125,7 @@ class _Call(Call):
     # --- the steps of the commands ----------------------------------------------------------------
 
     async def _set(self, limit: ClientLimit) -> Fields:
-        self.subject = str(limit).removeprefix(f"{limit.action} ")
+        self.subject = limit.terms
         async with self._client() as client:
             if limit.target.kind is Kind.SESSION:
                 self._require_session(limit, client)

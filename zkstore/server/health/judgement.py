@@ -64,7 +64,10 @@ _CURES_BY_FAILURE: Final = (
     ("DNS|[Nn]ame (server|resolution|or service)", "Check the name servers, and the host in its server.N line"),
     ("", _CHECK_IT_RUNS),
 )
-"""The cure for a member that cannot be reached. Servers send the reason only as text, so a pattern selects the cure."""
+"""The cure for a member that cannot be reached. Servers send the reason only as text, so a pattern selects the cure.
+
+These words are part of the protocol: earlier releases send them, and search this release's reasons for them.
+"""
 
 _HARMLESS_TO_QUORUM: Final = frozenset(
     {FaultKind.MEMORY, FaultKind.CONNECTIONS, FaultKind.NETWORK, FaultKind.CERTIFICATE, FaultKind.DUPLICATE_ID}

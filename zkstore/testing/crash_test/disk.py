@@ -17,6 +17,7 @@ from typing import Final
 import trio
 
 from zkstore.common import system
+from zkstore.storage.durable_files import NO_SPACE
 from zkstore.testing.durations import Times
 
 NEEDED_BYTES: Final = 24 << 20
@@ -53,7 +54,7 @@ def trouble(folder: Path, server_log: bytes) -> str:
     for code in (*_FULL_CODES, *_UNFIT_CODES):
         if os.strerror(code).encode() in server_log:
             return reason_of(OSError(code, os.strerror(code)))
-    return f"{FULL}, or a limit on its files is reached" if b"no space left on the disk" in server_log else ""
+    return f"{FULL}, or a limit on its files is reached" if NO_SPACE.encode() in server_log else ""
 
 
 async def unless_it_hangs(work: Callable[[], object], what: str) -> None:
