@@ -180,7 +180,7 @@ def _check_not_early(
     other servers report to it.
     """
     verdict.counts["expiry not early"] += 1
-    timeout_us = int(session.timeout_us * (1 - tolerances.clock_error))
+    timeout_us = int(min(session.timeouts_us) * (1 - tolerances.clock_error))
     heard_us = closing.leader_us
     if closing.heard_us - tolerances.quiet_us > history.calm_us:
         heard_us = max(heard_us, closing.heard_us)
@@ -200,7 +200,7 @@ def _check_refusal(
     if session.has_sent_close:
         return  # The client closed the session, and may have missed the reply.
     verdict.counts["expiry not early"] += 1
-    timeout_us = int(session.timeout_us * (1 - tolerances.clock_error))
+    timeout_us = int(min(session.timeouts_us) * (1 - tolerances.clock_error))
     closed = closing is not None and closing.applied_us <= session.refused_us
     if not closed and session.refused_us < session.leader_us + timeout_us:
         verdict.violate(
@@ -219,7 +219,7 @@ def _check_eventual_expiry(
         return
     end_us = history.ended_us if closing is None else closing.applied_us
     since_us = max(session.silent_us, session.created_us, history.calm_us + tolerances.settle_us)
-    latest_us = since_us + int(session.timeout_us * (1 + tolerances.clock_error)) + 2 * tolerances.tick_us
+    latest_us = since_us + int(max(session.timeouts_us) * (1 + tolerances.clock_error)) + 2 * tolerances.tick_us
     verdict.counts["expiry at last"] += history.ended_us > latest_us + history.report_us
     if end_us > latest_us + history.report_us:
         verdict.violate(

@@ -128,7 +128,7 @@ class FailoverChecker:
         before = self._during(min(channel.heard_us, end_us - self._tick_us), end_us)
         if not all(channel.server_id in period.sound for period in before):
             return True
-        if session.habits.pings == "idle" and end_us - channel.heard_us >= session.timeout_us * 2 // 3:
+        if session.habits.pings == "idle" and end_us - channel.heard_us >= min(session.timeouts_us) * 2 // 3:
             return True  # The client has not asked for a sign of life.
         if self._was_patient(end_us) and self._has_waited(channel, session.timeout_us // 3):
             return True  # Rule 5 sends it away. On ZooKeeper it may have left by now too.
@@ -177,7 +177,7 @@ class FailoverChecker:
         """Check S6 for each read that has reached a server while nothing failed."""
         for session_id, at_us, was_held in reads:
             session = self._history.sessions[session_id]
-            third_us = session.timeout_us // 3
+            third_us = max(session.timeouts_us) // 3
             is_near = self._commit_us + self._drift * third_us < self._tick_us // 4
             if not is_near or not session.habits.pings_in_time:
                 continue
@@ -218,7 +218,7 @@ class FailoverChecker:
         That time begins no earlier than syncLimit after the last election.
         """
         said_us = last_word_us(session, has_small_sockets=self._has_small_sockets)
-        allowed_us = int((session.timeout_us + self._tick_us) * (1 + self._drift)) + self._commit_us
+        allowed_us = int((max(session.timeouts_us) + self._tick_us) * (1 + self._drift)) + self._commit_us
         starts_us = sorted(each + extra_us for each in self._starts_us for extra_us in (0, self._sync_us))
         for since_us in (said_us, *(each for each in starts_us if said_us < each < end_us)):
             due_us = since_us + allowed_us
@@ -231,7 +231,7 @@ class FailoverChecker:
 
     def _check_not_early(self, session: ClientSession, end_us: int) -> None:
         """Check that nothing reached a working server during the last timeout, unless the expiry was under way."""
-        since_us = end_us - int(session.timeout_us * (1 - self._drift))
+        since_us = end_us - int(min(session.timeouts_us) * (1 - self._drift))
         calls = [(call.called_us, channel.server_id) for channel in session.connections for call in channel.calls]
         for sent_us, server_id in sorted((*session.attempts, *calls), reverse=True):
             until_us = sent_us + self._tick_us + self._commit_us
@@ -245,7 +245,7 @@ class FailoverChecker:
 
     def _check_connections_lost(self, session: ClientSession, end_us: int) -> None:
         """Check that the client had no connection left, and that a running server has sent it away in time."""
-        timeout_us = session.timeout_us
+        timeout_us = min(session.timeouts_us)
         error_us = _CLIENT_TRIP_US + int(2 * self._drift * (timeout_us + self._tick_us))
         for channel in session.connections:
             server_id, heard_us = channel.server_id, channel.heard_us

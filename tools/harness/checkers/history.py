@@ -146,6 +146,8 @@ class ClientSession:
     Attributes:
         leader_us: the send time of the latest request whose reply proves that it reached the leader.
         heard_us: the send times of the requests that any server replied to, oldest first.
+        timeout_us, timeouts_us: its last timeout, and all that it has had. Once its client has left, a new leader may
+            go by an earlier one, as in ZooKeeper.
         attempts: (time, server id) of each attempt to resume it.
         silent_us: when the client stopped for good, or -1.
         refused_us: when a reconnect was refused as expired, or -1. `refused_by` is the server that refused it.
@@ -155,7 +157,7 @@ class ClientSession:
 
     __slots__ = (
         "attempts", "began_local", "connections", "created_us", "habits", "has_list", "heard_us", "is_local",
-        "leader_us", "password", "refused_by", "refused_us", "session_id", "silent_us", "timeout_us",
+        "leader_us", "password", "refused_by", "refused_us", "session_id", "silent_us", "timeout_us", "timeouts_us",
     )  # fmt: skip
 
     def __init__(
@@ -167,6 +169,7 @@ class ClientSession:
         self.refused_by = 0
         self.session_id = session_id
         self.timeout_us = timeout_us
+        self.timeouts_us = {timeout_us}
         self.password = password
         self.leader_us = asked_us
         self.heard_us: deque[int] = deque([asked_us], maxlen=_CONTACTS_KEPT)
@@ -287,6 +290,7 @@ class RunHistory:
         if session.password != password:
             self.violate("sessions", 0, f"two clients were given session {session_id:#x}, or its password changed")
         session.timeout_us = timeout_us
+        session.timeouts_us.add(timeout_us)
         # This does not update `leader_us`: a deposed leader that has not noticed yet may still accept a reconnect.
         session.heard_us.append(asked_us)
         channel = RecordedConnection(len(self.connections), session, server_id, (), asked_us)

@@ -114,7 +114,7 @@ class ProgressChecker:
                 end_us = min(until_us, ends_us.get(session.session_id, history.ended_us))
                 restart_us = max([since_us, *(each + self._sync_us for each in elections_us if each < end_us)])
                 said_us = last_word_us(session, has_small_sockets=case.socket_bytes > 0)
-                due_us = max(said_us, restart_us) + int((session.timeout_us + late_us) * drift)
+                due_us = max(said_us, restart_us) + int((max(session.timeouts_us) + late_us) * drift)
                 self._observer.counts["S8"] += since_us < end_us and due_us < until_us
                 if due_us < end_us:
                     text = f"is silent since {said_us} us, was due at {due_us} us, and lives at {end_us} us"

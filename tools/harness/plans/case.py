@@ -69,6 +69,7 @@ class Case:
         read_only_mode: whether a server without a leader serves reads.
         far_server: the server that is `far_us` further from all others, or 0.
         socket_bytes: how much a server's socket takes before its client has read any, or 0 for no limit.
+        timeouts_ms_max: a server's `maxSessionTimeout` before and after its first restart, or nothing if that stays.
     """
 
     seed: int
@@ -113,6 +114,7 @@ class Case:
     read_only_mode: bool = False
     far_server: int = 0
     slowness: tuple[Slowness, ...] = ()
+    timeouts_ms_max: tuple[int, ...] = ()
 
     @property
     def far_us(self) -> int:
@@ -167,6 +169,7 @@ class Case:
             f"{f' idle during {list(self.idle_phases_ms)} ms,' * bool(self.idle_phases_ms)}"
             f"{f' sockets of {self.socket_bytes} bytes,' * bool(self.socket_bytes)}"
             f"{f' server {self.far_server} is far,' * bool(self.far_server)}{' read-only mode,' * self.read_only_mode}"
+            f"{f' timeouts of at most {list(self.timeouts_ms_max)} ms,' * bool(self.timeouts_ms_max)}"
             f" calm from {self.calm_ms / 1000:.3f} s on"
         ]
         if self.program_faults:

@@ -51,6 +51,28 @@ def clean_changes(case: Case, random: Random) -> Case:
     return with_idle_phases(case, random)
 
 
+def changed_timeouts(case: Case, random: Random) -> Case:
+    """Return a case of clean changes in which a rolling restart, in any order, raises or lowers `maxSessionTimeout`."""
+    case = clean_changes(case, random)
+    members = (*case.voters, *case.observers)
+    planned: list[Fault] = []
+    at_ms = random.randrange(2_000, 2_500)
+    for server_id in random.sample(members, len(members)):
+        planned.append(fx.Crash(at_ms, server_id, 100, 1000, False))
+        at_ms += random.randrange(800, 1_600)
+    planned.append(fx.Offer(at_ms, random.choice(case.voters)))
+    calm_ms = at_ms + 3_000
+    return replace(
+        case,
+        clients=24,  # Only a few get their new timeout before the next leader restarts.
+        think_us=600_000,
+        timeouts_ms_max=random.choice(((1_000, 15_000), (15_000, 1_000))),
+        idle_phases_ms=random.choice(((), ((1_500, calm_ms),))),
+        calm_ms=calm_ms,
+        faults=tuple(planned),
+    )
+
+
 def elections_in_a_row(case: Case, random: Random) -> list[Fault]:
     """Take each new leader away before the writes of the last one are settled."""
     planned: list[Fault] = []

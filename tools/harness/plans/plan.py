@@ -62,6 +62,9 @@ def make(
     random = Random(f"changes of case {seed}")
     if not is_bare and servers is None and random.random() < (1 if is_rare else 0.08):
         return failover.clean_changes(case, random)
+    timeouts_random = Random(f"timeouts of case {seed}")
+    if not is_bare and servers is None and timeouts_random.random() < 0.05:
+        return failover.changed_timeouts(case, timeouts_random)
     case = replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
     case = case if is_bare else failover.with_idle_phases(case, random)
     return with_slowness(case) if may_be_slow and not is_bare else case
@@ -297,7 +300,7 @@ def with_disk_faults(case: Case) -> Case:
             planned.append(random.choice((fx.Resign(at_ms), fx.Offer(at_ms, dice.server()))))
     # These plans promise more, for their own faults alone.
     name = "random" if case.plan in (SICK_DISK, failover.CLEAN_CHANGES) else case.plan
-    return replace(case, plan=name, faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
+    return replace(case, plan=name, timeouts_ms_max=(), faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)))
 
 
 def _client_faults(dice: _Dice) -> list[Fault]:

@@ -44,6 +44,7 @@ def typical(case: Case, random: Random) -> Case:
         idle_phases_ms=(),
         socket_bytes=0,
         slowness=(),
+        timeouts_ms_max=(),
     )
 
 

@@ -9,7 +9,7 @@ from random import Random
 from typing import Any
 
 from tools.harness.plans.case import Case
-from tools.harness.plans.failover import clean_changes
+from tools.harness.plans.failover import changed_timeouts, clean_changes
 from tools.harness.plans.faults import LEADER, Crash, Offer, OneWay, Partition, Pause, Reconfigure
 from tools.harness.plans.slowness import ALWAYS_LATE, DISTANT, STALLS, with_missed_changes
 from tools.sim.known_bugs.mutant import Patches, mutant
@@ -69,6 +69,10 @@ def _observers_promoted(case: Case, random: Random) -> Case:
 def _misses_change(case: Case) -> bool:
     is_in_time = case.tick_ms >= 500 and len(case.servers) > len(case.voters)
     return _has_leases(case) and is_in_time and {Offer, OneWay, Reconfigure} <= set(map(type, case.faults))
+
+
+def _raises_idle_clients_timeouts(case: Case) -> bool:
+    return bool(case.idle_phases_ms and case.timeouts_ms_max) and case.timeouts_ms_max[0] < case.timeouts_ms_max[1]
 
 
 def _overlook_eof(patches: Patches) -> None:
@@ -184,7 +188,19 @@ def pauses_add_up(patches: Patches) -> None:
     on_paused = patches.set(Replica, "on_paused", as_if_long)
 
 
+@_slow(
+    "a new leader goes by a session's first timeout",
+    origin="zkstore 0.9.0",
+    violates={"S2"},
+    needs=_raises_idle_clients_timeouts,
+    bias=changed_timeouts,
+)
+def raised_timeout_forgotten(patches: Patches) -> None:
+    """A reconnect had raised the timeout, so the idle client pinged less often. The leader had restarted since."""
+    patches.set(QuorumContact, "_report_changed_timeouts", lambda self: None)
+
+
 FAILOVER_MUTANTS = (
     doubled_write, lost_event, lying_ping, old_write_returns, upgrade_without_lease, abandoned_connect, short_lease,
-    no_time_to_move, lease_by_old_voters, repeat_overtakes_leader, no_patience, pauses_add_up,
+    no_time_to_move, lease_by_old_voters, repeat_overtakes_leader, no_patience, pauses_add_up, raised_timeout_forgotten,
 )  # fmt: skip

@@ -123,6 +123,7 @@ def case_of(seed: int, bias: Bias | None, *, is_bare: bool) -> Case:
         greedy_clients=0,
         idle_phases_ms=() if bias or drawn.slowness else drawn.idle_phases_ms,  # They would hide a lack of progress.
         socket_bytes=0,
+        timeouts_ms_max=() if bias else drawn.timeouts_ms_max,
     )
     return case if bias is None else bias(case, Random(f"focus {seed}"))
 

@@ -148,6 +148,7 @@ class ServingWorld(World):
         self._history_store = SimulatedHistoryStore(self.history)
         self.verdict: Verdict | None = None
         self._asks = 0
+        self._timeouts_ms = case.timeouts_ms_max or TIMEOUTS_MS  # The clients ask for these.
         super().__init__(case, with_trace=with_trace)
         random = Random(f"clients {case.seed}")
         self.workload = Workload(
@@ -156,7 +157,7 @@ class ServingWorld(World):
             random,
             case.servers,
             count=case.clients,
-            timeouts_ms=TIMEOUTS_MS,
+            timeouts_ms=self._timeouts_ms,
             think_us=case.think_us,
             are_loyal=case.local_sessions,
             has_operator=case.has_operator,
@@ -227,7 +228,7 @@ class ServingWorld(World):
             server_id=node.server_id,
             tick_ms=case.tick_ms,
             session_timeout_ms_min=2 * case.tick_ms,
-            session_timeout_ms_max=max(TIMEOUTS_MS),
+            session_timeout_ms_max=self._timeout_ms_max(node),
             close_session_ephemerals_max=step.close_session_ephemerals_max,
             closing_batch_paths=step.closing_batch_paths,
             crowd_watchers_min=step.crowd_watchers_min,
@@ -251,6 +252,12 @@ class ServingWorld(World):
         if isinstance(node, MixedNode) and host.ensemble is not None:
             node.admission.on_ability = host.ensemble.note_old_servers
         return host
+
+    def _timeout_ms_max(self, node: Node) -> int:
+        if not self.case.timeouts_ms_max:
+            return max(TIMEOUTS_MS)
+        before_ms, after_ms = self.case.timeouts_ms_max
+        return before_ms if node.life == 1 else after_ms
 
     def context_of(self, node: Node, step: StepLimits) -> HostContext:
         """Return the environment of a node's next process."""
@@ -346,7 +353,7 @@ class ServingWorld(World):
             return
         self._run_for(_WORK_ON_US)
         self.workload.rest()
-        self._run_for(2 * max(TIMEOUTS_MS) * 1000 + 4 * self.case.tick_ms * 1000)
+        self._run_for(2 * max(self._timeouts_ms) * 1000 + 4 * self.case.tick_ms * 1000)
         if self.case.epoch_counter_max < EPOCH_COUNTER_MAX and not self.workload.are_all_connected():
             self._run_for(_WORK_ON_US)  # The last expiries may have used up an epoch just now, and caused an election.
         self.workload.final_read()
