@@ -70,7 +70,7 @@ def test_help_all_lists_flags_under_their_own_headings(capsys: pytest.CaptureFix
         ("the HTTP port", "--admin-"),
         ("the metrics port for Prometheus", "--metrics-"),
         ("the audit log", "--audit-"),
-        ("observing an Apache ZooKeeper ensemble", "--observe"),
+        ("observing an Apache ZooKeeper ensemble", ("--observe", "--old-servers-")),
     ):
         assert sections[heading] == {flag for flag in listed_flags(page) if flag.startswith(prefix)}
 
