@@ -10,6 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+import trio
 
 from tests.interop.processes import ServerProcess
 from tests.storage.histories import History, create, delete, flip_in_file
@@ -229,6 +230,16 @@ def test_an_undo_of_the_last_change_refuses_while_a_temporary_acl_is_left(client
     assert f"{TOP}/queue has the temporary ACL" in run("undo", TOP, "--apply", code=1)
     run("undo", f"{TOP}/config", "--apply")
     assert tree(client) == before | {"/queue": b""}
+
+
+def test_an_undo_works_without_the_relative_deadlines_of_trio_0_27(
+    client: BlockingClient, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr(trio.CancelScope, "relative_deadline", raising=False)
+    before = tree(client)
+    client.set(f"{TOP}/config", b"spoilt")
+    run("undo", TOP, "--apply")
+    assert tree(client) == before
 
 
 def test_a_deleted_subtree_comes_back_whole(server: ServerProcess, client: BlockingClient, run: Run) -> None:

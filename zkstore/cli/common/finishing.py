@@ -90,7 +90,7 @@ class Writes:
         with trio.CancelScope() as waiting:
             async for state in client.states():
                 is_away = state is SessionState.SUSPENDED
-                waiting.relative_deadline = _WITHOUT_SERVER_S_MAX if is_away else math.inf
+                waiting.deadline = trio.current_time() + _WITHOUT_SERVER_S_MAX if is_away else math.inf
         if waiting.cancelled_caught:
             self._stop_reason = (
                 f"stopped, because no server of {self._options.server} answers any more ({client.failure})."
