@@ -20,6 +20,7 @@ from zkstore.client import BlockingClient, connect_blocking
 from zkstore.client.restoring import executor, interim_acls
 from zkstore.control import local_servers
 from zkstore.errors import ConnectionLossError, DamageError
+from zkstore.history import undo
 from zkstore.model.acl import OPEN_ACL
 from zkstore.storage.store import Store
 
@@ -230,6 +231,19 @@ def test_an_undo_of_the_last_change_refuses_while_a_temporary_acl_is_left(client
     assert f"{TOP}/queue has the temporary ACL" in run("undo", TOP, "--apply", code=1)
     run("undo", f"{TOP}/config", "--apply")
     assert tree(client) == before | {"/queue": b""}
+
+
+@pytest.mark.parametrize("form", ["path", "files"])
+def test_only_an_undo_without_a_preview_searches_all_of_a_large_subtree(
+    server: ServerProcess, client: BlockingClient, run: Run, monkeypatch: pytest.MonkeyPatch, form: str
+) -> None:
+    client.create(f"{TOP}/queue", acl=interim_acls.without_create(OPEN_ACL))
+    client.set(f"{TOP}/config", b"spoilt")
+    words = asking(form, server, client)
+    assert "has the temporary ACL" in run("undo", *words, code=1)
+    monkeypatch.setattr(undo, "_CHECKED_IN_PREVIEW_MAX", 2)
+    assert "to make these writes" in run("undo", *words)
+    assert "has the temporary ACL" in run("undo", *words, "--apply", code=1)
 
 
 def test_an_undo_works_without_the_relative_deadlines_of_trio_0_27(

@@ -10,6 +10,7 @@ means that the znode does not exist. A *deletion* is a group of deletes by one s
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from zkstore.client.restoring import planner
@@ -28,6 +29,7 @@ from zkstore.offline.inspection import diff, txn_listing
 _FIRST_SPAN_TXNS: Final = 64
 _NO_LOG_ADVICE: Final = "Name a data directory, or a backup taken with --history"
 _NAMED_MAX: Final = 10
+_CHECKED_IN_PREVIEW_MAX: Final = 1_000  # Sending a large subtree keeps a server busy for seconds.
 
 Review = Callable[[list[RecordChange]], list[RecordChange]]
 """Sees the changes before they are planned. It may refuse them by raising an error, or return them in another order."""
@@ -72,9 +74,9 @@ class Undo(NamedTuple):
         return warnings + floods.warnings_of(self.missing, self.back_to_zxid, lambda _: advice, "Deleted")
 
 
-def last_change(source: History, top: bytes) -> int:
+def last_change(source: History, top: bytes, *, is_preview: bool) -> int:
     """Return the zxid of the newest txn that changed a znode at or below `top`. Raises StorageError."""
-    _check_finished(source, top)
+    _check_finished(source, top, _CHECKED_IN_PREVIEW_MAX if is_preview else None)
     start_zxid = source.info.start.zxid
     up_to_zxid = source.info.end.zxid
     span = _FIRST_SPAN_TXNS
@@ -89,16 +91,15 @@ def last_change(source: History, top: bytes) -> int:
     raise StorageError(f"the history has no change at or below {text_of(top)}{source.archive_hint}")
 
 
-def _check_finished(source: History, top: bytes) -> None:
+def _check_finished(source: History, top: bytes, znodes_max: int | None) -> None:
     """Raise StorageError if a temporary ACL is left. To undo the last change would not finish the run that left it."""
-    for rows in source.view().slices(top):
-        for path, record in rows:
-            if planner.has_interim_acl(record):
-                raise StorageError(
-                    f"{text_of(path)} has the temporary ACL of an unfinished undo or restore, so nothing was written",
-                    advice="Finish that with the command that it has printed, or see `zkstore manual troubleshooting`."
-                    " To undo another change meanwhile, name its znode or its --txn",
-                )
+    for path, record in islice(chain.from_iterable(source.view().slices(top)), znodes_max):
+        if planner.has_interim_acl(record):
+            raise StorageError(
+                f"{text_of(path)} has the temporary ACL of an unfinished undo or restore, so nothing was written",
+                advice="Finish that with the command that it has printed, or see `zkstore manual troubleshooting`."
+                " To undo another change meanwhile, name its znode or its --txn",
+            )
 
 
 def of_txn(source: History, zxid: int) -> Undo:
