@@ -37,6 +37,28 @@ def rate_limit(rate: float) -> Slowness:
     return lambda arrived_s, previous_s: max(arrived_s, previous_s + 1 / rate)
 
 
+def shared_rate_limit(rate: float, *, pause_s: float, every_s: float) -> Slowness:
+    """Another client's multis take all tokens at the end of each period."""
+
+    def reply_s(arrived_s: float, previous_s: float) -> float:
+        due_s = rate_limit(rate)(arrived_s, previous_s)
+        left_s = -due_s % every_s
+        return due_s + left_s if left_s < pause_s else due_s
+
+    return reply_s
+
+
+def in_batches(slowness: Slowness, *, every_s: float) -> Slowness:
+    due_s = 0.0
+
+    def reply_s(arrived_s: float, _: float) -> float:
+        nonlocal due_s
+        due_s = slowness(arrived_s, due_s)
+        return math.ceil(due_s / every_s) * every_s
+
+    return reply_s
+
+
 @asynccontextmanager
 async def holding(slowness: Slowness, timeout_ms: int) -> AsyncIterator[Operations]:
     """Yield operations that fail once the session, which is relied on, is lost."""
@@ -93,6 +115,27 @@ async def test_a_holder_with_a_short_timeout_outlasts_a_rate_limit(is_reading: b
     async with holding(rate_limit(60), 4000) as client, trio.open_nursery() as nursery:
         for _ in range(600):
             nursery.start_soon(ask)
+
+
+@pytest.mark.parametrize(
+    "make_slowness",
+    [
+        lambda: shared_rate_limit(40, pause_s=0.3, every_s=1),
+        lambda: shared_rate_limit(40, pause_s=0.5, every_s=2),
+        lambda: in_batches(rate_limit(40), every_s=0.2),
+        lambda: in_batches(rate_limit(40), every_s=0.4),
+    ],
+    ids=["short pauses", "long pauses", "small batches", "large batches"],
+)
+async def test_a_reader_outlasts_a_rate_limit_with_pauses(
+    make_slowness: Callable[[], Slowness], autojump_clock: Any
+) -> None:
+    async def read() -> None:
+        assert await client.exists("/a") == STAT
+
+    async with holding(make_slowness(), 10_000) as client, trio.open_nursery() as nursery:
+        for _ in range(1200):
+            nursery.start_soon(read)
 
 
 async def test_a_request_that_is_cancelled_while_it_is_held_back_is_never_sent(

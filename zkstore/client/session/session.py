@@ -920,8 +920,13 @@ class Session:
                     self.last_zxid = zxid
                 call = sent.popleft()
                 if connection.is_paced:
-                    is_full = bool(connection.backlog)
-                    connection.window.on_reply(call.sent_s, now_s, self.timeout_ms / 1000, is_full=is_full)
+                    connection.window.on_reply(
+                        call.sent_s,
+                        now_s,
+                        self.timeout_ms / 1000,
+                        is_write=call.opcode in WRITES and call is not self._probe,
+                        is_full=bool(connection.backlog),
+                    )
                 if code not in NO_SESSION_CODES:
                     answered_sent_s = call.sent_s
                 if code == 0 and call.opcode in WRITES and (call.opcode != _MULTI or is_committed(frame)):
