@@ -76,7 +76,6 @@ class Undo(NamedTuple):
 
 def last_change(source: History, top: bytes, *, is_preview: bool) -> int:
     """Return the zxid of the newest txn that changed a znode at or below `top`. Raises StorageError."""
-    _check_finished(source, top, _CHECKED_IN_PREVIEW_MAX if is_preview else None)
     start_zxid = source.info.start.zxid
     up_to_zxid = source.info.end.zxid
     span = _FIRST_SPAN_TXNS
@@ -85,15 +84,17 @@ def last_change(source: History, top: bytes, *, is_preview: bool) -> int:
         txns = source.txns(after_zxid, up_to_zxid, containing=top)
         changes = (zxid for zxid, txn in txns if any(is_at_or_below(path, top) for path in paths_of(txn)))
         if newest_zxid := max(changes, default=0):
+            # The subtree has not changed since, and the plan needs this tree too, so a server builds it only once.
+            _check_finished(source.view(newest_zxid), top, _CHECKED_IN_PREVIEW_MAX if is_preview else None)
             return newest_zxid
         up_to_zxid = after_zxid
         span = 4 * span
     raise StorageError(f"the history has no change at or below {text_of(top)}{source.archive_hint}")
 
 
-def _check_finished(source: History, top: bytes, znodes_max: int | None) -> None:
+def _check_finished(tree: PastTree, top: bytes, znodes_max: int | None) -> None:
     """Raise StorageError if a temporary ACL is left. To undo the last change would not finish the run that left it."""
-    for path, record in islice(chain.from_iterable(source.view().slices(top)), znodes_max):
+    for path, record in islice(chain.from_iterable(tree.slices(top)), znodes_max):
         if planner.has_interim_acl(record):
             raise StorageError(
                 f"{text_of(path)} has the temporary ACL of an unfinished undo or restore, so nothing was written",
