@@ -41,12 +41,24 @@ def parser() -> argparse.ArgumentParser:
 def run_all(
     programs: Sequence[ServerUnderTest], names: Sequence[str], timing: Timing, seed: int, home: Path
 ) -> list[Results]:
-    """Run the faults on all programs at the same time, so that a busy machine affects them alike."""
-    jobs = [(program, names, timing, seed, home / f"{seed}-{number}") for number, program in enumerate(programs)]
-    with multiprocessing.get_context("spawn").Pool(len(jobs)) as pool:
-        results = pool.starmap(run_faults, jobs, chunksize=1)
-        pool.close()
-        pool.join()
+    """Run the faults on all programs at the same time, so that a busy machine affects them alike.
+
+    For a fault that `runs_alone`, the programs take turns instead.
+    """
+    together = [name for name in names if not FAULTS[name].runs_alone]
+    alone = [name for name in names if FAULTS[name].runs_alone]
+    results = [Results() for _ in programs]
+    for part, processes in ((together, len(programs)), (alone, 1)):
+        if not part:
+            continue
+        jobs = [(program, part, timing, seed, home / f"{seed}-{number}") for number, program in enumerate(programs)]
+        with multiprocessing.get_context("spawn").Pool(processes, maxtasksperchild=1) as pool:
+            for result, more in zip(results, pool.starmap(run_faults, jobs, chunksize=1), strict=True):
+                result.version = result.version or more.version
+                result.suffered |= more.suffered
+                result.failures |= more.failures
+            pool.close()
+            pool.join()
     return results
 
 

@@ -146,9 +146,7 @@ def _asking_for_more(libraries: Iterable[str], timeouts_ms: Sequence[int]) -> li
     return _at_all_servers(libraries, (min(timeouts_ms), _RAISE_FACTOR * min(timeouts_ms)))
 
 
-_operation: Final = partial(
-    ComparedFault, has_own_servers=True, everybody=partial(clients.everybody, single=ONE_SERVER)
-)
+_operation: Final = partial(ComparedFault, runs_alone=True, everybody=partial(clients.everybody, single=ONE_SERVER))
 _ONLY_AT_TARGET: Final = frozenset({ONE_SERVER, AT_TARGET})
 _CHANGES: Final = {
     "timeout-raised": (Setting("maxSessionTimeout", 3), Setting("maxSessionTimeout", 30), _asking_for_more),

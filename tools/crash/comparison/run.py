@@ -93,12 +93,12 @@ def run_faults(program: ServerUnderTest, names: Sequence[str], timing: Timing, s
         everybody = clients.everybody(installed, timing.timeouts_ms)
         balanced = [client for client in everybody if client.addresses == ONE_ADDRESS]
         ports = dict(zip(balanced, free_ports(len(balanced)), strict=True))
-        sharing = [name for name in names if not FAULTS[name].has_own_servers]
+        sharing = [name for name in names if not FAULTS[name].runs_alone]
         for name in names:
             progress(f"{program.name}: {name}")
             fault = FAULTS[name]
             try:
-                if fault.has_own_servers:
+                if fault.runs_alone:
                     servers.close()
                     scene = _start(servers, program, [name], timing, home / name)
                 elif scene is None:
@@ -111,7 +111,7 @@ def run_faults(program: ServerUnderTest, names: Sequence[str], timing: Timing, s
                 results.suffered[name] = run.run(installed, ports)
             except (ServerUnderTestError, load.LoadError, OSError) as error:
                 results.failures[name] = str(error)
-            if name in results.failures or fault.slows or fault.has_own_servers:
+            if name in results.failures or fault.slows or fault.runs_alone:
                 scene = None
                 servers.close()
     return results

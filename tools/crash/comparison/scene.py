@@ -48,7 +48,8 @@ class ComparedFault(NamedTuple):
     Attributes:
         hides: whether a load balancer's health checks fail meanwhile.
         slows: whether servers may be patient with a silent leader afterwards, so that the next fault needs new ones.
-        has_own_servers: whether it shares its servers with no other fault.
+        runs_alone: whether it gets servers of its own, and no other program runs meanwhile. A client that knows only
+            one server waits for that server's start, which another program's servers could delay by many seconds.
         first_setting: a setting with which those servers start.
         everybody: returns the clients, given the libraries and the session timeouts.
         shut_out: the traits of the clients that no server can let in. Their locks should go, as those of dead ones do.
@@ -58,7 +59,7 @@ class ComparedFault(NamedTuple):
     needs: str = ""
     hides: bool = True
     slows: bool = False
-    has_own_servers: bool = False
+    runs_alone: bool = False
     first_setting: Setting | None = None
     everybody: Callable[[Iterable[str], Sequence[int]], list[ClientId]] = clients.everybody
     shut_out: frozenset[str] | None = None
