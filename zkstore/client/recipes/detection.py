@@ -42,6 +42,7 @@ _READ_WRITE: Final = "read-write lock"
 _ELECTION: Final = "election"
 _SEMAPHORE: Final = "semaphore"
 _SERVICE: Final = "service"
+_PLURALS: Final = {"holds": "hold", "leads": "lead", "waits": "wait"}
 
 _OUR_SCHEMES: Final = (
     NamingScheme("__lock__", "exclusive", _LOCK_OR_ELECTION, "zkstore or kazoo"),
@@ -195,10 +196,9 @@ class DetectedRecipe(NamedTuple):
         """The number of participants in each state, such as `1 holds, 2 wait`."""
         states = [each.state for each in self.participants]
         counts = {state: states.count(state) for state in dict.fromkeys(states)}
-        is_verb = self.recipe != _SERVICE
         parts = []
         for state, count in counts.items():
-            word = state[:-1] if is_verb and count > 1 else state  # The plural of "waits" is "wait".
+            word = _PLURALS.get(state, state) if count > 1 else state
             parts.append(f"{count:,} {word}")
         if self.leases:
             parts.append(f"at most {self.leases:,} at once")
