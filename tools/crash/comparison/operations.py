@@ -53,9 +53,17 @@ async def _restart(scene: Scene, server: EnsembleMember) -> None:
 
 
 async def roll(order: Sequence[int], scene: Scene) -> None:
-    """Restart the servers one by one."""
-    for index in order:
-        await _restart(scene, scene.ensemble.servers[scene.ids[index]])
+    """Restart the servers one by one, but the leader's successor last.
+
+    The programs choose different successors. In a fixed order, only one of them might lose its leader at each step.
+    """
+    waiting = [scene.ids[index] for index in order]
+    while waiting:
+        await _restart(scene, scene.ensemble.servers[waiting.pop(0)])
+        leader = await trio.to_thread.run_sync(scene.ensemble.wait_until_serving) + 1
+        if leader != scene.ids[0] and leader in waiting:
+            waiting.remove(leader)
+            waiting.append(leader)
 
 
 async def _change(setting: Setting, order: Sequence[int], scene: Scene) -> None:
