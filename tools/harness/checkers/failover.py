@@ -130,6 +130,9 @@ class FailoverChecker:
             return True
         if session.habits.pings == "idle" and end_us - channel.heard_us >= min(session.timeouts_us) * 2 // 3:
             return True  # The client has not asked for a sign of life.
+        sent_us = channel.calls[-1].called_us if channel.calls else channel.opened_us
+        if session.habits.pings == "traffic" and end_us - sent_us >= session.timeout_us:
+            return True  # Watch events have kept the client from pinging for its whole timeout.
         if self._was_patient(end_us) and self._has_waited(channel, session.timeout_us // 3):
             return True  # Rule 5 sends it away. On ZooKeeper it may have left by now too.
         # If the leader is lost just as a session moves, nobody can tell whose writes the history has.
