@@ -70,6 +70,14 @@ def test_the_printed_command_finishes_a_run_that_has_left_a_queue_closed(
     assert not laws.left_undone(ensemble.task)
 
 
+@pytest.mark.thorough
+@pytest.mark.parametrize("write", [9, 10, 11])
+def test_ctrl_c_at_a_parents_final_acl_leaves_no_temporary_entry_on_its_new_children(start: Start, write: int) -> None:
+    conditions = draw(710_193)._replace(interrupted_write=write)
+    assert conditions.layout.inherits_acls and conditions.interruption is Interruption.CTRL_C
+    carry_out(start, "restore-merge", conditions)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS, ids=id_of)
 def test_the_laws_hold_under_drawn_conditions(start: Start, seed: int) -> None:

@@ -315,6 +315,10 @@ class AclSteps:
             pass
         except errors.BadVersionError:
             return False
+        except BaseException as error:
+            if not isinstance(error, errors.RequestError):
+                self._inherited.on_reply_missed(path)
+            raise
         self.interim.discard(path)
         return True
 

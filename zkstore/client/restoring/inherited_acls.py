@@ -44,7 +44,8 @@ class InheritedAcls:
     def __init__(self, client: Client) -> None:
         self._client = client
         self._parents: dict[str, _Parent] = {}
-        self._to_search: list[str] = []
+        self._to_search: set[str] = set()
+        self._being_cleaned: set[str] = set()  # If `clean_up` is interrupted, its next call visits these again.
         self.has_changed_acls = False
         self.unsearched: list[str] = []
         """The parents with children that `clean_up` could not find."""
@@ -77,15 +78,23 @@ class InheritedAcls:
         parent.children_at_end = children_created(stat.cversion, stat.num_children)
         may_others_have_created = parent.children_at_end - len(parent.own_children) != parent.children_before
         if may_others_have_created:
-            self._to_search.append(path)
+            self._to_search.add(path)
+
+    def on_reply_missed(self, path: str) -> None:
+        """Note that a znode may have its lasting ACL again. A later run would then not look at its children."""
+        if path in self._parents:
+            self._to_search.add(path)
 
     async def clean_up(self) -> None:
         """Remove the inherited interim entries below the znodes that have their lasting ACLs again."""
-        async for _ in pipelining.subtrees(self._to_search, self._visit, self._may_have_inherited):
+        async for _ in pipelining.subtrees(sorted(self._to_search), self._visit, self._may_have_inherited):
             pass
         self._to_search.clear()
+        self._being_cleaned.clear()
 
     def _may_have_inherited(self, path: str) -> bool:
+        if path in self._being_cleaned:
+            return True
         return path not in self._parents and path not in self._parents[parent_of(path)].own_children
 
     async def _visit(self, path: str) -> tuple[None, list[str]] | None:
@@ -95,6 +104,8 @@ class InheritedAcls:
         the children.
         """
         with suppress(errors.NoNodeError, errors.NoAuthError, errors.BadVersionError):
+            if path in self._being_cleaned:
+                await self._remove_entries(path)
             if path in self._parents or await self._remove_entries(path):
                 return None, await self._children_of(path)
         return None
@@ -120,6 +131,7 @@ class InheritedAcls:
         if stat.aversion or acl == interim_acls.lasting(acl) or not is_like_parent:
             return False
         self.track_if_interim(path, acl, None)
+        self._being_cleaned.add(path)
         await self.list_once_more(path)
         self.has_changed_acls = True
         stat = await self._client.set_acl(path, interim_acls.lasting(acl), version=0)
