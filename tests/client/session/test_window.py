@@ -224,6 +224,15 @@ async def test_a_write_that_has_queued_for_a_third_long_sync_does_not_widen_the_
     assert window.size == 16
 
 
+@pytest.mark.parametrize(("is_write", "size"), [(True, 18), (False, 17)], ids=["a write", "a read"])
+async def test_of_the_replies_that_wait_for_two_syncs_only_writes_widen_the_window(is_write: bool, size: int) -> None:
+    window = Window()
+    window.on_reply(0, 0.6, 10, is_write=True, is_full=False)
+    window.on_reply(0.1, 1.2, 10, is_write=True, is_full=True)
+    window.on_reply(0.1, 1.2, 10, is_write=is_write, is_full=True)
+    assert window.size == size
+
+
 async def test_replies_within_a_twentieth_of_the_timeout_double_the_window() -> None:
     window = Window()
     window.on_reply(0, 0.1, 30, is_write=True, is_full=False)

@@ -97,7 +97,8 @@ class Exchange:
                         call.sent_s,
                         now_s,
                         session.timeout_ms / 1000,
-                        is_write=call.opcode in WRITES and call is not session.timers.noop_write,
+                        is_write=call.opcode in WRITES,
+                        is_noop=call is session.timers.noop_write,
                         is_full=bool(connection.backlog),
                     )
                 if code not in NO_SESSION_CODES:

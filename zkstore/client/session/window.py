@@ -4,8 +4,8 @@ The rule has three parts:
 
 - A prompt reply widens the window by one, and a late reply narrows it by one.
 - A slow disk answers in batches, with pauses in between. A narrow window does not shorten those pauses, and would only
-  starve the holder. So while the holder writes, a reply that has waited for just two pauses widens the window too, as
-  far as the session stays safe.
+  starve the holder. So a write that has waited for just two pauses widens the window too, as far as the session stays
+  safe. The reads between such writes leave the window as it is.
 - A reply that has waited for more pauses stood in a queue, as under a rate limit. From then on, only prompt replies may
   widen the window to near that size again, because each such trial puts the lock at risk.
 """
@@ -62,11 +62,13 @@ class Window:
         self._replies = deque([_Reply(-inf, self.size)])  # The first came before the last answered request was sent.
         self._pauses = deque[_Pause]()  # that request's longest pause, and each that is longer than all later ones
         self._round_trip_s = inf  # the shortest latency
-        self._written_s = -inf  # when a write was last answered
+        self._written_s = -inf  # when a write of the holder's own was last answered
 
-    def on_reply(self, sent_s: float, now_s: float, timeout_s: float, *, is_write: bool, is_full: bool) -> None:
+    def on_reply(
+        self, sent_s: float, now_s: float, timeout_s: float, *, is_write: bool, is_full: bool, is_noop: bool = False
+    ) -> None:
         """Record the reply to a request that was sent at `sent_s`. The size changes only if the window `is_full`."""
-        if is_write:
+        if is_write and not is_noop:
             self._written_s = now_s
         self._round_trip_s = min(self._round_trip_s, now_s - sent_s)
         replies = self._replies
@@ -77,7 +79,7 @@ class Window:
             replies.popleft()
         self._record_pause(sent_s, now_s)
         if is_full:
-            self._resize(now_s - sent_s, timeout_s)
+            self._resize(now_s - sent_s, timeout_s, is_write=is_write)
         replies.append(_Reply(now_s, self.size))
 
     def _record_pause(self, sent_s: float, now_s: float) -> None:
@@ -89,7 +91,7 @@ class Window:
             pauses.pop()
         pauses.append(pause)
 
-    def _resize(self, latency_s: float, timeout_s: float) -> None:
+    def _resize(self, latency_s: float, timeout_s: float, *, is_write: bool) -> None:
         if latency_s <= timeout_s * _PROMPT:
             self.size += 1
             return
@@ -102,6 +104,9 @@ class Window:
         if has_queued or not is_writing or latency_s > timeout_s * _LATENCY_MAX:
             self.size = max(self.size - 1, _SIZE_MIN)
             return
+
+        if not is_write:
+            return  # A read waits for no sync of its own, so its latency can hide a queue.
 
         # A queue would grow with the window, which may have widened since the request was sent.
         next_latency_s = latency_s * self.size / when_sent.size
