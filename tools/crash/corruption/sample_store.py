@@ -82,10 +82,15 @@ class SampleWriter:
 def checkpoint(tree: Tree, store: Store) -> None:
     """Write a checkpoint of `tree` to the store, as the server does."""
     capture = tree.begin_capture()
-    store.begin_checkpoint()
-    while znodes := capture.take(500):
-        store.put_checkpoint(znodes)
-    store.finish_checkpoint(capture.zxid, capture.digest, capture.sessions)
+    try:
+        store.begin_checkpoint()
+        while znodes := capture.take(500):
+            store.put_checkpoint(znodes)
+        store.finish_checkpoint(capture.zxid, capture.digest, capture.sessions)
+    except BaseException:
+        store.abandon_checkpoint()
+        tree.abandon_capture()
+        raise
     tree.end_capture()
 
 

@@ -291,13 +291,24 @@ def _start(sample: Sample, damage: DirectoryDamage, scratch: Path) -> tuple[Samp
         writer = SampleWriter(tree, end.crc)
         for number in _ADDED[:-1]:
             writer.add(store, number)
-        # An update reads whole blocks, with free pages. If one is unreadable, a server writes a new checkpoint.
-        with nullcontext() if damage.unreadable is None else suppress(DamageError):
+        # An update checks more than a start: it reads whole blocks, with free pages, and the nodes of the free list.
+        try:
             checkpoint(writer.tree, store)
+        except DamageError as error:
+            if damage.unreadable is None:  # The mount of an unreadable page keeps its file from being replaced.
+                found = _replace_checkpoint(writer.tree, store, error)
         writer.add(store, _ADDED[-1])
         return writer, found
     finally:
         store.close()
+
+
+def _replace_checkpoint(tree: Tree, store: Store, error: DamageError) -> TrialResult:
+    """Let the server's own code meet the damage that an update has found. It must write a new checkpoint."""
+    checkpoints = Checkpoints(tree, RealMachine(store), checkpoint_txns=1_000)
+    if not trio.run(checkpoints.write) or store.damage.needs_checkpoint:
+        return TrialResult(WRONG, f"the server does not replace its damaged checkpoint: {error}")
+    return TrialResult(HEALED, str(error))
 
 
 def _read_history(store: Store, scratch: Path) -> TrialResult:

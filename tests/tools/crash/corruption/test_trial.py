@@ -21,7 +21,7 @@ from zkstore.cli.main import main as zkstore
 from zkstore.storage import end_marker, journal_reader, recovery, tree_image
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.lmdb_file import last_commit, structure
-from zkstore.storage.lmdb_file.page_file import TXNID_AT
+from zkstore.storage.lmdb_file.page_file import TXNID_AT, PageFile
 from zkstore.storage.log import Log
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.segment_chain import SegmentEnd
@@ -81,6 +81,18 @@ def test_a_bit_in_metadata_does_not_empty_the_log(
     ends = [found.end() - 1 for found in re.finditer(row, sample.files[file], re.DOTALL)]
     damage = DirectoryDamage(file, "bit", tuple(flipped(sample, file, at).changes[0] for at in ends))
     assert attempt(sample, damage, tmp_path, zkstore).outcome == outcome
+
+
+def test_a_checkpoint_is_replaced_if_only_its_next_update_finds_the_damage(tmp_path: Path) -> None:
+    """The first byte of a node is its size, which a start does not need in the list of free pages."""
+    sample = Sample(tmp_path, "stopped")
+    (copy := tmp_path / "copy.mdb").write_bytes(sample.files["tree/data.mdb"])
+    with PageFile(copy) as file:
+        free = file.page(file.newest().free.page)
+    damage = flipped(sample, "tree/data.mdb", free.number * PAGE_BYTES + min(free.offsets), 0x40)
+    found = attempt(sample, damage, tmp_path, zkstore)
+    assert found.outcome == HEALED
+    assert "wrong size or flags" in found.text
 
 
 def test_unreadable_pages_cause_an_error_message_and_no_signal(sample: Sample, tmp_path: Path) -> None:
