@@ -121,7 +121,7 @@ def holds(node: Node, point: LogPosition) -> bool:
     return node.disk.end_at_or_before(point[0]) == point
 
 
-@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize("count", [3, 5, 7])
 @pytest.mark.parametrize("past", PASTS)
 def test_an_ensemble_without_a_write_takes_over_the_data_and_its_leader_goes_first(past: str, count: int) -> None:
     world = Meeting(past, count)
@@ -129,7 +129,7 @@ def test_an_ensemble_without_a_write_takes_over_the_data_and_its_leader_goes_fir
     world.start(OLD)
     world.go(10_000)
     assert world.all_serve_the_data()
-    assert world.given_way[0] == leader_id and {*world.given_way} == {*range(2, count + 1)}
+    assert world.given_way[0] == leader_id and sorted(world.given_way) == [*range(2, count + 1)]
 
 
 @pytest.mark.parametrize("past", ["standalone", "restored", "survivor"])

@@ -11,6 +11,9 @@ server does so only if its whole log has no client's write, and one of these hol
 
 Giving way loses nothing. A committed write is on the disks of a quorum, and those servers never give way.
 
+The servers give way one by one, and the rest may elect another leader meanwhile. That leader refuses empty servers.
+Otherwise it would hand the history back to those that have given way, and their side would never lose its quorum.
+
 Clients cannot connect to a server whose zxid is lower than one that they have seen. So the server with the data then
 moves to a higher epoch than the empty servers had. It does not if it has restarted since it met them, and so has
 forgotten their epoch.
@@ -71,7 +74,9 @@ class ForkNotices:
                 self._confront(server_id, peer.lineage)
 
         holder = self._holder() if forked.by_id else None
-        if holder is not None and forked.all_writes == NO_WRITES and self._may_give_way(possible_peers):
+        others = {each for each in possible_peers if self._has_epoch.get(each)} - forked.by_id.keys()
+        forked.will_give_way = holder is not None and forked.all_writes == NO_WRITES and self._can_give_way(others)
+        if forked.will_give_way and self._is_our_turn(others):
             forked.gives_way_to = holder
             state.leave(Reason.GIVES_WAY, holder)
 
@@ -92,18 +97,22 @@ class ForkNotices:
             return min(serving, default=None)
         return None
 
-    def _may_give_way(self, possible_peers: Set[int]) -> bool:
-        """Return whether the other servers on our side of the fork will be able to give way too.
+    def _can_give_way(self, others: Set[int]) -> bool:
+        """Return whether the `others` on our side of the fork can give way too.
 
-        A server that has a write, or runs a release before 0.7.0, cannot give way, and would be left without a quorum.
-        The leader has each write before its followers do, so it knows whether any exists, and gives way first. A server
-        without a leader waits for an election if its side has a quorum. Otherwise it waits one tick, to learn which
-        servers are up.
+        A release before 0.7.0 cannot, and would be left without a quorum.
         """
         state = self._state
-        others = {each for each in possible_peers if self._has_epoch.get(each)} - state.forked.by_id.keys()
-        if any(state.version_with(each) < RELEASE_0_7 for each in others & state.abilities.keys()):
-            return False
+        return all(state.version_with(each) >= RELEASE_0_7 for each in others & state.abilities.keys())
+
+    def _is_our_turn(self, others: Set[int]) -> bool:
+        """Return whether this server need not wait for the `others` on our side of the fork.
+
+        A server that has a write cannot give way, and would be left without a quorum. The leader has each write before
+        its followers do, so it knows whether any exists, and gives way first. A server without a leader waits for an
+        election if its side has a quorum. Otherwise it waits one tick, to learn which servers are up.
+        """
+        state = self._state
         if state.is_established or state.is_catching_up:
             return state.leader is not None
         can_elect = state.is_enrolled and state.has_quorum({state.server_id, *others}) and not state.forked.must_wait

@@ -224,6 +224,7 @@ class ForkedPeers:
         is_outnumbered: This server is a sole voter, and a quorum of its `server.N` lines belongs to other ensembles.
         all_writes: The clients' writes in the whole log. They are counted only while a peer `has_other_data`, and only
             until one is found.
+        will_give_way: This server gives way as soon as it is its turn; see `fork_notices`.
         gives_way_to: The server for whose data this server gives up its history. The owner must set the local data
             aside, and begin again with an empty disk.
         source: The arguments with which `zkstore diff` reads this server's tree. Forked peers get them.
@@ -234,6 +235,7 @@ class ForkedPeers:
         self.by_id: dict[int, ForkedPeer] = {}
         self.has_leader = self.follows = self.is_outnumbered = False
         self.all_writes: Writes | None = None
+        self.will_give_way = False
         self.gives_way_to: int | None = None
         self.source: tuple[str, ...] = ()
         self.served_ms = 0

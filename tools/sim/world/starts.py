@@ -8,7 +8,7 @@ then serve one tree, without help unless the manual asks the operator to choose 
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Collection
 from dataclasses import replace
 from itertools import product
@@ -62,7 +62,7 @@ class StartWorld(OperatorWorld):
         self._given_up: set[bytes] = set()
         self.may_fork: set[bytes | None] = set()
         self._have_lines_changed = False
-        self._given_way: Counter[int] = Counter()  # since the last step
+        self._given_way: set[int] = set()  # since the last step
         self._voters: dict[int, frozenset[int]] = {}  # those that each server had a moment ago
         self._out_of_reach_us = dict.fromkeys(product(self.nodes, repeat=2), 0)
         self._names_removed_servers = self.random.random() < 0.5
@@ -220,10 +220,13 @@ class StartWorld(OperatorWorld):
 
     def on_giving_way(self, node: Node) -> None:
         super().on_giving_way(node)
-        self._given_way[node.server_id] += 1
         lost = _on_disk(node) & self._acknowledged.keys()
         self.check("F6", not lost, node.server_id, 0, f"gives way, and sets aside {sorted(lost)}")
-        self.check("F6", self._given_way[node.server_id] == 1, node.server_id, 0, "gives way again")
+        self.check("F6", node.server_id not in self._given_way, node.server_id, 0, "gives way again")
+        # A leader that has not heard of the other side's writes yet may hand the history back.
+        side = [each for each in self.nodes.values() if each.disk.log.ensemble_id == node.disk.log.ensemble_id]
+        if all(map(_knows_other_side, side)):
+            self._given_way.add(node.server_id)
 
     # --- the end ----------------------------------------------------------------------------------
 
@@ -284,6 +287,11 @@ class StartWorld(OperatorWorld):
 def _may_begin(node: Node) -> bool:
     """Return whether a server has data, or is a founder. It reads zkstore.founders only at its start."""
     return bool(node.disk.log.end.zxid) or (node.host.peer.state.settings if node.host else node).is_founder
+
+
+def _knows_other_side(node: Node) -> bool:
+    """Return whether a forked peer has told this server its count of writes. A server that is down needs none."""
+    return node.host is None or any(peer.theirs is not None for peer in node.host.peer.state.forked.by_id.values())
 
 
 def _leader_of(node: Node) -> int | None:

@@ -276,6 +276,8 @@ class Leader:
         if join.lineage is not None and self._is_behind(join.lineage):
             self.outlive(join.server_id, join.lineage)
             return f"server {join.server_id} has a later history than server {core.server_id}, which leads"
+        if core.forked.will_give_way and join.lineage is not None and not join.lineage.adopted_epoch:
+            return f"server {core.server_id} is about to give way to the data of another server"
         return None
 
     def _is_behind(self, other: Lineage) -> bool:
