@@ -72,7 +72,8 @@ INVARIANTS: Final = {
     " change of members, if only one side has new writes, that side serves",
     "F5": "a change of lines loses no acknowledged write, unless all omitted voters are out of reach. A wiped or"
     " outdated log loses only the writes that no other voter with weight has",
-    "F6": "giving way sets no acknowledged write aside, and a server does it only once if its side knows of the data",
+    "F6": "a server that gives way to another's data sets no acknowledged write aside. It gives way only once if its"
+    " whole side has the other side's count of writes",
     "R2": "a server has its promise on disk before it sends NewEpoch or EpochAck, except with a slow disk as in I11",
     "R3": "a candidate's adopted epoch is at least the epoch of the last transaction in its log",
     "R6": "a server that votes for itself reports no later epoch or zxid than its disk has, or had before it was wiped",

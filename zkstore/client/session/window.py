@@ -5,7 +5,7 @@ The rule has three parts:
 - A prompt reply widens the window by one, and a late reply narrows it by one.
 - A slow disk answers in batches, with pauses in between. A narrow window does not shorten those pauses, and would only
   starve the holder. So a write that has waited for just two pauses widens the window too, as far as the session stays
-  safe. The reads between such writes leave the window as it is.
+  safe. A read that has waited as long does not widen it.
 - A reply that has waited for more pauses stood in a queue, as under a rate limit. From then on, only prompt replies may
   widen the window to near that size again, because each such trial puts the lock at risk.
 """
