@@ -141,6 +141,8 @@ class Operator:
                 patches.enter_context(mock.patch.object(finishing, "_WARN_AFTER_S", 0.1))
                 patches.enter_context(mock.patch.object(finishing.Writes, "_warn_of_outage", _press_ctrl_c))
                 patches.enter_context(mock.patch.object(executor, "_ROLL_BACK_S", 0.1))
+            if interruption is Interruption.TERMINAL_LOST:  # If the tests run under nohup, the command would ignore it.
+                patches.callback(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_DFL))
             first = self._disturbed(partial(self.ensemble.run, *arguments), interruption)
         if interruption in (Interruption.KILLED, Interruption.TERMINAL_LOST) and printed_command(first):
             first = self._as_seen_before_the_writes(first)
