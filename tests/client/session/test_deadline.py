@@ -10,6 +10,7 @@ import trio
 
 from tests.client.session.scripted_ensemble import EXPIRED, STAT, Connect, serving
 from zkstore.client import SessionLease, SessionState, Term, Watch
+from zkstore.client.session.deadline import Deadline
 from zkstore.errors import ConnectionLossError, SessionLostError
 from zkstore.protocol.opcodes import Opcode
 
@@ -224,3 +225,28 @@ async def test_requests_that_were_held_back_fail_with_those_before_them(
                     nursery.start_soon(write)
                 await trio.sleep(0.1)
                 await ensemble.connections[0].stream.aclose()
+
+
+@pytest.mark.parametrize(("written_s", "confirmed_s"), [(3.4, 0), (3.5, 1), (4.5, 2)])
+async def test_a_late_commit_confirms_just_what_was_reported_before_the_write_was_sent(
+    written_s: float, confirmed_s: float
+) -> None:
+    deadline = Deadline(0, timeout_s=10)
+    deadline.rely(0)
+    for pinged_s in range(1, 10):
+        deadline.on_reply(pinged_s, pinged_s)
+    deadline.on_commit(written_s, now_s=9)
+    assert deadline.at_s == pytest.approx(confirmed_s + 9.5)
+
+
+async def test_a_ping_counts_although_replies_to_older_requests_surround_it() -> None:
+    deadline = Deadline(0, timeout_s=10)
+    deadline.rely(0)
+    deadline.on_reply(sent_s=1, now_s=3.9)
+    deadline.on_reply(sent_s=4, now_s=4)
+    deadline.on_reply(sent_s=1, now_s=4.3)
+
+    deadline.on_commit(sent_s=6.4, now_s=7)
+    assert deadline.at_s == pytest.approx(1 + 9.5)
+    deadline.on_commit(sent_s=6.8, now_s=7)
+    assert deadline.at_s == pytest.approx(4 + 9.5)

@@ -78,9 +78,10 @@ def in_batches(slowness: Slowness, *, every_s: float) -> Slowness:
 
 
 @asynccontextmanager
-async def holding(slowness: Slowness, timeout_ms: int) -> AsyncIterator[Operations]:
+async def holding(slowness: Slowness, timeout_ms: int, *, pings_overtake: bool = False) -> AsyncIterator[Operations]:
     """Yield operations that fail once the session, which is relied on, is lost."""
     server = FakeServer()
+    sending = trio.Lock()
     sender, replies = trio.open_memory_channel[tuple[float, int, bytes]](math.inf)
 
     async def receive() -> None:
@@ -89,6 +90,10 @@ async def holding(slowness: Slowness, timeout_ms: int) -> AsyncIterator[Operatio
         due_s = 0.0
         while (payload := await connection.frame()) is not None:
             xid, opcode = RequestHeader.decode(Reader(payload))
+            if pings_overtake and opcode == Opcode.PING:
+                async with sending:
+                    await connection.reply(xid, b"")
+                continue
             due_s = slowness(trio.current_time(), due_s)
             sender.send_nowait((due_s, xid, CHECKED if opcode == Opcode.MULTI else StatResponse(STAT).encode()))
 
@@ -96,7 +101,8 @@ async def holding(slowness: Slowness, timeout_ms: int) -> AsyncIterator[Operatio
         with suppress(trio.BrokenResourceError):
             async for due_s, xid, body in replies:
                 await trio.sleep_until(due_s)
-                await connection.reply(xid, body)
+                async with sending:
+                    await connection.reply(xid, body)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(receive)
@@ -191,6 +197,16 @@ async def test_a_writer_on_a_slow_disk_outlasts_a_rate_limit_that_begins_later(s
 
     async with holding(reply_s, 10_000) as client, trio.open_nursery() as nursery:
         for _ in range(200):
+            nursery.start_soon(write)
+
+
+@pytest.mark.parametrize("rate", [4, 5])
+async def test_pings_keep_a_lock_whose_writes_queue_for_a_third_of_the_timeout(rate: int, autojump_clock: Any) -> None:
+    async def write() -> None:
+        assert await client.set("/a", b"") == STAT
+
+    async with holding(rate_limit(rate), 10_000, pings_overtake=True) as client, trio.open_nursery() as nursery:
+        for _ in range(40 * rate):
             nursery.start_soon(write)
 
 

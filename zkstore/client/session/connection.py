@@ -262,7 +262,8 @@ class Connection:
         self.window = Window()
         self.pings: list[float] = []  # the send times of the pings in flight
         self.is_ping_due = False
-        self.sent_s = self.received_s = loop.now()
+        self.sent_s = loop.now()  # when a ping, or a request that replaces one, was last sent
+        self.received_s = self.sent_s
         self.untried = _NEWER_OPCODES  # the newer opcodes that were not yet used on this connection
         self.idle_sender: Latch | None = None  # what the sending task waits for while it has nothing to send
         self._unsupported = unsupported  # the opcodes that this server has refused, also on earlier connections
@@ -329,12 +330,15 @@ class Connection:
                 else:
                     self.backlog[call] = None
 
-        if self.is_ping_due and not frames:
-            self.pings.append(now_s)
-            frames.append(PING)
-        if frames:
+        # Requests replace a ping, unless they may stand in a queue while a lock needs recent replies. Pings overtake.
+        is_holders_pipeline = self.is_paced and len(sent) > 1
+        if frames and not is_holders_pipeline:
             self.sent_s = now_s
-            self.is_ping_due = False
+        elif self.is_ping_due:
+            self.sent_s = now_s
+            self.pings.append(now_s)
+            frames.insert(0, PING)
+        self.is_ping_due = False
         return b"".join(frames)
 
     def _has_room(self) -> bool:

@@ -102,9 +102,10 @@ class Deadline:
             unconfirmed = self._unconfirmed
             reported_s = now_s + self.timeout_s * _REPORT_DELAY
             if not unconfirmed or reported_s - unconfirmed[-1].reported_s >= self.timeout_s * _UNCONFIRMED_SPACING:
-                unconfirmed.append(_Unconfirmed(reported_s, sent_s))
-                # Of the requests that were reported long ago, keep only the newest, which gives the latest deadline.
-                while len(unconfirmed) > 1 and unconfirmed[1].reported_s < now_s - self.timeout_s * _REPORT_DELAY:
+                # A ping can overtake requests, so this reply may not be to the newest request that has been answered.
+                unconfirmed.append(_Unconfirmed(reported_s, self._heard_s))
+                # A write that has stood in a queue can confirm only old requests. So keep them for a whole timeout.
+                while unconfirmed[0].reported_s < now_s - self.timeout_s:
                     del unconfirmed[0]
             if not self.reliers:
                 self.at_s = self._heard_s + self.timeout_s * (1 - MARGIN)

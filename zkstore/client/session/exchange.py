@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from math import inf
 from typing import Final
 
 from zkstore.client.session.connection import Connection, ServerConnection
@@ -68,7 +69,7 @@ class Exchange:
         session.check_deadline()  # Check first, because no reply may revive a session that is past its deadline.
         now_s = connection.received_s = session.loop.now()
         sent = connection.sent
-        answered_sent_s = None  # when the newest answered request was sent
+        answered_sent_s = -inf  # when the newest answered request was sent
         written_s = None  # when the newest committed write was sent
 
         for frame in frames:
@@ -80,7 +81,7 @@ class Exchange:
             body = Reader(frame, _REPLY_HEAD_BYTES)
             if xid == XID_PING:
                 if connection.pings:
-                    answered_sent_s = connection.pings.pop(0)
+                    answered_sent_s = max(answered_sent_s, connection.pings.pop(0))
             elif xid < 0 and xid in (XID_NOTIFICATION, XID_AUTH, XID_SET_WATCHES):
                 self._handle_reserved_xid(xid, zxid, code, body)
             elif xid == XID_MIRROR:
@@ -102,7 +103,7 @@ class Exchange:
                         is_full=bool(connection.backlog),
                     )
                 if code not in NO_SESSION_CODES:
-                    answered_sent_s = call.sent_s
+                    answered_sent_s = max(answered_sent_s, call.sent_s)
                 if code == 0 and call.opcode in WRITES and (call.opcode != _MULTI or is_committed(frame)):
                     written_s = call.sent_s
                 if call.opcode in connection.untried:
@@ -113,7 +114,7 @@ class Exchange:
             connection.wake_sender()
         if session.former_zxid and session.last_zxid:
             session.compare_with_former_zxid()
-        if session.life is not None and answered_sent_s is not None:
+        if session.life is not None and answered_sent_s > -inf:
             session.life.deadline.on_reply(answered_sent_s, now_s)
             if written_s is not None:
                 session.life.deadline.on_commit(written_s, now_s)
