@@ -210,6 +210,22 @@ async def test_pings_keep_a_lock_whose_writes_queue_for_a_third_of_the_timeout(r
             nursery.start_soon(write)
 
 
+async def test_a_pipeline_with_prompt_replies_needs_no_pings(
+    server: Any, connect: Connect, autojump_clock: Any
+) -> None:
+    async def write() -> None:
+        for _ in range(50):
+            await client.set("/a", b"")
+
+    async with serving(server) as ensemble, connect() as client:
+        with (await client.session_lease()).relied_on():
+            ensemble.delay_s = 0.05
+            async with trio.open_nursery() as nursery:
+                for _ in range(4):
+                    nursery.start_soon(write)
+        assert Opcode.PING not in ensemble.opcodes
+
+
 async def test_a_holder_leaves_a_server_whose_replies_trickle_in_while_it_can_save_its_lock(
     server: Any, connect: Connect, autojump_clock: Any
 ) -> None:

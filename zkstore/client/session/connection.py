@@ -330,14 +330,15 @@ class Connection:
                 else:
                     self.backlog[call] = None
 
-        # Requests replace a ping, unless they may stand in a queue while a lock needs recent replies. Pings overtake.
+        # A request replaces a ping. But a holder's pipeline may stand in a queue, which only a ping overtakes, and its
+        # lock needs replies to something recent. So of such a pipeline, only the oldest request counts.
         is_holders_pipeline = self.is_paced and len(sent) > 1
-        if frames and not is_holders_pipeline:
-            self.sent_s = now_s
-        elif self.is_ping_due:
-            self.sent_s = now_s
+        if self.is_ping_due and (is_holders_pipeline or not frames):
             self.pings.append(now_s)
             frames.insert(0, PING)
+            self.sent_s = now_s
+        elif frames:
+            self.sent_s = max(self.sent_s, sent[0].sent_s) if is_holders_pipeline else now_s
         self.is_ping_due = False
         return b"".join(frames)
 
