@@ -71,6 +71,7 @@ _NUMBERED: Final = (b"/queue", b"/members", b"/tree")
 _STALE_MARGIN_US: Final = 5_000_000  # Slow links and disks delay the news that a server lags.
 _WORK_ON_US: Final = 2_000_000
 _FINAL_READS_US: Final = 1_000_000
+_LAST_COMMIT_US_MAX: Final = 500_000  # A commit reaches even a far server within this time.
 _QUIET_TICKS: Final = 3
 _ASKED_ONE_IN: Final = 8
 _DIES_WITH_SERVER: Final = 0.2
@@ -360,6 +361,9 @@ class ServingWorld(World):
         self._run_for(_FINAL_READS_US)
         if self.case.epoch_counter_max < EPOCH_COUNTER_MAX and self._is_closing_a_session():
             self._run_for(_WORK_ON_US)  # Each new epoch renews all timeouts, so a close may have begun only now.
+        # A timer, such as the switch of versions, may have committed a txn just now.
+        if not self._are_members_in_sync():
+            self.scheduler.run(self.scheduler.now_us + _LAST_COMMIT_US_MAX, self._are_members_in_sync)
         for member in sorted(self.observer.config.by_id):
             host = self.nodes[member].host
             if host is not None:
@@ -406,6 +410,10 @@ class ServingWorld(World):
         stalled_ms = sum(fault.for_ms for fault in case.faults if isinstance(fault, Pause | DiskSlow | DiskStall))
         lagging_ms = 2 * (case.sync_limit + case.init_limit) * case.tick_ms
         return min(SERVE_US_MAX, 1000 * (stalled_ms + lagging_ms) + _STALE_MARGIN_US)
+
+    def _are_members_in_sync(self) -> bool:
+        hosts = (self.nodes[member].host for member in self.observer.config.by_id)
+        return len({host.applied[0] for host in hosts if host is not None}) <= 1
 
     def _is_closing_a_session(self) -> bool:
         return any(tombstones_in(node.host.replica.tree.sessions) for node in self.nodes.values() if node.host)
