@@ -31,7 +31,11 @@ class Recorded(Protocol):
 
 
 def compactions(recorded: Recorded) -> None:
-    """Compact three times. The appends after each must survive in whichever file a power cut leaves."""
+    """Compact four times. The appends after each must survive in whichever file a power cut leaves."""
+    # A log that is still all in its journal is copied without a pause for appends. That moves it into its table.
+    recorded.append(2)
+    compact(recorded.store, lambda: None)
+
     for fills_disk in (False, True, False):
         recorded.append(5)
         recorded.checkpoint()
