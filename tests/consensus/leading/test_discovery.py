@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from tests.consensus.harness import make_chain, members
@@ -62,6 +64,33 @@ def test_a_more_recent_history_on_a_server_without_weight_is_ignored() -> None:
     assert script.core.leaving is None and script.all(fx.Adopt) == []
     script.ack_epoch(2)
     assert script.all(fx.Adopt) == [fx.Adopt(1)]
+
+
+@pytest.mark.parametrize("knows_the_commit", [False, True])
+@pytest.mark.parametrize(
+    ("changed", "keeps_weight"),
+    [
+        (members(1, 2, 3, more="group.1=1:2:3\nweight.3=0"), False),
+        (members(1, 2, observers=(3,)), False),
+        (members(1, 2), False),
+        (members(1, 2, 3, 4), True),
+    ],
+    ids=["weight 0", "an observer", "removed", "still a voter"],
+)
+def test_a_more_recent_history_is_ignored_once_its_server_knows_that_it_has_lost_its_weight(
+    changed, keeps_weight: bool, knows_the_commit: bool
+) -> None:
+    script = LeaderScript(*make_chain(E1 + 1), promised=1, adopted=1)
+    script.core.config_logged(replace(changed, version=E1 + 1), E1 + 1)
+    script.begin().join(2)
+    script.role.accept(30)
+    script.receive(3, m.Join(m.JOIN, m.VERSION, 3, ENSEMBLE, 1, E1 + 1 if knows_the_commit else 0))
+    script.disk_all()
+
+    script.ack_epoch(3, 1, E1 + 2)
+
+    assert ("more recent history" in (script.core.leaving or "")) == (keeps_weight or not knows_the_commit)
+    assert script.all(fx.Adopt) == []  # Server 2 may still hold a committed txn.
 
 
 def test_a_promise_made_before_does_not_count_and_a_new_epoch_is_sought() -> None:

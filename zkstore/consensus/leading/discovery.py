@@ -276,11 +276,23 @@ class Discovery:
             ours = (core.adopted_epoch, core.end.zxid)
             # A newer history may hold committed txns, which synchronisation would truncate. Servers without weight are
             # exempt: txns that only they hold were never committed, and they cannot be elected.
-            if core.has_weight(handle.server_id) and theirs > ours:
+            if self._has_weight(handle) and theirs > ours:
                 core.leave(Reason.NEWER_HISTORY, handle.server_id, *theirs, *ours)
                 return
             self._acks.add(handle.server_id)
         self._count()
+
+    def _has_weight(self, handle: LearnerHandler) -> bool:
+        """Return whether the learner's acknowledgement can have helped to commit a txn that this server lacks.
+
+        The learner may know that our pending configuration is committed. All later txns have then needed a quorum of
+        that one. If it gives the learner no weight, the learner no longer stands for election, so giving up for its
+        sake would only get this server elected again.
+        """
+        pending, join = self._core.pending, handle.join
+        if pending is not None and join is not None and join.config_version == pending.config.version:
+            return pending.config.weight(handle.server_id) > 0
+        return self._core.has_weight(handle.server_id)
 
     def _count(self) -> None:
         """Adopt the epoch once enough promises count. Give up if a quorum has replied, but too few promises count."""
