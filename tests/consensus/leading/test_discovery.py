@@ -93,6 +93,22 @@ def test_a_more_recent_history_is_ignored_once_its_server_knows_that_it_has_lost
     assert script.all(fx.Adopt) == []  # Server 2 may still hold a committed txn.
 
 
+def test_beside_wiped_voters_the_history_of_a_server_that_has_just_lost_its_weight_still_counts() -> None:
+    script = LeaderScript(*make_chain(E1 + 1), config=members(1, 2, 3, 4), promised=1, adopted=1)
+    script.core.config_logged(replace(members(1, 2, 3, observers=(4,)), version=E1 + 1), E1 + 1)
+    script.begin()
+    for server_id in (2, 3):
+        script.role.accept(server_id * 10)
+        script.receive(server_id, m.Join(m.JOIN, m.VERSION, server_id, b"", 0, 0, m.FRESH))
+    script.role.accept(40)
+    script.receive(4, m.Join(m.JOIN, m.VERSION, 4, ENSEMBLE, 1, E1 + 1))
+    script.disk_all()
+
+    script.ack_epoch(4, 1, E1 + 2)
+
+    assert "more recent history" in (script.core.leaving or "")
+
+
 def test_a_promise_made_before_does_not_count_and_a_new_epoch_is_sought() -> None:
     script = LeaderScript().begin()
     script.join(2)

@@ -287,10 +287,11 @@ class Discovery:
 
         The learner may know that our pending configuration is committed. All later txns have then needed a quorum of
         that one. If it gives the learner no weight, the learner no longer stands for election, so giving up for its
-        sake would only get this server elected again.
+        sake would only get this server elected again. But if too few servers are enrolled for a quorum, the others may
+        have been wiped, and the learner may hold the last copy of a txn.
         """
         pending, join = self._core.pending, handle.join
-        if pending is not None and join is not None and join.config_version == pending.config.version:
+        if self.kind == QUORUM and pending and join and join.config_version == pending.config.version:
             return pending.config.weight(handle.server_id) > 0
         return self._core.has_weight(handle.server_id)
 
