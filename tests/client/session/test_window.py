@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Any
 
 import pytest
@@ -77,35 +77,49 @@ def in_batches(slowness: Slowness, *, every_s: float) -> Slowness:
     return reply_s
 
 
-@asynccontextmanager
-async def holding(slowness: Slowness, timeout_ms: int, *, pings_overtake: bool = False) -> AsyncIterator[Operations]:
-    """Yield operations that fail once the session, which is relied on, is lost."""
-    server = FakeServer()
-    sending = trio.Lock()
-    sender, replies = trio.open_memory_channel[tuple[float, int, bytes]](math.inf)
+def holding(
+    slowness: Slowness, timeout_ms: int, *, pings_overtake: bool = False
+) -> AbstractAsyncContextManager[Operations]:
+    return reconnecting(iter([slowness]), timeout_ms, pings_overtake=pings_overtake)
 
-    async def receive() -> None:
-        connection = await server.welcome()
-        nursery.start_soon(reply, connection)
+
+@asynccontextmanager
+async def reconnecting(
+    slownesses: Iterator[Slowness], timeout_ms: int, *, pings_overtake: bool
+) -> AsyncIterator[Operations]:
+    """Yield operations that fail once the session, which is relied on, is lost. Each connection takes one slowness."""
+    server = FakeServer()
+
+    async def accept() -> None:
+        for slowness in slownesses:
+            await serve(await server.welcome(), slowness)
+
+    async def serve(connection: Any, slowness: Slowness) -> None:
+        sending = trio.Lock()
+        sender, replies = trio.open_memory_channel[tuple[float, int, bytes]](math.inf)
+
+        async def reply(xid: int, body: bytes) -> None:
+            with suppress(trio.BrokenResourceError):
+                async with sending:
+                    await connection.reply(xid, body)
+
+        async def reply_in_order() -> None:
+            async for due_s, xid, body in replies:
+                await trio.sleep_until(due_s)
+                await reply(xid, body)
+
+        nursery.start_soon(reply_in_order)
         due_s = 0.0
         while (payload := await connection.frame()) is not None:
             xid, opcode = RequestHeader.decode(Reader(payload))
             if pings_overtake and opcode == Opcode.PING:
-                async with sending:
-                    await connection.reply(xid, b"")
+                await reply(xid, b"")
                 continue
             due_s = slowness(trio.current_time(), due_s)
             sender.send_nowait((due_s, xid, CHECKED if opcode == Opcode.MULTI else StatResponse(STAT).encode()))
 
-    async def reply(connection: Any) -> None:
-        with suppress(trio.BrokenResourceError):
-            async for due_s, xid, body in replies:
-                await trio.sleep_until(due_s)
-                async with sending:
-                    await connection.reply(xid, body)
-
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(receive)
+        nursery.start_soon(accept)
         async with connect("one:1", dial=server.dial, timeout_ms=timeout_ms) as client:
             lease = await client.session_lease()
             with lease.relied_on():
@@ -286,3 +300,59 @@ async def test_a_request_that_is_cancelled_while_it_is_held_back_is_never_sent(
                         nursery.start_soon(client.set, "/a", b"")
             await client.exists("/a")
         assert ensemble.opcodes.count(Opcode.SET_DATA) == 16
+
+
+async def test_one_prompt_batch_of_an_uneven_disk_does_not_widen_the_window_past_its_safe_size() -> None:
+    window = Window()
+    now_s = 0.0
+
+    def size_after_a_batch(latency_s: float) -> int:
+        nonlocal now_s
+        sent_s, now_s = now_s, now_s + latency_s
+        for _ in range(window.size):
+            window.on_reply(sent_s, now_s, 10, is_write=True, is_full=True)
+        return window.size
+
+    assert [size_after_a_batch(0.3) for _ in range(4)] == [32, 64, 128, 256]
+    assert size_after_a_batch(0.7) == 96
+    assert [size_after_a_batch(0.3) for _ in range(4)] == [96, 96, 96, 192]
+
+
+@pytest.mark.parametrize(
+    ("sync_s", "rate", "reconnects"),
+    [(0.1, 7, True), (0.1, 40, True), (0.1, 90, False), (0.6, 7, True), (0.6, 25, True), (0.6, 35, False)],
+)
+async def test_a_writer_keeps_its_lock_when_a_limit_begins_and_reconnects_only_if_it_must(
+    sync_s: float, rate: int, reconnects: bool, autojump_clock: Any
+) -> None:
+    writers = 300
+    begins_s = trio.current_time() + 8 * sync_s + 2
+    failures = 0
+
+    def limited_later() -> Slowness:
+        unlimited, limited = slow_disk(sync_s), limited_slow_disk(rate, sync_s)
+        return lambda arrived_s, previous_s: (unlimited if arrived_s < begins_s else limited)(arrived_s, previous_s)
+
+    async def write() -> None:
+        nonlocal failures
+        while trio.current_time() < begins_s + 15:
+            try:
+                assert await client.set("/a", b"") == STAT
+            except ConnectionLossError:
+                failures += 1
+
+    slownesses = iter([limited_later(), limited_later()])
+    async with reconnecting(slownesses, 10_000, pings_overtake=True) as client, trio.open_nursery() as nursery:
+        for _ in range(writers):
+            nursery.start_soon(write)
+    assert failures == (writers if reconnects else 0)
+
+
+async def test_the_rate_of_replies_is_unknown_at_first_and_after_a_long_pause() -> None:
+    window = Window()
+    rates = []
+    for now_s in (0.5, 1, 1.5, 2, 2.5, 3, 7):
+        for _ in range(5):
+            window.on_reply(0, now_s, 10, is_write=True, is_full=False)
+        rates.append(window.replies_per_s(2, now_s + 0.1))
+    assert rates == [0, 0, 0, 0, 10, 10, 0]

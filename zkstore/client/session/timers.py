@@ -128,13 +128,18 @@ class Timers:
             (connection.received_s + heartbeat.silence_s_max, lambda: disconnect(heartbeat.too_silent()))
         ]
         if deadline.reliers and session.state is SessionState.CONNECTED:
+            leave_s = deadline.at_s - 2.5 * interval_s  # This leaves a new connection time to save the session.
             if self.noop_write is None or self.noop_write.done.done():
                 timers.append((max(deadline.written_s, self._noop_write_s) + interval_s, self._send_noop_write))
-            else:  # The no-op write is still unanswered. Switching servers in time may save the session.
-                # The write gets at least one interval to be answered. After that, disconnect when the deadline is
-                # only 2.5 intervals away, which leaves that time for the next server. Replies to earlier requests
-                # must not postpone this, because they can trickle in until the deadline has passed.
-                leave_s = max(self._noop_write_s + interval_s, deadline.at_s - 2.5 * interval_s)
+                # Writes are answered. But if a rate limit has just begun, they are too old to confirm anything new,
+                # and only a new connection drops their queue. Stay if a recent write gets its turn in about half of
+                # the time left, because it still has to be committed.
+                if leave_s <= session.loop.now() and connection.queue_s(age_s=2 * interval_s) > 4 / 3 * interval_s:
+                    timers.append((leave_s, lambda: disconnect("it answered too slowly to confirm the session")))
+            else:
+                # The no-op write gets at least one interval to be answered. Replies to earlier requests must not
+                # postpone the move, because they can trickle in until the deadline has passed.
+                leave_s = max(self._noop_write_s + interval_s, leave_s)
                 timers.append((leave_s, lambda: disconnect("it did not get a write through to the leader in time")))
         # With recipes, ping more often, so that a new lock starts with most of the timeout left.
         # The interval is a little longer than that of the no-op writes, so that such a write replaces the ping.

@@ -2,7 +2,8 @@
 
 The rule has three parts:
 
-- A prompt reply widens the window by one, and a late reply narrows it by one.
+- A prompt reply widens the window by one, and a late reply narrows it by one. A large window needs many prompt replies
+  in a row.
 - A slow disk answers in batches, with pauses in between. A narrow window does not shorten those pauses, and would only
   starve the holder. So a write that has waited for just two pauses widens the window too, as far as the session stays
   safe. A read that has waited as long does not widen it.
@@ -18,7 +19,9 @@ from typing import Final, NamedTuple
 
 _SIZE_MIN: Final = 16
 _SAFE_SIZE_MAX: Final = 96.0
-"""Only prompt replies widen the window further. A rate limit can begin at any time, and delay what is in flight."""
+"""Only prompt replies keep the window wider. A rate limit can begin at any time, and delay what is in flight."""
+_PROMPT_RUN: Final = 3 * _SAFE_SIZE_MAX
+"""How many replies in a row must be prompt for that, once one was late. Even a slow disk has some quick syncs."""
 _PAUSES_MAX: Final = 2.2
 """Without a queue, a write waits for the disk sync that is under way, and for its own. The rest allows for jitter."""
 _ROUND_TRIPS_MAX: Final = 1.4
@@ -36,10 +39,11 @@ _TRIAL_LATENCY_MAX: Final = 0.23
 
 
 class _Reply(NamedTuple):
-    """When a reply came, and the window's size after it."""
+    """When a reply came, the window's size after it, and how many replies have come before it."""
 
     at_s: float
     size: int
+    number: int
 
 
 class _Pause(NamedTuple):
@@ -59,7 +63,9 @@ class Window:
         """Start anew. No request may be in flight."""
         self.size = _SIZE_MIN
         self._safe_size = _SAFE_SIZE_MAX
-        self._replies = deque([_Reply(-inf, self.size)])  # The first came before the last answered request was sent.
+        self._replies = deque([_Reply(-inf, self.size, 0)])  # The first came before the last answered request was sent.
+        self._count = 0  # of all replies
+        self._last_late = -inf  # the count at the last late reply
         self._pauses = deque[_Pause]()  # that request's longest pause, and each that is longer than all later ones
         self._round_trip_s = inf  # the shortest latency
         self._written_s = -inf  # when a write of the holder's own was last answered
@@ -71,6 +77,7 @@ class Window:
         if is_write and not is_noop:
             self._written_s = now_s
         self._round_trip_s = min(self._round_trip_s, now_s - sent_s)
+        self._count += 1
         replies = self._replies
         if not is_full and now_s == replies[-1].at_s:
             return  # The first reply of this batch has recorded the pause and the size.
@@ -80,7 +87,17 @@ class Window:
         self._record_pause(sent_s, now_s)
         if is_full:
             self._resize(now_s - sent_s, timeout_s, is_write=is_write)
-        replies.append(_Reply(now_s, self.size))
+        replies.append(_Reply(now_s, self.size, self._count - 1))
+
+    def replies_per_s(self, span_s: float, now_s: float) -> float:
+        """Return the rate of replies in the last `span_s`, or 0 if it is unknown.
+
+        It is unknown if the record begins later, or after a long pause: the client itself may have stood still.
+        """
+        since_s = now_s - span_s
+        if not any(-inf < reply.at_s < since_s for reply in self._replies) or self._pauses[0].length_s > span_s / 2:
+            return 0
+        return next((self._count - reply.number for reply in self._replies if reply.at_s >= since_s), 0) / span_s
 
     def _record_pause(self, sent_s: float, now_s: float) -> None:
         pause = _Pause(now_s, now_s - max(sent_s, self._replies[-1].at_s))
@@ -93,15 +110,17 @@ class Window:
 
     def _resize(self, latency_s: float, timeout_s: float, *, is_write: bool) -> None:
         if latency_s <= timeout_s * _PROMPT:
-            self.size += 1
+            if self.size < _SAFE_SIZE_MAX or self._count - self._last_late > _PROMPT_RUN:
+                self.size += 1
             return
 
+        self._last_late = self._count
         when_sent = self._replies[0]
         has_queued = latency_s > max(_PAUSES_MAX * self._pauses[0].length_s, _ROUND_TRIPS_MAX * self._round_trip_s)
         if has_queued and when_sent.size > _SIZE_MIN:
             self._safe_size = min(self._safe_size, when_sent.size * _BELOW_QUEUE)
         is_writing = self._written_s > when_sent.at_s
-        if has_queued or not is_writing or latency_s > timeout_s * _LATENCY_MAX:
+        if has_queued or not is_writing or self.size > _SAFE_SIZE_MAX or latency_s > timeout_s * _LATENCY_MAX:
             self.size = max(self.size - 1, _SIZE_MIN)
             return
 
