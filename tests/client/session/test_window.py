@@ -356,3 +356,20 @@ async def test_the_rate_of_replies_is_unknown_at_first_and_after_a_long_pause() 
             window.on_reply(0, now_s, 10, is_write=True, is_full=False)
         rates.append(window.replies_per_s(2, now_s + 0.1))
     assert rates == [0, 0, 0, 0, 10, 10, 0]
+
+
+async def test_large_writes_on_a_slow_link_are_not_taken_for_a_rate_limit(autojump_clock: Any) -> None:
+    uploads_s: list[float] = []
+
+    def reply_s(arrived_s: float, previous_s: float) -> float:
+        return max(arrived_s, previous_s) + (uploads_s.pop() if uploads_s else 0)
+
+    async def write() -> None:
+        assert await client.set("/a", b"") == STAT
+
+    async with holding(reply_s, 10_000) as client, trio.open_nursery() as nursery:
+        await trio.sleep(5.2)
+        await write()  # So no no-op write is due in the middle of the burst.
+        uploads_s += [0.4] * 10
+        for _ in range(60):
+            nursery.start_soon(write)

@@ -75,13 +75,13 @@ class Deadline:
         self._lock = Lock()  # The ping thread updates the deadline, too.
         self.written_s = sent_s  # when a write was last answered
         # The send times of the newest request that was answered, that was confirmed, and that is presumed confirmed.
-        self._heard_s = self._confirmed_s = self._presumed_s = sent_s
+        self.heard_s = self._confirmed_s = self._presumed_s = sent_s
         self._unconfirmed: list[_Unconfirmed] = []  # oldest first
         self._update()
 
     def _update(self) -> None:
         with self._lock:
-            basis_s = max(self._confirmed_s, self._presumed_s) if self.reliers else self._heard_s
+            basis_s = max(self._confirmed_s, self._presumed_s) if self.reliers else self.heard_s
             self.at_s = basis_s + self.timeout_s * (1 - MARGIN)
 
     def on_handshake(self, sent_s: float, timeout_s: float) -> None:
@@ -90,7 +90,7 @@ class Deadline:
             self._confirmed_s -= timeout_s - self.timeout_s
             self._presumed_s -= timeout_s - self.timeout_s
         self.timeout_s = timeout_s
-        self._heard_s = sent_s
+        self.heard_s = sent_s
         self._unconfirmed = [_Unconfirmed(reported_s=sent_s, sent_s=sent_s)]
         self.written_s = float("-inf")
         self._update()
@@ -98,17 +98,17 @@ class Deadline:
     def on_reply(self, sent_s: float, now_s: float) -> None:
         """Record the reply to a request that was sent at `sent_s`."""
         with self._lock:
-            self._heard_s = max(self._heard_s, sent_s)
+            self.heard_s = max(self.heard_s, sent_s)
             unconfirmed = self._unconfirmed
             reported_s = now_s + self.timeout_s * _REPORT_DELAY
             if not unconfirmed or reported_s - unconfirmed[-1].reported_s >= self.timeout_s * _UNCONFIRMED_SPACING:
                 # A ping can overtake requests, so this reply may not be to the newest request that has been answered.
-                unconfirmed.append(_Unconfirmed(reported_s, self._heard_s))
+                unconfirmed.append(_Unconfirmed(reported_s, self.heard_s))
                 # A write that has stood in a queue can confirm only old requests. So keep them for a whole timeout.
                 while unconfirmed[0].reported_s < now_s - self.timeout_s:
                     del unconfirmed[0]
             if not self.reliers:
-                self.at_s = self._heard_s + self.timeout_s * (1 - MARGIN)
+                self.at_s = self.heard_s + self.timeout_s * (1 - MARGIN)
 
     def on_commit(self, sent_s: float, now_s: float) -> None:
         """Record the commit of a write that was sent at `sent_s`."""
@@ -131,7 +131,7 @@ class Deadline:
         answered.
         """
         if not self.reliers:
-            self._presumed_s = min(self._heard_s, now_s - self.timeout_s * _PRESUMED_AGE)
+            self._presumed_s = min(self.heard_s, now_s - self.timeout_s * _PRESUMED_AGE)
         self.reliers += 1
         self._update()
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from zkstore.client.loops import Latch, release
 from zkstore.client.session.connection import Call, Connection
-from zkstore.client.session.deadline import NOOP_INTERVAL, log
+from zkstore.client.session.deadline import NOOP_INTERVAL, Deadline, log
 from zkstore.client.session.frames import Heartbeat
 from zkstore.client.session.session import Session
 from zkstore.client.session.state import SessionState
@@ -132,9 +132,8 @@ class Timers:
             if self.noop_write is None or self.noop_write.done.done():
                 timers.append((max(deadline.written_s, self._noop_write_s) + interval_s, self._send_noop_write))
                 # Writes are answered. But if a rate limit has just begun, they are too old to confirm anything new,
-                # and only a new connection drops their queue. Stay if a recent write gets its turn in about half of
-                # the time left, because it still has to be committed.
-                if leave_s <= session.loop.now() and connection.queue_s(age_s=2 * interval_s) > 4 / 3 * interval_s:
+                # and only a new connection drops their queue.
+                if leave_s <= session.loop.now() and _is_held_too_long(connection, deadline):
                     timers.append((leave_s, lambda: disconnect("it answered too slowly to confirm the session")))
             else:
                 # The no-op write gets at least one interval to be answered. Replies to earlier requests must not
@@ -166,3 +165,12 @@ class Timers:
 
         self._noop_write_s = session.loop.now()
         self.noop_write = session.enqueue(Opcode.MULTI, NOOP_WRITE_BODY, on_reply, None)
+
+
+def _is_held_too_long(connection: Connection, deadline: Deadline) -> bool:
+    """Return whether the server holds requests back for so long that no recent write can be committed in time."""
+    # A ping overtakes only what the server holds back. On a slow link, the sizes of requests decide, not their number.
+    is_held = bool(connection.sent) and deadline.heard_s > connection.sent[0].sent_s
+    interval_s = deadline.timeout_s * NOOP_INTERVAL
+    # The queue may take about half of the time that is left. The rest is for the commit.
+    return is_held and connection.queue_s(age_s=2 * interval_s) > 4 / 3 * interval_s
