@@ -14,6 +14,8 @@ from zkstore.model import record as records_
 from zkstore.offline.backup import backup_writer
 from zkstore.offline.inspection.checking import CheckResult, check
 from zkstore.offline.inspection.source import open_source
+from zkstore.storage.lmdb_file import structure
+from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.store import Store
 
 
@@ -75,6 +77,21 @@ def test_a_lowered_count_of_free_pages_is_found_and_fails_no_backup(made: Made, 
     lower_count(made.root / folder / "data.mdb", -1)
     assert only(made.root) == f"{made.root}/{folder}/data.mdb: the list of free pages has a wrong count"
     assert backup.main([str(made.root), str(made.root.with_name("backup"))]) == 0
+
+
+@pytest.mark.parametrize("folder", ["log", "tree"])
+@pytest.mark.parametrize("at", [11, 14], ids=["its flags", "the start of its nodes"])
+def test_a_page_header_that_only_an_update_would_trip_over_is_found(made: Made, folder: str, at: int) -> None:
+    file = made.root / folder / "data.mdb"
+    with structure.opened(file) as opened, PageFile(file) as pages:
+        root = max(opened.tables.values(), key=lambda table: table.entries)
+        at += root.page * pages.page_bytes
+    content = bytearray(file.read_bytes())
+    content[at] ^= content[at] & -content[at] or 0x80  # This lowers the start, or sets an unused flag.
+    file.write_bytes(content)
+
+    structure.check(file)
+    assert f"page {root.page} of the file is damaged: its header" in only(made.root)
 
 
 def test_a_damaged_checkpoint_is_found(made: Made) -> None:

@@ -2,7 +2,7 @@
 
 `check` works with or without a running server, while `verify` locks the data directory. Both check:
 
-- the structure of each LMDB file, and the snapshots' checksums;
+- the structure of each LMDB file, as strictly as a server's scrub, and the snapshots' checksums;
 - the digest and the tree invariants of each tree image;
 - the CRC and the chain of all segments, and that each txn can be decoded;
 - that replaying the log leads from each image to the next, with matching digests along the way.
@@ -36,7 +36,6 @@ from zkstore.offline.inspection.tree_usage import ProgressCounter
 from zkstore.offline.inspection.view import View
 from zkstore.protocol import segment as segments_
 from zkstore.storage import directory, lmdb_probe, snapshots
-from zkstore.storage.lmdb_file import structure
 from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.lmdb_file.scan import Scan
 from zkstore.storage.lock import DirectoryLock
@@ -178,9 +177,8 @@ class _Check:
         for _ in range(_STRUCTURE_ATTEMPTS):
             before = _txnid(file)
             try:
-                structure.check(file)
                 with PageFile(file) as pages:
-                    Scan(pages).check_counts()
+                    Scan(pages).finish()
                 return
             except StorageError as error:
                 if before == _txnid(file) and file.exists():

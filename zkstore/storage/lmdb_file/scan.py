@@ -172,15 +172,10 @@ class Scan(StructureCheck):
 
     def finish(self, *, as_corrected: bool = False) -> None:
         """Check the rest. With `as_corrected`, check the file as it would be with its `lowered_counts` corrected."""
-        if not as_corrected:
-            self.check_counts()
+        if self._has_wrong_count and not as_corrected:
+            raise self._file.damage(WRONG_COUNT)
         self._free_lists += self._uncounted
         super().finish()
-
-    def check_counts(self) -> None:
-        """Raise DamageError unless each entry of the free list is exactly as long as its count says."""
-        if self._has_wrong_count:
-            raise self._file.damage(WRONG_COUNT)
 
     def require_tables(self, names: Iterable[bytes]) -> None:
         """Raise DamageError unless the file has exactly these tables."""
