@@ -357,11 +357,14 @@ def test_memory_is_tight_before_writes_fail_at_the_smallest_limit(job: Job, tmp_
             def grows() -> bool:
                 return all(client.call(create(1, next(paths), bytes(700_000))).code == 0 for _ in range(6))
 
+            def fill_four_fifths() -> None:
+                while not job.has("zkstore_memory_used_ratio", lambda ratio: ratio > 0.8):
+                    assert grows()
+
             assert "MemoryTight" not in job.fired()
-            while not job.has("zkstore_memory_used_ratio", lambda ratio: ratio > 0.8):
-                assert grows()
+            # A checkpoint takes memory for a while, so the ratio can fall again before the alert's scrape.
+            assert "WritesFail" not in job.expect("MemoryTight", meanwhile=fill_four_fifths)
             assert client.call(set_data(1, b"/", b"there is room")).code == 0
-            assert "WritesFail" not in job.expect("MemoryTight")
             wait_until(lambda: not grows() and job.has('zkstore_faults.*"memory"'))
             job.record(3)
             # The first refusal may end with a checkpoint, which frees memory.
