@@ -13,7 +13,7 @@ S3  A reply may arrive late if the network has delayed it.
 S4  It applies if one server fails at a time, and the client keeps pinging. A client is exempt if it reconnects at the
     moment of the failure, or if rule 3 or 5 for sessions sends it away while the servers are patient.
 S5  It applies to faults that last at least `syncLimit` plus 2.5 ticks. If the write was sent to a paused server, a
-    pause of `syncLimit` is enough.
+    pause of `syncLimit` is enough. A session's close counts only if it was sent during the fault.
 S6  It applies if the client pings on time, and a commit takes less than a quarter of a tick.
 
 If the ensemble closes connections at elections, only S5 is checked here, and S7 to S9 in `progress`.
@@ -185,6 +185,8 @@ class FailoverChecker:
         if self._was_blocked(server_id, call.called_us, by_us):
             return False
         for period in self._periods:
+            if call.opcode == Opcode.CLOSE_SESSION and call.called_us < period.since_us:
+                continue  # The close may have begun by then. A leader finishes that, in several txns if need be.
             # A write that is on a link arrives if the link survives, which it does for a little longer.
             is_unread = period.since_us < call.called_us and (server_id, "paused") in period.absent
             limit_us = self._sync_us + (0 if is_unread else 5 * self._tick_us // 2)

@@ -88,6 +88,19 @@ def test_a_write_whose_client_has_left_is_not_proposed_after_a_long_pause(
     assert [violation.invariant for violation in observer.violations] == expected
 
 
+@pytest.mark.parametrize(("called_us", "expected"), [(100_000, []), (300_000, ["S5"])])
+def test_a_close_that_may_have_begun_before_a_long_pause_may_end_after_it(called_us: int, expected: list[str]) -> None:
+    history, observer = RunHistory(report_us=0), InvariantChecker(CONFIG)
+    left, other = (history.connected(number, 3_000_000, b"", number, 0, 0) for number in (1, 2))
+    left.closed_us, left.has_sent_eof = 1_000_000, True
+    history.called(left, 1, Opcode.CLOSE_SESSION, None, called_us)
+    history.called(other, 1, Opcode.SET_DATA, None, 7_000_000)
+    paused = CUT_OFF._replace(since_us=200_000, absent=frozenset({(1, "paused")}))
+    periods = [WELL, paused, WELL._replace(since_us=6_000_000)]
+    FailoverChecker(CASE, history, periods, observer).check_abandoned_writes({(2, 1): (0, 0), (1, 1): (1, 0)})
+    assert [violation.invariant for violation in observer.violations] == expected
+
+
 @pytest.mark.parametrize(("period", "expected"), [(WELL, ["S6"]), (CUT_OFF, [])])
 def test_a_read_may_wait_for_a_quorum_only_after_a_fault(period: Period, expected: list[str]) -> None:
     history, observer = RunHistory(report_us=0), InvariantChecker(CONFIG)
