@@ -20,8 +20,13 @@ from zkstore.storage.lmdb_file.scan import Pause, Scan, ScannedFile
 from zkstore.storage.tree_image import ImageMark
 
 
-def check(path: Path, expected: ImageMark | None, pause: Pause, *, is_direct: bool = False) -> ImageMark:
-    """Verify the whole image at `path`, and return its mark. For `is_direct`, see `scan.BlockReader`."""
+def check(
+    path: Path, expected: ImageMark | None, pause: Pause, *, is_direct: bool = False, is_checkpoint: bool = False
+) -> ImageMark:
+    """Verify the whole image at `path`, and return its mark. For `is_direct`, see `scan.BlockReader`.
+
+    With `is_checkpoint`, LMDB must also be able to copy it into a snapshot. A recovery does not need that.
+    """
     with ScannedFile(path / "data.mdb", is_direct=is_direct) as file:
         scan = Scan(file)
         scan.pause = pause
@@ -42,6 +47,8 @@ def check(path: Path, expected: ImageMark | None, pause: Pause, *, is_direct: bo
             text = f"its digest is {digest & DIGEST_MASK:016x}, and the tree's was {mark.digest:016x}"
             raise tree_image.damage(path, mark.zxid, text)
         scan.finish()
+        if is_checkpoint:
+            scan.check_page_count()
         return mark
 
 

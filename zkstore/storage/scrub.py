@@ -40,7 +40,9 @@ def check(store: Store, place: Place, pause: Pause) -> None:
             _check_journal(store.log)
         case Part.CHECKPOINT:
             if store.checkpoint_mark is not None:
-                image_check.check(store.checkpoint.path, store.checkpoint_mark, pause, is_direct=True)
+                image_check.check(
+                    store.checkpoint.path, store.checkpoint_mark, pause, is_direct=True, is_checkpoint=True
+                )
         case Part.LOG:
             _check_log(store.log, pause)
         case Part.SNAPSHOT:

@@ -138,9 +138,9 @@ class _Check:
             self._add_message("there is no checkpoint", info.path)
 
         for image in images:
-            self._check_structure(image.path / "data.mdb")
+            self._check_structure(image.path / "data.mdb", is_checkpoint=image is info.checkpoint)
         if info.log_path is not None:
-            self._check_structure(info.log_path / "data.mdb")
+            self._check_structure(info.log_path / "data.mdb", is_checkpoint=False)
         images = [image for image in images if self._has_valid_checksum(image)]
         self._check_log()
         self._znodes_expected = sum(image.znodes for image in {each.zxid: each for each in images}.values())
@@ -169,7 +169,7 @@ class _Check:
         error.zxid = zxid
         self._add(error, where)
 
-    def _check_structure(self, file: Path) -> None:
+    def _check_structure(self, file: Path, *, is_checkpoint: bool) -> None:
         """Check an LMDB file's structure. An error counts only if no server wrote to the file during the check."""
         if not file.exists():
             return
@@ -178,7 +178,10 @@ class _Check:
             before = _txnid(file)
             try:
                 with PageFile(file) as pages:
-                    Scan(pages).finish()
+                    scan = Scan(pages)
+                    scan.finish()
+                    if is_checkpoint:
+                        scan.check_page_count()
                 return
             except StorageError as error:
                 if before == _txnid(file) and file.exists():

@@ -96,11 +96,17 @@ class StructureCheck:
         for page in self._free_lists:
             self._mark_used(page, FREE_LIST, is_free=True)
         self._free_lists = []
-        # Each page should be in use or free. But the meta page's count of pages is an error only if it is far too high,
-        # because LMDB would map that much memory.
-        known = self._used.count(1) + len(self._beyond)
-        if self._pages > 2 * known + _STRAY_PAGES_MAX:
+        # The meta page's count of pages endangers a start only if it is far too high: LMDB would map that much memory.
+        self.check_page_count(stray_pages_max=self._known_pages() + _STRAY_PAGES_MAX)
+
+    def check_page_count(self, *, stray_pages_max: int = 0) -> None:
+        """After `finish`, check that each page is in use or free. LMDB needs that to copy a file into a snapshot."""
+        known = self._known_pages()
+        if self._pages > known + stray_pages_max:
             raise self._file.damage(f"its metadata counts {self._pages} pages, of which {known} are known")
+
+    def _known_pages(self) -> int:
+        return self._used.count(1) + len(self._beyond)
 
     def _begin(self, meta: page_file.Meta) -> None:
         """Read the free list and the list of tables."""
