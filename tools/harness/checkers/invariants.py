@@ -55,7 +55,10 @@ INVARIANTS: Final = {
     **FORKS,
     **PROGRESS,
     **FAILOVER,
-    "D1": "while one of three disks is slow or stands still, no write waits for more than a second",
+    "D1": (
+        "while one of three disks is slow or stands still,"
+        " no write waits for more than a second plus five round trips to a far server"
+    ),
     "code": "no server crashes, stops itself or exceeds its bounds",
 }
 """The invariants checked here. The others concern clients, and are covered by the rules in `verdict`."""

@@ -7,20 +7,16 @@ that version.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final
 
 from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
-from tools.harness.checkers.outages import outages, waited_us
+from tools.harness.checkers.outages import handover_limit_us, outages, waited_us
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE_OVERFLOWING, Change, MultiTxn, Txn
 from zkstore.protocol import segment as segments
 from zkstore.protocol.segment import Segment
 from zkstore.protocol.versions import FIRST, OVERFLOWING
-
-OUTAGE_US_MAX: Final = 1_000_000
-_ELECTION_ROUND_TRIPS: Final = 5  # The votes, the dial, Join, EpochAck, and the first commit.
 
 
 class VersionChecker:
@@ -53,11 +49,8 @@ class VersionChecker:
         self._check("V3", version <= most, server_id, tree.zxid, f"a tree of version {version}, and it supports {most}")
 
     def check_outages(self, history: RunHistory, began_us: int, ended_us: int, far_us: int = 0) -> None:
-        """Check that writes never stalled for long during a rolling restart without other faults.
-
-        An election may need a server that is `far_us` away.
-        """
-        limit_us = OUTAGE_US_MAX + _ELECTION_ROUND_TRIPS * 2 * far_us
+        """Check that writes never stalled for long during a rolling restart without other faults."""
+        limit_us = handover_limit_us(far_us)
         calls = [call for channel in history.connections for call in channel.calls]
         for outage in outages(calls, began_us, ended_us):
             text = f"no write was answered from {outage.from_us} us to {outage.until_us} us"

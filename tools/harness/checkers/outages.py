@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import pairwise
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from tools.harness.checkers.history import WRITES, Call
+
+_OUTAGE_US_MAX: Final = 1_000_000
+_ELECTION_ROUND_TRIPS: Final = 5  # The votes, the dial, Join, EpochAck, and the first commit.
 
 
 class Outage(NamedTuple):
@@ -19,6 +22,11 @@ class Outage(NamedTuple):
     def lasted_us(self) -> int:
         """The length of the outage."""
         return self.until_us - self.from_us
+
+
+def handover_limit_us(far_us: int) -> int:
+    """Return how long writes may wait for a leader's handover. The election may need a server that is `far_us` away."""
+    return _OUTAGE_US_MAX + _ELECTION_ROUND_TRIPS * 2 * far_us
 
 
 def is_served(call: Call) -> bool:

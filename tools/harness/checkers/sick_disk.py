@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from tools.harness.checkers.history import WRITES, Call, RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
-from tools.harness.checkers.outages import outages, waited_us
-
-WAIT_US_MAX: Final = 1_000_000
+from tools.harness.checkers.outages import handover_limit_us, outages, waited_us
 
 
-def check_writes_go_on(observer: InvariantChecker, history: RunHistory, began_us: int, ended_us: int) -> None:
+def check_writes_go_on(
+    observer: InvariantChecker, history: RunHistory, began_us: int, ended_us: int, far_us: int
+) -> None:
     """Check each write's wait, and the gaps between replies, which include the time to reconnect."""
+    limit_us = handover_limit_us(far_us)
     calls = [call for channel in history.connections for call in channel.calls]
     writes = [call for call in calls if call.opcode in WRITES and began_us <= call.called_us < ended_us]
     waits = [(call.called_us, _ended_us(call, ended_us) - call.called_us) for call in writes]
-    gaps = [outage for outage in outages(calls, began_us, ended_us) if outage.lasted_us > WAIT_US_MAX]
+    gaps = [outage for outage in outages(calls, began_us, ended_us) if outage.lasted_us > limit_us]
     for from_us, wait_us in waits + [(gap.from_us, waited_us(calls, gap)) for gap in gaps]:
         observer.counts["D1"] += 1
-        if wait_us > WAIT_US_MAX:
+        if wait_us > limit_us:
             observer.violate("D1", 0, 0, f"from {from_us} us on, a write waited for {wait_us} us")
 
 

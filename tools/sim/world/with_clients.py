@@ -376,7 +376,8 @@ class ServingWorld(World):
             began_us, ended_us = self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000
             self._releases.check_outages(self.history, began_us, ended_us, self.case.far_us)
         if self.case.plan == SICK_DISK and self.case.faults:
-            check_writes_go_on(self.observer, self.history, self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000)
+            began_us, ended_us = self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000
+            check_writes_go_on(self.observer, self.history, began_us, ended_us, self.case.far_us)
         if not self.observer.violations:
             case = self.case
             allowances = Tolerances(

@@ -31,7 +31,9 @@ def test_no_write_waits_for_a_disk_that_stands_still(server: int) -> None:
 
 
 @pytest.mark.python_alone
-def test_a_server_that_waits_for_its_own_disk_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("far_server", [0, 2])
+def test_a_server_that_waits_for_its_own_disk_is_found(far_server: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(core, "LATE_DISK_MS", 60_000)
-    follower = stalled(-1)  # A leader would hand over, which can end the wait just in time.
+    # A leader would hand over, which can end the wait just in time.
+    follower = replace(stalled(-1), far_server=far_server)
     assert "D1" in {violation.invariant for violation in simulation.run(follower).violations}
