@@ -175,6 +175,19 @@ def test_unknown_peers_and_observers_do_not_commit_and_get_only_what_is_committe
     assert fx.Send(40, m.Propose(m.PROPOSE, made.data, E1 + 1, ())) in script.taken
 
 
+def test_an_observer_gets_a_commit_although_the_leaders_log_cannot_be_read() -> None:
+    script = LeaderScript(config=members(1, 2, 3, observers=(4,))).lead(2)
+    script.join(4)
+    script.ack_epoch(4)
+    script.receive(4, new_leader_ack())
+    made = script.propose()
+    script.disk_all()
+    script.disk.prefetch = lambda *_: False
+    script.receive(2, ack(E1 + 1))
+    assert fx.Send(40, m.Propose(m.PROPOSE, made.data, E1 + 1, ())) in script.taken
+    assert script.role.broadcast.in_flight_bytes == 0
+
+
 def test_a_closed_window_holds_back_and_an_acknowledgement_opens_it() -> None:
     script = leading(2, window_bytes=100)
     made = [script.propose() for _ in range(4)]

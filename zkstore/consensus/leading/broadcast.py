@@ -190,7 +190,6 @@ class Broadcast:
             decided_by = core.config
             core.commit_to(zxid)
             zxid = self.committed_end() if core.config is not decided_by else None
-        self.trim()
 
     @compiled
     def committed_end(self) -> int | None:

@@ -513,6 +513,8 @@ class Leader:
                     self._feed(handle)
                 if not handle.is_enrolled:
                     self._enrol(handle)
+        # An observer gets a segment only once it is committed. An earlier trim would make it wait for the disk.
+        self.broadcast.trim()
         if core.config is not config_before:
             self._hand_over_if_not_voter()
         if self.handover.is_in_progress:
