@@ -24,6 +24,7 @@ from tools.harness.clients.workloads import Workload
 from tools.harness.plans.case import DRIFT_PPM_MAX, Case, LeaderRequest
 from tools.harness.plans.failover import CLEAN_CHANGES
 from tools.harness.plans.faults import (
+    LEADER,
     ClientsBlocked,
     ClientsCut,
     DiskSlow,
@@ -376,8 +377,11 @@ class ServingWorld(World):
             began_us, ended_us = self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000
             self._releases.check_outages(self.history, began_us, ended_us, self.case.far_us)
         if self.case.plan == SICK_DISK and self.case.faults:
-            began_us, ended_us = self.case.faults[0].at_ms * 1000, self.case.calm_ms * 1000
-            check_writes_go_on(self.observer, self.history, began_us, ended_us, self.case.far_us)
+            fault = self.case.faults[0]
+            # Only the leader's disk causes an election, and only a far voter delays that.
+            may_hand_over = isinstance(fault, DiskSlow | DiskStall) and fault.server == LEADER
+            far_us = self.case.far_us if may_hand_over and self.case.far_server in self.case.voters else 0
+            check_writes_go_on(self.observer, self.history, fault.at_ms * 1000, self.case.calm_ms * 1000, far_us)
         if not self.observer.violations:
             case = self.case
             allowances = Tolerances(
