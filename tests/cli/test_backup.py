@@ -78,7 +78,8 @@ def test_a_member_is_backed_up_to_its_last_commit_and_all_members_learn_of_it(
             assert holds(tmp_path / "restored", b"/last")
             client.create("/unconfirmed")
             zxid = follower.run(lambda service: service.replica.tree.zxid)
-            copy = shutil.copytree(follower.data_dir, tmp_path / "copy")
+            temporary = shutil.ignore_patterns("*.draft")  # The running server may rename these files meanwhile.
+            copy = shutil.copytree(follower.data_dir, tmp_path / "copy", ignore=temporary)
 
     assert program.main([str(copy), str(tmp_path / "crashed.zkb")]) == 0
     assert "is not known to be committed" in capsys.readouterr().err

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from tests.storage.histories import History
+from tests.storage.live_files import files_below
 from zkstore.cli import main
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.store import Store
@@ -24,9 +26,11 @@ def umask(request: pytest.FixtureRequest) -> Iterator[None]:
 
 def open_to_others(root: Path) -> dict[str, str]:
     """Return the files below `root` on which other users have any permission."""
-    files = [path for path in (root, *root.rglob("*")) if path.is_file()]
-    assert files
-    modes = {str(path.relative_to(root)): path.stat().st_mode & 0o777 for path in files}
+    modes = {}
+    for path in files_below(root):
+        with suppress(FileNotFoundError):
+            modes[str(path.relative_to(root))] = path.stat().st_mode & 0o777
+    assert modes
     return {name: f"{mode:o}" for name, mode in modes.items() if mode & 0o077}
 
 

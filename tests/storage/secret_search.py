@@ -6,6 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from tests.storage.histories import History, create, open_session, set_data
+from tests.storage.live_files import files_below
 from zkstore.model.txns import Txn
 from zkstore.offline.inspection.checking import check, verify
 from zkstore.offline.inspection.source import open_source
@@ -60,8 +61,8 @@ def holding(root: Path, secret: bytes) -> list[str]:
     """Return the files that hold any part of the secret, however pages and sectors have split it."""
     parts = [secret[at : at + 8] for at in range(0, len(secret) - 7, 100)]
     found = []
-    for file in root.rglob("*"):
-        with suppress(FileNotFoundError, IsADirectoryError):  # A running server creates and removes small files.
+    for file in files_below(root):
+        with suppress(FileNotFoundError):  # A running server creates and removes small files.
             content = file.read_bytes()
             if any(part in content for part in parts):
                 found.append(str(file.relative_to(root)))
