@@ -262,7 +262,11 @@ class StartWorld(OperatorWorld):
         used = {node.disk.log.ensemble_id for node in self.nodes.values() if _on_disk(node) or node.disk.log.start.zxid}
         is_ahead = any(_on_disk(node) & self._given_up for node in self.nodes.values())
         may_fork = any(log.ensemble_id in self.may_fork for log in logs)
-        return is_lost or has_no_founder or len(used) > 1 or is_ahead or may_fork
+        # Empty voters begin no ensemble beside a voter with data, and one without weight cannot lead.
+        with_data = [node for node in self.nodes.values() if node.disk.log.end.zxid]
+        with_vote = [node for node in with_data if node.server_id in self.config_of(node).voters]
+        has_no_leader = bool(with_vote) and not any(node in voters for node in with_vote)
+        return is_lost or has_no_founder or len(used) > 1 or is_ahead or may_fork or has_no_leader
 
     def _choose_a_side(self) -> None:
         """Keep the side that serves, or else one server that can lead. Reset all others."""

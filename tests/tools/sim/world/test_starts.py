@@ -38,3 +38,14 @@ def test_servers_need_an_operator_only_where_the_manual_says_so(steps, happens: 
     outcome = simulation.run(case)
     assert outcome.violations == ()
     assert outcome.faults[happens] and outcome.faults["sides chosen"] == needs_help
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_wiped_voters_wait_only_while_a_voter_without_weight_runs_with_data(is_running: bool) -> None:
+    stopped = () if is_running else (4,)
+    steps = (Step(at_ms=2_200, kind=starts.STOP, servers=stopped), Step(2_500, starts.WIPE, (1, 2, 3)))
+    case = replace(starts.random_steps(planning.make(0), Random(0)), faults=steps, calm_ms=7_000, checkpoint_ms=0)
+    case = replace(case, voters=(1, 2, 3, 4), observers=(), drifts_ppm=(0,) * 4, is_grouped=True, weights=((4, 0),))
+    outcome = simulation.run(case)
+    assert outcome.violations == ()
+    assert outcome.faults["sides chosen"] == is_running
