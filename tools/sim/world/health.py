@@ -68,7 +68,7 @@ class Health:
         period = period._replace(absent=frozenset(self._absent()), silent=frozenset(filter(self._is_silent, nodes)))
         latest_epoch, leader = max(world.observer.leaders.items(), default=(0, 0))
         period = period._replace(latest_epoch=latest_epoch, silent_epoch=latest_epoch * (leader in period.silent))
-        period = period._replace(quiet_since_us=self._quiet_since_us())
+        period = period._replace(quiet_since_us=self._quiet_since_us(), is_leader_behind=self._is_behind(leader))
         if not self.periods or period[1:] != self.periods[-1][1:]:
             self.periods.append(period)
 
@@ -110,12 +110,21 @@ class Health:
         is_cut = all(route.blocked for (sender, _), route in routes.items() if sender == server_id)
         return is_cut or node.is_paused or not node.has_power
 
+    def _is_behind(self, server_id: int) -> bool:
+        node = self._world.nodes.get(server_id)
+        if node is None or node.host is None:
+            return False
+        return not node.host.peer.state.settings.runs_ahead_of_disk and self._has_slow_disk(node)
+
+    def _has_slow_disk(self, node: Node) -> bool:
+        condition = node.disk.condition
+        is_slow = condition.factor > 1 or condition.stalled_until_us > self._world.scheduler.now_us
+        return is_slow or (node.host is not None and node.host.peer.state.disk_wait_ms * 2_000 > self._tick_us)
+
     def _is_sound(self, node: Node) -> bool:
         disk, condition = node.disk, node.disk.condition
-        is_slow = condition.factor > 1 or condition.stalled_until_us > self._world.scheduler.now_us
-        is_slow = is_slow or (node.host is not None and node.host.peer.state.disk_wait_ms * 2_000 > self._tick_us)
-        is_broken = condition.is_full or condition.is_failing or not disk.trusted
-        return not (is_slow or is_broken) and disk.log.enrolment == ENROLLED and node.observer is self._world.observer
+        is_bad = self._has_slow_disk(node) or condition.is_full or condition.is_failing or not disk.trusted
+        return not is_bad and disk.log.enrolment == ENROLLED and node.observer is self._world.observer
 
     def _note_roles(self, sound: set[int]) -> int:
         """Note who has caught up since its last fault. Return the epoch if all those follow one of themselves."""

@@ -34,14 +34,27 @@ def violated(history: RunHistory, *periods: Period, stall_ms: int = 200) -> set[
     return {violation.invariant for violation in observer.violations}
 
 
-@pytest.mark.parametrize(("server_id", "write_ms", "expected"), [(1, 100, {"S7"}), (1, 500, set()), (2, 100, set())])
-def test_a_connect_may_take_as_long_as_a_few_writes_at_its_server(server_id: int, write_ms: int, expected: set) -> None:
+def waiting_beside_writes(server_id: int, write_ms: int) -> RunHistory:
+    """A client waits for 3 s at that server, while server 1 answers one write after another."""
     history = RunHistory(report_us=0)
     channel = history.connected(7, 3_000_000, b"", 1, 0, 0)
     for xid, at_ms in enumerate(range(0, 3_000, write_ms)):
         history.called(channel, xid, Opcode.SET_DATA, None, at_ms * 1000).returned_us = (at_ms + write_ms) * 1000
     history.connects.append((server_id, 0, 3_000_000))
-    assert violated(history, QUIET) == expected
+    return history
+
+
+@pytest.mark.parametrize(("server_id", "write_ms", "expected"), [(1, 100, {"S7"}), (1, 500, set()), (2, 100, set())])
+def test_a_connect_may_take_as_long_as_a_few_writes_at_its_server(server_id: int, write_ms: int, expected: set) -> None:
+    assert violated(waiting_beside_writes(server_id, write_ms), QUIET) == expected
+
+
+@pytest.mark.parametrize(
+    ("since_ms", "until_ms", "expected"), [(0, 2_900, set()), (0, 2_000, {"S7"}), (3_000, 4_000, {"S7"})]
+)
+def test_a_connect_may_wait_for_the_slow_disk_of_an_old_leader(since_ms: int, until_ms: int, expected: set) -> None:
+    behind = WELL._replace(since_us=since_ms * 1000, is_leader_behind=True)
+    assert violated(waiting_beside_writes(1, 100), WELL, behind, WELL._replace(since_us=until_ms * 1000)) == expected
 
 
 @pytest.mark.parametrize(
