@@ -21,7 +21,7 @@ from zkstore.client.restoring import executor, interim_acls
 from zkstore.control import local_servers
 from zkstore.errors import ConnectionLossError, DamageError
 from zkstore.history import undo
-from zkstore.model.acl import OPEN_ACL
+from zkstore.model.acl import ADMIN, OPEN_ACL, Acl
 from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.thorough
@@ -386,6 +386,22 @@ def test_a_refused_restore_names_ways_that_keep_what_others_wrote(
     assert client.get("/copy/db/url")[0] == b"good"
     run(*command, "--overwrite")
     assert tree(client) == before
+
+
+def test_only_a_resumed_overwrite_goes_on_beside_a_znode_that_its_user_may_not_read(
+    server: ServerProcess, client: BlockingClient, run: Run
+) -> None:
+    client.set_acl(f"{TOP}/db", [Acl(ADMIN, "world", "anyone")])
+    as_of = hex(client.set(f"{TOP}/config", b"spoilt").mzxid - 1)
+    command = ["restore", server.data_dir, "--at", as_of, "--subtree", TOP, "--to", f"127.0.0.1:{server.port}"]
+    command += ["--auth", "digest:bob:pw", "--overwrite"]
+
+    assert f"NoAuth for {TOP}/db" in run(*command, code=1)
+    assert client.get(f"{TOP}/config")[0] == b"spoilt"
+
+    assert f"left out {TOP}/db: you may not read it" in run(*command, "--resume", code=1)
+    client.set_acl(f"{TOP}/db", OPEN_ACL)
+    assert client.get(f"{TOP}/config")[0] == client.get(f"{TOP}/db/url")[0] == b"good"
 
 
 def test_a_counter_is_advanced_as_advised_and_later_writes_stay(

@@ -182,7 +182,9 @@ def _read_subtree(
         if options.merge:
             return await live_plans.for_merge(client, wanted, progress)
         target = options.target or below
-        return await live_plans.for_restore(client, target, wanted, progress, overwrites=options.overwrite)
+        return await live_plans.for_restore(
+            client, target, wanted, progress, overwrites=options.overwrite, resumes=options.resume
+        )
 
     # The advice names a zxid, because "1h ago" and "now" will mean another tree later. It adds --merge, because
     # programs may write to the part that is already restored.

@@ -146,9 +146,18 @@ async def _require_parents(client: Client, changes: list[RecordChange]) -> None:
 
 
 async def for_restore(
-    client: Client, target: str, wanted: dict[bytes, bytes], progress: Callable[[str], None], *, overwrites: bool
+    client: Client,
+    target: str,
+    wanted: dict[bytes, bytes],
+    progress: Callable[[str], None],
+    *,
+    overwrites: bool,
+    resumes: bool = False,
 ) -> Plan:
-    """Plan the writes that turn the subtree at `target` into `wanted`. Raises StorageError and RequestError."""
+    """Plan the writes that turn the subtree at `target` into `wanted`. Raises StorageError and RequestError.
+
+    `resumes` says that an earlier run was interrupted. Znodes that the client may not read are then left out.
+    """
     in_use = StorageError(
         f"{target} is on the server already" if target != "/" else "there are znodes on the server already",
         advice="Add what is missing with --merge, which keeps what programs have written there. Or restore to another"
@@ -162,7 +171,7 @@ async def for_restore(
     # Without --overwrite, an existing target is accepted only if an interrupted run of this restore has left it.
     is_guarded = not overwrites and await _would_overwrite(client, target)
     try:
-        plan = await _plan(client, target, wanted, progress)
+        plan = await _plan(client, target, wanted, progress, resumes=resumes)
     except (NodeExistsError, NoAuthError) as error:
         if is_guarded:
             raise in_use from error
@@ -185,11 +194,12 @@ async def _would_overwrite(client: Client, target: str) -> bool:
     return stat.version > 0 or stat.aversion > 0 or any(name != "zookeeper" for name in await client.children(target))
 
 
-async def _plan(client: Client, target: str, wanted: dict[bytes, bytes], progress: Callable[[str], None]) -> Plan:
+async def _plan(
+    client: Client, target: str, wanted: dict[bytes, bytes], progress: Callable[[str], None], *, resumes: bool
+) -> Plan:
     live = await _read(client, [target], lambda path: not paths.is_reserved(path.encode()), progress)
-    # An interrupted run may have created znodes that its user cannot read. If that run has also left interim ACLs, go
-    # on despite the unreadable znodes, so that those ACLs are removed. `own_acl` is the ACL without a temporary entry.
-    if live.unreadable and all(records_.acl_of(each) == planner.own_acl(each) for each in live.records.values()):
+    # An interrupted run may have finished znodes that its user cannot read. They must not block the rest of its work.
+    if live.unreadable and not resumes and not any(map(planner.has_interim_acl, live.records.values())):
         raise NoAuthError(min(live.unreadable))
     for path, record in live.records.items():
         if planner.is_ephemeral(record) and path in wanted:

@@ -30,7 +30,7 @@ _WARN_AFTER_S: Final = 30.0  # This outlasts an election or a restart.
 
 def add_resume(parser: Parser) -> None:
     """Add --resume, which every command that finishes a run has."""
-    parser.add_flag("--resume", text="also remove the temporary ACL entries that an interrupted run has passed on")
+    parser.add_flag("--resume", text="continue an interrupted run, and remove the temporary ACL entries it passed on")
 
 
 def repeatable(arguments: list[str], *, without: Collection[str]) -> list[str]:
