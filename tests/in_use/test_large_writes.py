@@ -88,6 +88,11 @@ def test_a_stop_at_a_parents_final_acl_leaves_no_temporary_entry_on_its_new_chil
     carry_out(start, "restore-merge", conditions)
 
 
+@pytest.mark.thorough
+def test_the_laws_hold_if_a_restore_fills_a_znode_that_has_inherited_its_temporary_entry(start: Start) -> None:
+    carry_out(start, "put-back", draw(1_750_628_351_204))
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS, ids=id_of)
 def test_the_laws_hold_under_drawn_conditions(start: Start, seed: int) -> None:

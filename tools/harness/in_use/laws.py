@@ -155,8 +155,11 @@ def _changed_access(task: Task) -> Iterator[str]:
         if wanted is None or change.zxid <= task.checked_zxid:
             continue
         if original and _is_temporary(original.acl):  # A program has created it, with its parent's ACL of that moment.
-            if now.acl == tuple(entry for entry in original.acl if entry.perms != OPENING_PERMS):
+            without_own_entry = tuple(entry for entry in original.acl if entry.perms != OPENING_PERMS)
+            if now.acl == without_own_entry:
                 continue  # The command has only removed its own entry. The others were checked at the parent.
+            if now.acl == original.acl:  # The command's entry is inherited, so it was checked at the parent.
+                now = now._replace(acl=without_own_entry)
             original = original._replace(acl=task.replay.tree.get(parent_of(path), now).acl)
             wanted = _wanted(task.asked, path, original) or original
         if task.asked.keeps_acls and original and original.acl == now.acl:
