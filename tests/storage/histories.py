@@ -31,7 +31,7 @@ from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, row_chunks, snapshots
 from zkstore.storage.checkpoint import Checkpoint
-from zkstore.storage.lmdb_file.page_file import PageFile
+from zkstore.storage.lmdb_file.page_file import TXNID_AT, PageFile
 from zkstore.storage.log import Log
 from zkstore.storage.replay import replay
 from zkstore.storage.segment_chain import SegmentEnd
@@ -199,6 +199,15 @@ def tree_at(store: Store, zxid: int) -> Tree:
     tree = Tree.new()
     replay(tree, SegmentEnd(0, 0), store.log, up_to_zxid=zxid)
     return tree
+
+
+def raise_page_count(file: Path, by: int) -> int:
+    """Raise the count of pages in LMDB's newest meta page, and return the right count."""
+    with PageFile(file) as pages, file.open("r+b") as opened:
+        meta = pages.newest()
+        opened.seek(meta.number * pages.page_bytes + TXNID_AT - 8)
+        opened.write((meta.last_page + by).to_bytes(8, "little"))
+    return meta.last_page + 1
 
 
 def lower_count(file: Path, entry: int) -> int:

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import shutil
+import tempfile
 from pathlib import Path
 
 import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
 
 from tests.storage.histories import History, flip_in_file
 from tests.storage.sample_stores import FIRST_ZXID, add_snapshot, running
+from tests.trials import trials
 from zkstore.errors import DamageError, GivenUpError
 from zkstore.storage import journal_generation, repair, scrub
 from zkstore.storage.damage import CHECKPOINT, LOG, Part, Place
@@ -96,6 +100,33 @@ def test_a_write_that_the_disk_has_lost_is_found(tmp_path: Path, name: str, writ
         with file.open("r+b") as opened:
             opened.write(older)
         assert message in findings(store)[place]
+
+
+@settings(max_examples=trials(15))
+@given(
+    st.lists(
+        st.tuples(
+            st.integers(1, 30),
+            st.sampled_from([10, 1_500, 9_000, 200_000]),
+            st.sampled_from(["keep", "purge", "truncate", "restart"]),
+        ),
+        max_size=12,
+    )
+)
+def test_no_use_of_the_log_leaves_a_page_unaccounted_for(steps: list[tuple[int, int, str]]) -> None:
+    history = History()
+    with tempfile.TemporaryDirectory() as root, running(Path(root), map_bytes=1 << 20) as store:
+        for count, data_bytes, then in steps:
+            kept = history.fill(count, bytes(data_bytes))
+            store.append(kept)
+            if then == "purge":
+                store.log.drop_before(kept[count // 2].last_zxid, 1_000)
+            elif then == "truncate":
+                store.log.truncate_after(kept[0].last_zxid)
+                store.append(kept[1:])
+            elif then == "restart":
+                store.log.restart(store.log.end)
+            scrub.check(store, LOG, lambda: None)
 
 
 def test_a_generation_with_another_key_is_found(tmp_path: Path) -> None:

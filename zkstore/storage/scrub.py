@@ -94,6 +94,7 @@ def _check_log(log: Log, pause: Pause) -> None:
         try:
             end = segment_table.check_chain(scan.rows(b"segments"), state.start, log.path, lambda: None)
             scan.finish()
+            scan.check_page_count()
         except DamageError:
             if log.generation != state.generation.number:
                 raise GivenUpError("the log was truncated while it was read", where=log.path) from None

@@ -8,7 +8,7 @@ import lmdb
 import pytest
 
 from tests.offline.inspection.directories import Made, make
-from tests.storage.histories import History, create, flip, flip_in_file, lower_count, rewrite_segment
+from tests.storage.histories import History, create, flip, flip_in_file, lower_count, raise_page_count, rewrite_segment
 from zkstore.cli import backup
 from zkstore.errors import DamageError
 from zkstore.model import record as records_
@@ -17,7 +17,7 @@ from zkstore.offline.inspection.checking import CheckResult, check
 from zkstore.offline.inspection.source import open_source
 from zkstore.storage import image_check
 from zkstore.storage.lmdb_file import structure
-from zkstore.storage.lmdb_file.page_file import TXNID_AT, PageFile
+from zkstore.storage.lmdb_file.page_file import PageFile
 from zkstore.storage.store import Store
 
 
@@ -98,16 +98,18 @@ def test_a_page_header_that_only_an_update_would_trip_over_is_found(made: Made, 
 
 def test_a_raised_count_of_pages_is_found_in_a_checkpoint_here_and_by_the_scrub(made: Made) -> None:
     file = made.root / "tree" / "data.mdb"
-    with PageFile(file) as pages, file.open("r+b") as opened:
-        meta = pages.newest()
-        opened.seek(meta.number * pages.page_bytes + TXNID_AT - 8)
-        opened.write((meta.last_page + 1).to_bytes(8, "little"))
+    pages = raise_page_count(file, by=1)
 
-    message = f"its metadata counts {meta.last_page + 2} pages, of which {meta.last_page + 1} are known"
+    message = f"its metadata counts {pages + 1} pages, of which {pages} are known"
     assert message in only(made.root)
     with pytest.raises(DamageError, match=message):
         image_check.check(file.parent, None, lambda: None, is_checkpoint=True)
     assert image_check.check(file.parent, None, lambda: None).zxid  # As a snapshot, it could still be loaded.
+
+
+def test_a_raised_count_of_pages_is_found_in_the_log(made: Made) -> None:
+    pages = raise_page_count(made.root / "log" / "data.mdb", by=1)
+    assert f"its metadata counts {pages + 1} pages, of which {pages} are known" in only(made.root)
 
 
 def test_a_damaged_checkpoint_is_found(made: Made) -> None:

@@ -12,7 +12,7 @@ import trio
 import trio.testing
 
 from tests.server.host.passing_time import pass_time
-from tests.storage.histories import create, lower_count, same
+from tests.storage.histories import create, lower_count, raise_page_count, same
 from tools.crash.corruption.scrub_sweep import OpenStore, build, flip, trial
 from zkstore.common import failpoints
 from zkstore.common.clock import wall_ms
@@ -80,6 +80,16 @@ async def test_a_scrub_repairs_a_lowered_count_of_free_pages(
     lower_count(server.root / folder / "data.mdb", entry)
     assert await server.scrubber.scrub(share=1)
     assert found(server) == {part: 1}
+    server.check_restart()
+
+
+@pytest.mark.parametrize("by", [1, 1024])
+@pytest.mark.parametrize(("folder", "part"), [("log", "log"), ("tree", "checkpoint")])
+async def test_a_scrub_repairs_a_raised_count_of_pages(server: OpenStore, folder: str, part: str, by: int) -> None:
+    raise_page_count(server.root / folder / "data.mdb", by)
+    for _ in range(2):
+        assert await server.scrubber.scrub(share=1)
+        assert found(server) == {part: 1}
     server.check_restart()
 
 

@@ -138,9 +138,9 @@ class _Check:
             self._add_message("there is no checkpoint", info.path)
 
         for image in images:
-            self._check_structure(image.path / "data.mdb", is_checkpoint=image is info.checkpoint)
+            self._check_structure(image.path / "data.mdb", is_writable=image is info.checkpoint)
         if info.log_path is not None:
-            self._check_structure(info.log_path / "data.mdb", is_checkpoint=False)
+            self._check_structure(info.log_path / "data.mdb", is_writable=True)
         images = [image for image in images if self._has_valid_checksum(image)]
         self._check_log()
         self._znodes_expected = sum(image.znodes for image in {each.zxid: each for each in images}.values())
@@ -169,8 +169,11 @@ class _Check:
         error.zxid = zxid
         self._add(error, where)
 
-    def _check_structure(self, file: Path, *, is_checkpoint: bool) -> None:
-        """Check an LMDB file's structure. An error counts only if no server wrote to the file during the check."""
+    def _check_structure(self, file: Path, *, is_writable: bool) -> None:
+        """Check an LMDB file's structure. An error counts only if no server wrote to the file during the check.
+
+        The count of pages must be exact only in a file that a server goes on writing.
+        """
         if not file.exists():
             return
         self._files += 1
@@ -180,7 +183,7 @@ class _Check:
                 with PageFile(file) as pages:
                     scan = Scan(pages)
                     scan.finish()
-                    if is_checkpoint:
+                    if is_writable:
                         scan.check_page_count()
                 return
             except StorageError as error:

@@ -100,7 +100,10 @@ class StructureCheck:
         self.check_page_count(stray_pages_max=self._known_pages() + _STRAY_PAGES_MAX)
 
     def check_page_count(self, *, stray_pages_max: int = 0) -> None:
-        """After `finish`, check that each page is in use or free. LMDB needs that to copy a file into a snapshot."""
+        """After `finish`, check that each page is in use or free.
+
+        With a higher count, LMDB cannot copy the file into a snapshot, and a write can fail at the end of the map.
+        """
         known = self._known_pages()
         if self._pages > known + stray_pages_max:
             raise self._file.damage(f"its metadata counts {self._pages} pages, of which {known} are known")
