@@ -17,6 +17,7 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -87,6 +88,13 @@ def _process_as_it_was() -> Iterator[None]:
     root.handlers[:] = handlers
     root.setLevel(level)
     RESOLVER.hosts = HostCache()
+
+
+@pytest.fixture(autouse=True)
+def _no_progress() -> Iterator[None]:
+    """Keep lines of progress out of stderr. Otherwise the speed of the machine would decide what a test reads there."""
+    with mock.patch("zkstore.cli.common.progress._INITIAL_DELAY_S", 1e9):
+        yield
 
 
 @pytest.fixture

@@ -144,9 +144,8 @@ def test_the_log_says_why_history_is_refused(tmp_path: Path, caplog: pytest.LogC
 
 
 def test_only_super_backs_up_a_server_without_history_and_that_is_remembered(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("zkstore.cli.common.progress._INITIAL_DELAY_S", 1e9)  # A slow machine would print progress.
     file, login = tmp_path / "a.zkb", ["--auth", f"digest:{SUPER.decode()}"]
     with Server(tmp_path / "data", super_digest=digest_id(SUPER)) as server:
         with connect_blocking(server.address) as client:

@@ -13,6 +13,11 @@ from zkstore.cli.common import progress, terminal
 from zkstore.common.progress import CountReport, Stage
 
 
+@pytest.fixture(autouse=True)
+def _no_progress() -> None:
+    """Replace the shared fixture of this name, because these tests need the real delay."""
+
+
 @pytest.fixture(scope="module")
 def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return make(tmp_path_factory.mktemp("progress") / "data").root
