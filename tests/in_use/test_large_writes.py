@@ -23,7 +23,7 @@ from tests.in_use.large_writes import LARGE_WRITES
 from tools.harness.in_use import laws
 from tools.harness.in_use.replay import SYSTEM
 from tools.harness.in_use.stepping import Interruption
-from tools.harness.in_use.users import ALICE
+from tools.harness.in_use.users import ALICE, CLERK
 
 Start = Callable[[Layout], EnsembleInUse]
 
@@ -90,7 +90,14 @@ def test_a_stop_at_a_parents_final_acl_leaves_no_temporary_entry_on_its_new_chil
 
 @pytest.mark.thorough
 def test_the_laws_hold_if_a_restore_fills_a_znode_that_has_inherited_its_temporary_entry(start: Start) -> None:
-    carry_out(start, "put-back", draw(1_750_628_351_204))
+    conditions = Conditions(
+        seed=1_750_628_351_204,
+        user=CLERK,
+        top="/shop",
+        layout=Layout(3, inherits_acls=True),
+        turns=["report", "recreate", "lock", "produce", "consume"],
+    )
+    carry_out(start, "put-back", conditions)
 
 
 @pytest.mark.long
