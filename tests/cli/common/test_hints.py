@@ -46,6 +46,8 @@ def run(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.
         ("prune snaps", "Delete nothing in a data directory"),
         ("snapshot list", "zkstore inspect DIR snapshots"),
         ("config set log-level debug", "restart the server"),
+        ("config", "`zkstore shell config`"),
+        ("tree /app", "`shell tree` for a running server, or `inspect DIR tree`"),
         ("restart --rolling", "--ok-to-stop"),
         ("repair data", "--repair-to NEWDIR"),
         ("resume", "choose from serve"),

@@ -37,7 +37,8 @@ _SUGGESTIONS: Final = {
     **dict.fromkeys(("rollback", "revert"), "`undo` for a change, or `restore` for a backup"),
     **dict.fromkeys(("dump", "convert"), "export"),
     **dict.fromkeys(("wal", "txns"), "`inspect DIR log`"),
-    **{name: f"`inspect DIR {name}`" for name in ("tree", "find", "grep", "du", "segments", "blame", "history")},
+    **{name: f"`inspect DIR {name}`" for name in ("find", "grep", "du", "segments", "blame", "history")},
+    "tree": "`shell tree` for a running server, or `inspect DIR tree` for its files",
     "list": "`shell ls` for znodes, or `inspect DIR snapshots`",
     "load": "`restore` for a backup, or `import` for JSON lines",
     "compare": "diff",
@@ -71,7 +72,7 @@ _MISSING_COMMANDS: Final = {
     ("config", "conf", "settings", "reload", "log-level"): (
         "to change a setting, restart the server with another flag or zoo.cfg; only certificates and users are reloaded"
         " while it runs. `zkstore serve --help-all` lists the settings, and `curl localhost:8080/commands/conf` shows"
-        " the main ones of a running server"
+        " the main ones of a running server. `zkstore shell config` shows the ensemble's members"
     ),
     ("metrics", "prometheus"): "a server has them on its HTTP port: `curl localhost:8080/metrics`",
     ("user", "users", "passwd", "auth", "acl"): "`zkstore manual security` shows how to add users and ACLs",
