@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
-from playwright.sync_api import Browser, expect
+from playwright.sync_api import Browser, Route, expect
 
 from tests.web.browsers import WebUiServer, confirm, open_page, record
 from tests.web.files_page import files_page
@@ -121,6 +121,30 @@ def test_a_deletion_is_brought_back_and_finished_jobs_are_folded_away(
     page.get_by_role("button", name="Bring back").first.click()
     confirm(page, "Make 1 write")
     assert (client.get("/shop/config/db")[0], client.exists(job)) == (b"production", None)
+
+
+def test_a_folded_row_of_an_older_batch_lists_that_batch(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    old = client.create("/batches/job-", sequence=True, makepath=True)
+    client.delete(old)
+    new, stat = client.create("/batches/job-", sequence=True, include_data=True)
+    client.delete(new)
+    page = open_page(browser, server.address)
+
+    # A real batch has 200,000 txns, so the newest one is cut short here.
+    def cut(route: Route) -> None:
+        found = route.fetch().json()
+        route.fulfill(json=found | {"folded": [], "folded_count": 0, "is_all": False, "before": hex(stat.czxid)})
+
+    page.route("**/api/gone?*", cut, times=1)
+    page.goto(f"{server.address}#/gone/batches")
+    page.get_by_role("button", name="Look further back").click()
+    page.get_by_role("button", name="List them").click()
+    rows = page.get_by_role("article")
+    expect(rows).to_contain_text(f"{old}; routine")
+    page.get_by_role("link", name="Show newer deletions").click()
+    expect(page.get_by_role("link", name=new)).to_be_visible()
 
 
 def test_the_slider_leads_back_and_to_now_again(browser: Browser, server: WebUiServer, client: KazooClient) -> None:

@@ -10,6 +10,9 @@ import { who } from "./versions.js";
 import { doing } from "./writes.js";
 import { crumbs } from "./znode.js";
 
+/** The tab that folds nothing. With a zxid, the list begins before it. @param {string} before */
+const unfoldedTab = (before) => (before ? `all-${before}` : "all");
+
 /** The list of deleted znodes, which can be inspected and restored. */
 export class DeletedView {
   constructor() {
@@ -30,10 +33,12 @@ export class DeletedView {
   /** @param {import("./router.js").Place} place */
   async show(place) {
     this.news.known = null;
-    this.listsAll = place.tab === "all";
+    const [name, before = ""] = place.tab.split("-");
+    this.listsAll = name === "all";
+    const toNewest = before ? h("a", { href: link({ tab: name }) }, "Show newer deletions") : null;
     const list = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
-    fill(this.element, crumbs(place.path), h("div", { class: "title" }, h("h1", {}, "Deleted")), list);
-    if (about.is_super) return fillOrExplain(list, "deleted znodes", () => this.more(list, place.path, ""));
+    fill(this.element, crumbs(place.path), h("div", { class: "title" }, h("h1", {}, "Deleted"), toNewest), list);
+    if (about.is_super) return fillOrExplain(list, "deleted znodes", () => this.more(list, place.path, before));
     fill(list, closed("deleted znodes", "Only the owner and super users see them, because no current ACL says who may read them."));
   }
 
@@ -42,41 +47,43 @@ export class DeletedView {
     const found = await apiGet("gone", { path, before, all: String(this.listsAll) });
     if (list.isConnected) this.news.known = before ? null : { list, path, zxid: found.until };
     list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
-    list.append(...found.gone.map(shown), ...found.folded.map(folded));
+    const tab = unfoldedTab(before); // The links in an older batch must lead to the same batch.
+    list.append(...found.gone.map((/** @type {any} */ each) => shown(each, tab)));
+    list.append(...found.folded.map((/** @type {any} */ each) => folded(each, tab)));
     const left = found.folded_count - found.folded.length;
-    if (left) list.append(h("a", { href: link({ tab: "all" }) }, `and ${counted(left, "more folded row")}`));
+    if (left) list.append(h("a", { href: link({ tab }) }, `and ${counted(left, "more folded row")}`));
     if (!list.childElementCount && found.is_all) list.append(h("p", { class: "quiet box" }, "The history has no deleted znodes here."));
     if (!found.is_all) list.append(button({ text: "Look further back", kind: "further", onclick: doing(() => this.more(list, path, found.before)) }));
   }
 }
 
-/** One row for deletions that would otherwise bury the others. @param {any} flood */
-function folded({ path, time_ms, count, deletions, is_routine, tops, top_count }) {
+/** One row for deletions that would otherwise bury the others. @param {any} flood @param {string} tab */
+function folded({ path, time_ms, count, deletions, is_routine, tops, top_count }, tab) {
   const loss = ` lost ${counted(count, "znode")} in ${counted(deletions, is_routine ? "routine deletion" : "deletion")}: `;
   return h(
     "article",
     { class: "event" },
     h("time", { title: exactTime(time_ms) }, passed(time_ms)),
-    h("div", {}, path, h("span", { class: "quiet" }, loss, ...subtrees(tops.slice(0, 3), top_count))),
-    button({ text: "List them", onclick: () => go({ path, tab: "all" }) }),
+    h("div", {}, path, h("span", { class: "quiet" }, loss, ...subtrees(tops.slice(0, 3), top_count, tab))),
+    button({ text: "List them", onclick: () => go({ path, tab }) }),
   );
 }
 
-/** Links that narrow the list to one subtree, which can then be brought back alone. @param {string[]} tops @param {number} count */
-function subtrees(tops, count) {
-  const links = tops.flatMap((path) => [", ", h("a", { href: link({ path, tab: "all" }), title: "List only this subtree" }, path)]).slice(1);
+/** Links that narrow the list to one subtree, which can then be brought back alone. @param {string[]} tops @param {number} count @param {string} tab */
+function subtrees(tops, count, tab) {
+  const links = tops.flatMap((path) => [", ", h("a", { href: link({ path, tab }), title: "List only this subtree" }, path)]).slice(1);
   return count > tops.length ? [...links, `, and ${number(count - tops.length)} more`] : links;
 }
 
-/** What follows a deletion's path. @param {any} deleted */
-function extent({ path, count, tops, top_count, recreated, is_routine }) {
+/** What follows a deletion's path. @param {any} deleted @param {string} tab */
+function extent({ path, count, tops, top_count, recreated, is_routine }, tab) {
   const notes = [recreated ? `; ${counted(recreated, "znode")} recreated since` : "", is_routine ? "; routine" : ""];
-  if (!tops.includes(path)) return [` lost ${counted(count, "znode")}: `, ...subtrees(tops, top_count), ...notes];
+  if (!tops.includes(path)) return [` lost ${counted(count, "znode")}: `, ...subtrees(tops, top_count, tab), ...notes];
   return count > 1 ? [` with ${counted(count - 1, "znode")} below`, ...notes] : notes;
 }
 
-/** @param {any} deleted */
-function shown(deleted) {
+/** @param {any} deleted @param {string} tab */
+function shown(deleted, tab) {
   const which = { what: "gone", path: deleted.path, at: deleted.as_of, until: deleted.zxid };
   return h(
     "article",
@@ -86,7 +93,7 @@ function shown(deleted) {
       "div",
       {},
       h("a", { href: link({ view: "tree", path: deleted.path, at: deleted.as_of }), title: "See it as it was" }, deleted.path),
-      h("span", { class: "quiet" }, extent(deleted)),
+      h("span", { class: "quiet" }, extent(deleted, tab)),
       who(deleted),
     ),
     button({ icon: "undo", text: about.may_write ? "Bring back" : "Show what it held", kind: "main", onclick: doing(() => undo(`Bring back ${deleted.path}`, which)) }),
