@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.storage.lmdb_file.sample_tables import content, opened, write
 from tests.trials import trials
 from zkstore.errors import DamageError, MovedOnError
-from zkstore.storage.lmdb_file.page_file import PageFile
+from zkstore.storage.lmdb_file.page_file import SLICE_BYTES, PageFile
 
 KEYS = st.binary(min_size=1, max_size=12) | st.binary(min_size=300, max_size=511)
 VALUES = st.binary(max_size=30) | st.integers(1, 3).map(lambda count: bytes(count * 3000))
@@ -115,6 +115,16 @@ def test_large_values_come_a_few_at_a_time(tmp_path: Path) -> None:
         sizes = [len(rows) for rows in opened(file).slices()]
     assert sum(sizes) == 20
     assert max(sizes) <= 5
+
+
+@pytest.mark.parametrize("value_bytes", [4_000, 20_000])
+def test_values_that_are_large_only_in_sum_come_a_few_at_a_time(tmp_path: Path, value_bytes: int) -> None:
+    count = 4 * SLICE_BYTES // value_bytes
+    write(tmp_path, {b"%05d" % each: bytes(value_bytes) for each in range(count)})
+    with PageFile(tmp_path / "data.mdb") as file:
+        sizes = [len(rows) for rows in opened(file).slices()]
+    assert sum(sizes) == count
+    assert max(sizes) * value_bytes < 2 * SLICE_BYTES
 
 
 def test_pages_that_a_writer_has_reused_are_not_reported_as_damaged(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from operator import ge
+from operator import ge, itemgetter
 from typing import Final
 
 from zkstore.errors import DamageError
@@ -35,6 +35,7 @@ SLICE_LEAVES: Final = 64
 
 _BATCH: Final = 256
 _BRANCHES_KEPT: Final = 256
+_VALUE: Final = itemgetter(1)
 
 
 def tables(file: PageFile, meta: Meta) -> dict[bytes, Table]:
@@ -212,6 +213,7 @@ class _Walk:
     def next_slice(self, leaves: int, stop: bytes | None) -> tuple[Rows, bool]:
         """Return the rows of up to `leaves` leaves, fewer if values are large, and whether the scan is complete."""
         rows: Rows = []
+        size = 0
         for _ in range(leaves):
             leaf = self._next_leaf()
             if leaf is None:
@@ -219,7 +221,9 @@ class _Walk:
             rows += leaf
             if stop is not None and leaf and _last_key(leaf) >= stop:
                 return rows, True
-            if self._resume_at is not None:
+            # A server checks its memory only between slices, and one leaf of the log can stand for half a megabyte.
+            size += sum(map(len, map(_VALUE, leaf)))
+            if size >= SLICE_BYTES:
                 break
         return rows, False
 
