@@ -225,9 +225,12 @@ def test_a_leader_that_has_restarted_learns_the_changed_timeout_of_a_connected_s
     ("server_id", "cause"),
     [(FOLLOWER, "later zxid"), (LEADER, "later zxid"), (FOLLOWER, "no leader"), (FOLLOWER, "hung disk")],
 )
+@pytest.mark.parametrize("throttle_tokens", [0, 2])
 def test_a_client_that_is_turned_away_again_and_again_loses_its_session_on_time(
-    ensemble: Ensemble, server_id: int, cause: str
+    server_id: int, cause: str, throttle_tokens: int
 ) -> None:
+    ensemble = Ensemble(1, 2, 3, throttle_tokens=throttle_tokens, throttle_fill_ms=60_000)
+    ensemble.settle()
     if cause == "no leader":
         ensemble.mute(FOLLOWER, LEADER)
     elif cause == "hung disk":
@@ -245,6 +248,26 @@ def test_a_client_that_is_turned_away_again_and_again_loses_its_session_on_time(
         return is_gone(ensemble, client)
 
     assert TIMEOUT_MS < ms_until(ensemble, is_gone_after_an_attempt) <= TIMEOUT_MS + TICK_MS
+
+
+@pytest.mark.parametrize("server_id", [FOLLOWER, LEADER, OBSERVER])
+@pytest.mark.parametrize("knows_password", [True, False])
+def test_a_client_keeps_its_session_while_the_throttle_puts_it_off(server_id: int, knows_password: bool) -> None:
+    ensemble = Ensemble(1, 2, 3, observers=[OBSERVER], throttle_tokens=1, throttle_fill_ms=60_000)
+    client = ensemble[server_id].client(timeout_ms=TIMEOUT_MS)
+    client.disconnect()
+
+    def is_gone_after_an_attempt() -> bool:
+        attempt = ensemble[server_id].raw_client()
+        attempt.send_connect(session_id=client.session_id, password=client.password if knows_password else bytes(16))
+        assert "connection_throttle_tokens" in (attempt.connection.end_reason or "")
+        return is_gone(ensemble, client)
+
+    waited_ms = ms_until(ensemble, is_gone_after_an_attempt, limit_ms=3 * TIMEOUT_MS)
+    if knows_password:
+        assert waited_ms == 3 * TIMEOUT_MS
+        waited_ms = ms_until(ensemble, lambda: is_gone(ensemble, client))
+    assert TIMEOUT_MS - 100 <= waited_ms <= TIMEOUT_MS + TICK_MS
 
 
 def test_a_server_that_was_cut_off_does_not_report_clients_that_have_long_left(ensemble: Ensemble) -> None:

@@ -44,14 +44,18 @@ def connect(replica: ReplicaState, connection: ClientConnection, request: Connec
     if replica.limiter.has_refusals and (refusal := replica.limiter.refusal_of(connection)) is not None:
         connection.end_at_limit(refusal)
         return
+    # `epoch_zxid` is the start of the leader's epoch. This tree has all committed txns before it.
+    is_ahead = request.last_zxid_seen > max(replica.tree.zxid, replica.epoch_zxid)
     if not replica.throttle.take(replica.now_ms, is_renewed=request.session_id != 0, is_local=settings.local_sessions):
+        # A client that this server would let in only waits for a token. That must not cost it the session.
+        if not is_ahead and (session_id := proved_session_id(replica, request)):
+            replica.role.touch(session_id)
         connection.end_at_limit("too many connections at once (connection_throttle_tokens)")
         return
     if replica.role.is_read_only and not request.read_only:
         connection.end("this server is in read-only mode, which the client does not accept")
         return
-    # `epoch_zxid` is the start of the leader's epoch. This tree has all committed txns before it.
-    if request.last_zxid_seen > max(replica.tree.zxid, replica.epoch_zxid):
+    if is_ahead:
         connection.end(
             f"the client has seen zxid {request.last_zxid_seen:#x}, this server only {replica.tree.zxid:#x}:"
             " it must look for another server"

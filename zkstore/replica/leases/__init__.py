@@ -11,7 +11,8 @@ session. Any two quorums share a voter, so a lease holds under any leader, and a
 `zkstore manual consensus` has the rules, and the argument for them. Some faults need more care:
 
 - While a handshake waits for a late leader, the server renews the session, because the client cannot ping yet. An
-  attempt that is turned away renews nothing, so a client that no server lets in loses its locks on time.
+  attempt that is turned away renews nothing, so a client that no server lets in loses its locks on time. Only
+  the connection throttle and a rebalance renew a client that they put off.
 - If a learner can reach only the leader, the leader collects the grants for it.
 - A server that has missed a change of voters would count the wrong quorum. So it ignores a voter that knows a newer
   list of members. Every quorum of the old voters includes such a voter once the change is committed, and that commit
