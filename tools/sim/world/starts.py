@@ -35,14 +35,15 @@ _PATIENCE_US: Final = 3_000_000
 
 
 class _Checker(CodeChecker):
-    """Lets a server stop itself if its ensemble may have forked, and it is told to drop what it has committed."""
+    """Lets a server stop itself if it may have forked from its ensemble, and is told to drop what it has committed."""
 
     def __init__(self, world: StartWorld, node: Node) -> None:
         super().__init__(world, node)
         self._world, self._node = world, node
 
     def violate(self, invariant: str, server_id: int, zxid: int, text: str) -> None:
-        if text.startswith("stops itself: I14") and self._node.disk.log.ensemble_id in self._world.may_fork:
+        may_fork = self._node.disk.log.ensemble_id in self._world.may_fork or self._world.has_last_copy(self._node)
+        if text.startswith("stops itself: I14") and may_fork:
             self._node.crash(0)
         else:
             super().violate(invariant, server_id, zxid, text)
@@ -61,6 +62,7 @@ class StartWorld(OperatorWorld):
         self._acknowledged: dict[bytes, tuple[bytes | None, int]] = {}  # each write's ensemble, and an epoch since
         self._given_up: set[bytes] = set()
         self.may_fork: set[bytes | None] = set()
+        self._last_copies: dict[int, int] = {}  # the last zxid of each observer whose voters have all lost that txn
         self._have_lines_changed = False
         self._given_way: set[int] = set()  # since the last step
         self._voters: dict[int, frozenset[int]] = {}  # those that each server had a moment ago
@@ -151,10 +153,18 @@ class StartWorld(OperatorWorld):
             elif own := [each for each in copies if each.log.store_id == disk.log.store_id]:
                 DiskCopy(self.random.choice(own).log, disk.files).put_on(disk)
                 disk.has_older_log = True
-        held = [_on_disk(node) for node in self.nodes.values() if self.config.weight(node.server_id)]
-        self._given_up |= self._acknowledged.keys() - set().union(*held)
+        voters = [node for node in self.nodes.values() if self.config.weight(node.server_id)]
+        self._given_up |= self._acknowledged.keys() - set().union(*map(_on_disk, voters))
+        for node in self.nodes.values():
+            zxid = node.disk.log.end.zxid
+            if node.server_id in self._observers and all(each.disk.log.end.zxid < zxid for each in voters):
+                self._last_copies[node.server_id] = zxid
         for node in running:
             self.scheduler.call_in(self.random.randrange(STEP_US), node.boot)
+
+    def has_last_copy(self, node: Node) -> bool:
+        """Return whether an observer's log ends with a commit that the operator has removed from all voters."""
+        return self._last_copies.get(node.server_id) == node.disk.log.end.zxid
 
     # --- the checks -------------------------------------------------------------------------------
 
@@ -260,7 +270,7 @@ class StartWorld(OperatorWorld):
         has_no_founder = not any(map(_may_begin, voters))
         # A log that is purged cannot show that it had no write.
         used = {node.disk.log.ensemble_id for node in self.nodes.values() if _on_disk(node) or node.disk.log.start.zxid}
-        is_ahead = any(_on_disk(node) & self._given_up for node in self.nodes.values())
+        is_ahead = any(_on_disk(node) & self._given_up or self.has_last_copy(node) for node in self.nodes.values())
         may_fork = any(log.ensemble_id in self.may_fork for log in logs)
         # Empty voters begin no ensemble beside a voter with data, and one without weight cannot lead.
         with_data = [node for node in self.nodes.values() if node.disk.log.end.zxid]
