@@ -246,13 +246,14 @@ def test_a_lock_outlasts_a_failover_and_is_lost_before_another_gets_it(tmp_path:
 @pytest.mark.thorough
 def test_a_ping_thread_keeps_the_session_while_the_loop_is_blocked(live: Server, run: Run) -> None:
     async def use() -> None:
+        # A holder reconnects if a sync takes an eighth of its timeout, so that must be long enough for a busy disk.
         async with (
-            connect(live.address, timeout_ms=1500, ping_thread=True) as kept,
-            connect(live.address, timeout_ms=1500) as lost,
+            connect(live.address, timeout_ms=10_000, ping_thread=True) as kept,
+            connect(live.address, timeout_ms=10_000) as lost,
         ):
             leases = await kept.session_lease(), await lost.session_lease()
             with leases[0].relied_on(), leases[1].relied_on():
-                time.sleep(2)
+                time.sleep(11)
                 assert [lease.is_over for lease in leases] == [False, True]
                 assert await leases[0].client.exists("/") is not None
                 with pytest.raises(SessionLostError):
