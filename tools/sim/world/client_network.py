@@ -104,6 +104,7 @@ class ClientNetwork:
         self._random = random
         self._servers: dict[int, SimulatedListener] = {}
         self._sockets: dict[int, SimulatedSocket] = {}
+        self._closing: dict[int, SimulatedSocket] = {}  # The server has closed these, and its kernel still sends.
         self._blocked: dict[int, int] = {}
         self._number = 0
         self.counts = dict.fromkeys(("connections", "cut", "bursts", "full"), 0)
@@ -159,6 +160,7 @@ class ClientNetwork:
         """Close a connection. The client receives the data in flight, and then the close."""
         found = self._sockets.pop(socket_id, None)
         if found is not None:
+            self._closing[socket_id] = found
             self.put(found, found.down, None)
             found.up.is_open = False
 
@@ -168,11 +170,13 @@ class ClientNetwork:
             socket for socket in self._sockets.values() if (socket.server.server_id, socket.life) == (server_id, life)
         ]:
             if is_power:
-                del self._sockets[socket.number]
-                socket.down.data.clear()
-                socket.down.is_open = True  # A close in flight is lost too, so the later reset must get through.
+                self._drop_unsent(self._sockets.pop(socket.number))
             else:
                 self.hang_up(socket.number)
+        if is_power:
+            for socket in [socket for socket in self._closing.values() if socket.server.server_id == server_id]:
+                self._drop_unsent(self._closing.pop(socket.number))
+                socket.up.is_open = socket.is_open  # The client has not seen the close, so it may send again.
 
     # --- faults -----------------------------------------------------------------------------------
 
@@ -204,6 +208,10 @@ class ClientNetwork:
 
     def _delay(self) -> int:
         return _LATENCY_US + self._random.randrange(_JITTER_US)
+
+    def _drop_unsent(self, socket: SimulatedSocket) -> None:
+        socket.down.data.clear()
+        socket.down.is_open = True  # A close in flight is lost too, so the later reset must get through.
 
     def _is_unreachable(self, socket: SimulatedSocket) -> bool:
         return not socket.server.has_power or self._blocked.get(socket.server.server_id, 0) > 0
@@ -251,6 +259,8 @@ class ClientNetwork:
             self._wait(socket, direction, 1 + self._random.randrange(_RETRY_US_MAX))
         else:
             _, data = direction.data.popleft()
+            if direction is socket.down and data is None:
+                self._closing.pop(socket.number, None)
             if direction is socket.up:
                 self._arrive_up(socket, data)
             elif socket.is_open:

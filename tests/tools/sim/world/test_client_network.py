@@ -173,3 +173,25 @@ def test_after_a_power_cut_the_restarted_server_resets_old_connections(bench: Be
     socket.send(b"hello?")
     bench.wait()
     assert (bench.listener.heard, bench.server.heard) == (["closed"], ["accepted"])
+
+
+@pytest.mark.parametrize("has_process_ended", [False, True])
+def test_a_power_cut_loses_what_a_closed_connection_has_not_delivered(bench: Bench, has_process_ended: bool) -> None:
+    socket = bench.connect()
+    bench.wait()
+    bench.client_network.block(1)
+    bench.client_network.send_to_client(bench.server.socket, b"lost")
+    if has_process_ended:
+        bench.client_network.on_server_crash(1, bench.server.life, is_power=False)
+        bench.server.life += 1
+    else:
+        bench.client_network.hang_up(bench.server.socket)
+    bench.wait()
+    bench.client_network.on_server_crash(1, bench.server.life, is_power=True)
+    bench.server.life += 1
+    bench.client_network.unblock(1)
+    bench.wait()
+    assert bench.listener.heard == []
+    socket.send(b"hello?")
+    bench.wait()
+    assert bench.listener.heard == ["closed"]
