@@ -31,7 +31,7 @@ def test_a_mistyped_command_gets_a_suggestion(capsys: pytest.CaptureFixture[str]
 
 
 def test_the_only_launchers_are_the_released_ones() -> None:
-    surface = json.loads((ROOT / "data/samples/released/d5bcaa95/surface.json").read_text())
+    surface = json.loads((ROOT / "data/samples/released/034d9c09/surface.json").read_text())
     released = {name for part in surface.values() for name in part if name.startswith("tools/")}
     assert {f"tools/{path.name}" for path in ROOT.glob("tools/[!_]*.py")} == released, (
         "add to tools/__main__.py instead"

@@ -28,6 +28,7 @@ RELEASES: Final = (
     "da9ba56c",
     "bb949c85",
     "d5bcaa95",
+    "034d9c09",
 )
 """The released commits, oldest first."""
 _EXTENSION_PACKAGES: Final = ("native", "quick")
