@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from tests.replica.world import World
@@ -71,6 +71,7 @@ BODIES = {
     Opcode.PING: b"",
     Opcode.CLOSE_SESSION: b"",
 }
+HELD_BEHIND_A_WRITE = [(Opcode.CREATE, b""), (Opcode.CREATE, b""), (Opcode.GET_ALL_CHILDREN_NUMBER, b"")]
 
 good_requests = st.sampled_from(sorted(BODIES)).map(lambda opcode: (int(opcode), BODIES[opcode]))
 but_no_close = good_requests.filter(lambda request: request[0] != Opcode.CLOSE_SESSION)
@@ -119,6 +120,8 @@ def test_random_bytes_in_place_of_requests(make_world: type[World], data: bytes)
 
 @moderate
 @given(requests=st.lists(mutated_bodies(), min_size=5, max_size=30))
+@example(requests=[*HELD_BEHIND_A_WRITE, (Opcode.CREATE, b""), (Opcode.AUTH, b"")])
+@example(requests=[*HELD_BEHIND_A_WRITE, (Opcode.AUTH, BODIES[Opcode.RECONFIG]), (Opcode.CREATE, b"")])
 def test_requests_that_were_damaged_are_answered_one_by_one(
     make_world: type[World], requests: list[tuple[int, bytes]]
 ) -> None:
@@ -134,10 +137,14 @@ def test_requests_that_were_damaged_are_answered_one_by_one(
             break
         if request[0] not in overtaking:
             expected.append(xid)
-    was_cut = client.is_ended
-    client.world.run_disk()
+    client.world.run_disk()  # A request that ends the connection may have waited behind a write.
+    while client.connection in client.world.replica.failed_logins:
+        client.world.pass_time(FAILURE_DELAY_MS)
+        client.world.run_disk()
     answered = [reply.xid for reply in client.replies() if reply.xid in expected]
-    assert was_cut or answered == expected
+    assert answered == expected[: len(answered)]
+    was_closed = request[0] == Opcode.CLOSE_SESSION and not client.connection.end_reason
+    assert answered == expected or (client.is_ended and not was_closed)
     check_that_others_are_served(client.world)
 
 
