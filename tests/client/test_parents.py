@@ -7,12 +7,15 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 import pytest
+import trio
+import trio.testing
 from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.waiting import wait_until
-from zkstore.client import Acl, BlockingClient, connect_blocking
-from zkstore.client.parents import acl_of_parents
+from zkstore.client import Acl, BlockingClient, connect, connect_blocking
+from zkstore.client.parents import acl_of_parents, make_parents
+from zkstore.client.recipes import registration
 from zkstore.errors import NoAuthError
 from zkstore.model.acl import ADMIN, ALL, CREATE, DELETE, READ, Identity, allows, allows_all
 from zkstore.testing.servers import Server
@@ -92,6 +95,26 @@ def test_the_server_deletes_a_recipes_path_only_with_cleanup(address: str, recip
             pass
         wait_until(lambda: client.children("/") == ["shop"])
         assert client.get("/shop/report")[0] == b"precious"
+
+
+def test_a_registration_that_is_cancelled_early_leaves_no_container(
+    address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def register() -> None:
+        async def make_and_cancel(*arguments: Any, **options: Any) -> None:
+            await make_parents(*arguments, **options)
+            scope.cancel()
+            await trio.testing.wait_all_tasks_blocked()
+
+        monkeypatch.setattr(registration, "make_parents", make_and_cancel)
+        async with connect(address) as client:
+            with trio.CancelScope() as scope:
+                async with client.register("/objects/me", cleanup=True):
+                    pytest.fail("it was cancelled before")
+
+    trio.run(register)
+    with connect_blocking(address) as client:
+        wait_until(lambda: client.children("/") == [])
 
 
 def _below(client: BlockingClient, path: str) -> list[str]:

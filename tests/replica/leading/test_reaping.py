@@ -42,12 +42,19 @@ def test_a_container_goes_when_its_last_child_has_gone(keeper: Client) -> None:
     assert not keeper.world.tree.reapable
 
 
-def test_a_container_that_was_never_used_has_a_longer_time(keeper: Client) -> None:
+def test_a_container_that_never_had_a_child_is_kept(keeper: Client) -> None:
     keeper.create_container(b"/c")
-    sweep(keeper.world, NEVER_USED_MS - CHECK_MS)
+    sweep(keeper.world, 10 * NEVER_USED_MS)
     assert keeper.exists(b"/c").code == 0
-    sweep(keeper.world, 2 * CHECK_MS)
-    assert keeper.exists(b"/c").code == -101
+
+
+def test_a_setting_limits_the_life_of_a_container_that_never_had_a_child(make_world: type[World]) -> None:
+    world = make_world(container_unused_ms=NEVER_USED_MS)
+    world.client().create_container(b"/c")
+    sweep(world, NEVER_USED_MS - CHECK_MS)
+    assert b"/c" in world.tree.records
+    sweep(world, 2 * CHECK_MS)
+    assert b"/c" not in world.tree.records
 
 
 def test_a_ttl_znode_goes_when_it_was_not_changed_for_its_ttl(keeper: Client) -> None:
@@ -130,9 +137,11 @@ def test_a_reaped_znode_comes_back_if_the_disk_was_full(keeper: Client) -> None:
 def test_what_is_to_be_reaped_is_known_after_a_recovery(keeper: Client, make_world: type[World]) -> None:
     keeper.create_ttl(b"/t", 1)
     keeper.create_container(b"/c")
+    keeper.create(b"/c/n")
+    keeper.delete(b"/c/n")
     recovered = make_world(keeper.world.check_chain(), last_crc=keeper.world.segments[-1].crc)
     assert recovered.tree.reapable == keeper.world.tree.reapable
-    sweep(recovered, NEVER_USED_MS + CHECK_MS)
+    sweep(recovered, 2 * CHECK_MS)
     assert not recovered.tree.reapable
 
 

@@ -409,12 +409,13 @@ class Registration(AsyncOnly):
         ops = lease.client
         parent = parent_of(self._requested_path)
         async with _creating.setdefault((lease, self._requested_path), anyio.Lock()):
-            if (above := await ops.exists(parent)) is None:
+            # After making the parent, create the znode even if it is no longer wanted, because a server never deletes a
+            # container that has had no child.
+            while (above := await ops.exists(parent)) is None:
                 if self._owns_parent:
                     await make_within(ops, parent, parent, self._acl, container=self._cleanup)
                 else:
                     await make_parents(ops, self._requested_path, self._acl, container=self._cleanup)
-                return
             self._attempt = _Attempt(lease.session_id, above.pzxid, data)
             writes = ops.transaction().delete(self._path) if replaces else ops.transaction()
             writes.create(self._requested_path, data, acl=self._acl, ephemeral=True, sequential=self._is_sequential)
