@@ -18,6 +18,7 @@ from zkstore.errors import NoAuthError
 from zkstore.model.acl import digest_id
 from zkstore.model.forget_requests import FORGOTTEN, ForgetReport
 from zkstore.offline.inspection.source import open_source
+from zkstore.server.access import owner_token
 from zkstore.storage import forgetting
 from zkstore.testing.servers import Server
 
@@ -130,10 +131,17 @@ def test_a_server_with_the_number_zero_is_named_too(
     ]
 
 
-def test_only_super_may_forget(server: Server, capsys: pytest.CaptureFixture[str]) -> None:
-    for identity in ([], ["--auth", "digest:bob:builder"]):
-        assert main(["forget", "/app/db", "-server", server.address, *identity]) == 1
-        assert "only the user super may" in capsys.readouterr().err
+def test_the_owner_of_a_server_forgets_without_a_login(server: Server) -> None:
+    assert main(["forget", "/db", "-server", f"{server.address}/app"]) == 0
+    assert not holding(server.data_dir, SECRET)
+
+
+def test_only_super_and_the_owner_may_forget(server: Server, capsys: pytest.CaptureFixture[str]) -> None:
+    command = ["forget", "/app/db", "-server", server.address]
+    assert main([*command, "--auth", "digest:bob:builder"]) == 1
+    (server.data_dir / owner_token.TOKEN_FILE).unlink()  # Another user cannot read it.
+    assert main(command) == 1
+    assert capsys.readouterr().err.count("only the user super may") == 2
     assert holding(server.data_dir, SECRET)
 
 
