@@ -98,3 +98,24 @@ def test_the_web_ui_for_files_keeps_its_link_out_of_a_log(tmp_path: Path) -> Non
         browser = build_opener(HTTPCookieProcessor())
         browser.open(link).close()
         browser.open(f"{link.partition('?')[0]}api/znode?path=/").close()
+
+
+def test_a_browser_gets_the_link_in_a_private_file_and_not_in_its_arguments(tmp_path: Path) -> None:
+    data_dir, browser, given = tmp_path / "data", tmp_path / "browser", tmp_path / "given"
+    with Server(data_dir):
+        pass
+    browser.write_text(f'#!/bin/sh\necho "$@" > {given}.new\nmv {given}.new {given}\n')
+    browser.chmod(0o700)
+    screen, terminal = pty.openpty()
+    try:
+        with running("inspect", str(data_dir), "--web", out=terminal, BROWSER=str(browser), TMPDIR=str(tmp_path)):
+            wait_until(given.exists)
+            [page] = tmp_path.glob("zkstore-open-*.html")
+            assert given.read_text() == f"{page.as_uri()}\n"
+            assert page.stat().st_mode & 0o077 == 0
+            link = os.read(screen, 1 << 16).split()[0].decode()
+            assert f'url={link}"' in page.read_text()
+            build_opener(HTTPCookieProcessor()).open(link).close()
+    finally:
+        os.close(screen)
+        os.close(terminal)

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import argparse
+import html
 import os
 import stat
 import sys
 import webbrowser
 from contextlib import ExitStack
+from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Final
 
@@ -26,6 +28,7 @@ from zkstore.server.access import owner_token
 from zkstore.web import factory
 
 _HOST: Final = "127.0.0.1"
+_REDIRECT: Final = '<!doctype html><meta http-equiv="refresh" content="0;url={link}"><a href="{link}">Open zkstore</a>'
 
 
 def add_arguments(parser: Parser, _: str) -> None:
@@ -62,7 +65,12 @@ def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> 
         screen.line(f"{shown} shows {source.info.path}, only to you{hint}; Ctrl-C stops it")
         sys.stdout.flush()
         if sys.stdout.isatty() and not options.no_browser:
-            webbrowser.open(link)
+            # Every user of the machine can read a browser's arguments, so the link travels in a private file.
+            page = until_end.enter_context(NamedTemporaryFile("w", prefix="zkstore-open-", suffix=".html"))
+            print(_REDIRECT.format(link=html.escape(link)), file=page, flush=True)
+            # A browser that is packaged as a snap or a flatpak has a /tmp of its own.
+            screen.note("if your browser does not show the page, open that link yourself")
+            webbrowser.open(Path(page.name).as_uri())
         trio.run(HttpServer(Routes(opened.routes), token=token).run, listeners)
     return 0
 
