@@ -37,6 +37,21 @@ def test_a_pipe_and_a_file_come_back_as_they_were(shell: list[str], tmp_path: Pa
     assert run(shell, "get /a --raw").stdout == DATA[::-1]
 
 
+@pytest.mark.parametrize("name", ["-", "/dev/stdin", "/proc/self/fd/0"])
+def test_an_empty_pipe_leaves_the_value(shell: list[str], name: str) -> None:
+    run(shell, "create /kept value")
+    result = run(shell, f"set /kept --file {name}")
+    assert result.returncode == 1
+    assert b"is empty; nothing was written" in result.stderr
+    assert run(shell, "get /kept --raw").stdout == b"value"
+
+
+def test_an_empty_file_that_is_named_gives_an_empty_value(shell: list[str], tmp_path: Path) -> None:
+    (tmp_path / "empty").touch()
+    assert run(shell, f"create /empty --file {tmp_path}/empty").returncode == 0
+    assert run(shell, "set /empty --file /dev/null").returncode == 0
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     ("line", "given", "message"),
@@ -45,6 +60,7 @@ def test_a_pipe_and_a_file_come_back_as_they_were(shell: list[str], tmp_path: Pa
         ("", b"create /b --file /dev/stdin\n", b"carries the commands"),
         ("--auth-file - create /b --file -", b"digest:a:b\n", b"carries the login"),
         ("--auth-file /dev/stdin create /b --file -", b"digest:a:b\n", b"carries the login"),
+        ("create /b --file -", b"", b"standard input is empty"),
         ("create /b --file /", b"", b"/: cannot be read"),
         ("create /b --file /dev/zero", b"", b"too much for a znode"),
         pytest.param("create /b --file -", DATA * 10, b"jute.maxbuffer", id="above the server's limit"),

@@ -12,7 +12,7 @@ _HELP_FLAGS: Final = frozenset({"-h", "--help"})
 
 _AT: Final = {"--at": "read from history: give a zxid, a time, or how long ago; the server must keep history"}
 _VERSION: Final = {"-v": "only if the znode has this version, as `stat` shows it"}
-_FILE: Final = {"--file": "instead of the word `data`, take a file byte for byte; - is standard input"}
+_FILE: Final = {"--file": "instead of the word `data`, take a file byte for byte; - is standard input, unless empty"}
 _STAT: Final = {"-s": "also show the znode's Stat"}
 _WATCH: Final = {"-w": "watch for the next change"}
 
