@@ -389,3 +389,16 @@ def test_the_timers_script_drops_old_backups_only_after_a_good_one(tmp_path: Pat
     assert sorted(file.name for file in bucket.iterdir()) == [rotten, new, by_hand]
     assert (bucket / rotten).read_text() == "bucket"
     assert holds(bucket / new, b"/app")
+
+
+def test_a_backup_is_not_written_to_a_terminal(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with Server(tmp_path) as server:
+        monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+        with pytest.raises(SystemExit, match="2"):
+            program.main([str(tmp_path), "-"])
+        assert newest_ms(server) is None
+    said = capsys.readouterr()
+    assert not said.out
+    assert "leave out -t" in said.err

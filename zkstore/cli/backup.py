@@ -116,6 +116,11 @@ def main(arguments: list[str]) -> int:
         parser.error("--keep-bytes requires --keep COUNT")
     if options.keep and (options.at or options.allow_stale or str(options.file) == "-"):
         parser.error("--keep adds a current backup to a directory, so it excludes --at, --allow-stale or -")
+    if str(options.file) == "-" and sys.stdout.isatty():
+        parser.error(
+            "standard output is a terminal, which would damage the backup; redirect it, or name a FILE. With the"
+            " `exec` of docker, podman or kubectl, and with ssh, leave out -t"
+        )
     if _is_online(options):
         advice = "name a data directory before FILE, or a server with --server HOST:PORT"
         if options.finds_server:

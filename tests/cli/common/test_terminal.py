@@ -149,6 +149,13 @@ def test_other_commands_send_no_control_sequences_to_a_terminal(
     assert not STEERING.findall(shown)
 
 
+def test_a_terminal_gets_no_raw_bytes_that_are_not_text(
+    server: Server, directory: Path, at_terminal: Callable[[list[str]], str]
+) -> None:
+    for command in (["shell", "-server", server.address], ["inspect", str(directory)]):
+        assert "a terminal would damage it" in at_terminal([*command, "get", f"{NAME}/binary", "--raw"])
+
+
 def test_a_pipe_gets_the_bytes_that_are_there(
     server: Server, directory: Path, capfdbinary: pytest.CaptureFixture[bytes]
 ) -> None:

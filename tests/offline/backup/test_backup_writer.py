@@ -141,6 +141,9 @@ def test_a_truncated_or_foreign_file_is_reported(tmp_path: Path, history: Histor
     (tmp_path / "cut").write_bytes(whole[:-100])
     with pytest.raises(DamageError, match=r"was cut off: its .* bytes lack the end marker"):
         open_source(tmp_path / "cut")
+    (tmp_path / "typed").write_bytes(whole.replace(b"\n", b"\r\n"))
+    with pytest.raises(DamageError, match="line ends of this backup were changed"):
+        open_source(tmp_path / "typed")
     for version in (1, 9):
         (tmp_path / "other").write_bytes(NAME + b"%d\n" % version + whole[len(MAGIC) :])
         with pytest.raises(FormatTooNewError, match=f"has the format {version}; this zkstore reads 2"):

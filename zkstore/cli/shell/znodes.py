@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from zkstore.cli.common.progress import progress_to_stderr
-from zkstore.cli.common.terminal import can_redraw, clear_status, on_a_line
+from zkstore.cli.common.terminal import RAW_AT_TERMINAL, can_redraw, clear_status, on_a_line
 from zkstore.cli.shell import data_file, formatting, history
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
@@ -21,7 +21,7 @@ from zkstore.client.watch_table import EventReceiver
 from zkstore.common.progress import CountReport
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
 from zkstore.model.acl import OPEN_ACL, READ, Acl
-from zkstore.model.escaping import escape_line
+from zkstore.model.escaping import escape_line, is_text
 from zkstore.model.paths import ROOT, is_reserved
 
 LISTS_AT_ONCE: Final = 100
@@ -90,6 +90,8 @@ async def _get(shell: Shell, line: CommandLine) -> CommandResult:
     else:
         data, stat = await shell.client.get(path, watch=shell.watch if "-w" in line.flags else None)
     if is_raw:
+        if sys.stdout.isatty() and not is_text(data or b""):
+            raise ClientError(RAW_AT_TERMINAL)
         return CommandResult(raw=data or b"")
     if "-b" in line.flags and data is not None:
         shown = base64.b64encode(data).decode()
