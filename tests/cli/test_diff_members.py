@@ -116,5 +116,5 @@ def test_equal_says_what_was_not_compared(capsys: Capture) -> None:
     assert diff.main(members({}, {"log.20000000d": f.log([OPENED, LOCKED])})) == 0
     assert capsys.readouterr().err.endswith(
         "equal; not compared: ephemerals (1 of them differs; --ephemerals), Stats (--stat), /zookeeper (--all),"
-        " sessions (--members)\n"
+        " sessions (--members); see 2 warnings\n"  # Apache's files do not show which txns were committed.
     )

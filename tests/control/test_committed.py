@@ -13,6 +13,7 @@ import pytest
 from tests.storage.histories import History
 from zkstore.cli.main import main as zkstore
 from zkstore.control import committed
+from zkstore.offline.inspection import uncommitted
 from zkstore.storage import backup_markers
 from zkstore.storage.backup_markers import SyncMarker
 from zkstore.storage.store import Store
@@ -59,6 +60,7 @@ def answers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[SyncMarker]
             backup_markers.write_synced(tmp_path / "data", markers.pop(0))
 
     monkeypatch.setattr(committed, "time", SimpleNamespace(sleep=sleep, monotonic=count().__next__))
+    monkeypatch.setattr(uncommitted, "time", SimpleNamespace(sleep=sleep))
     return markers
 
 
@@ -118,3 +120,35 @@ def test_a_member_that_does_not_say_what_it_commits_is_copied_whole_with_a_warni
     zxid, warnings = copy()
     assert zxid == LOGGED
     assert "is not known to be committed" in warnings
+
+
+READS = ["ls", "tree", "stat /", "log", "segments", "history /", "blame /", "deleted", "writes", "summary", "du"]
+
+
+@pytest.mark.parametrize("words", READS)
+def test_inspect_warns_only_if_it_reads_beyond_the_last_commit(
+    member: Store, capsys: pytest.CaptureFixture[str], words: str
+) -> None:
+    command = ["inspect", str(member.directory.root), *words.split()]
+    zkstore(command)
+    assert f"after {COMMITTED:#x} is not known to be committed" in capsys.readouterr().err
+    zkstore([*command, "--at", f"{LOGGED:#x}"])
+    assert f"--at {COMMITTED:#x}" in capsys.readouterr().err
+    zkstore([*command, "--at", f"{COMMITTED:#x}"])
+    assert "committed" not in capsys.readouterr().err
+
+
+def test_diff_names_the_side_that_may_be_uncommitted(member: Store, capsys: pytest.CaptureFixture[str]) -> None:
+    root = member.directory.root
+    assert zkstore(["diff", f"{root}@{COMMITTED:#x}", str(root)]) == 1
+    [warning] = [line for line in capsys.readouterr().err.splitlines() if "warning:" in line]
+    assert warning.endswith(f"and so does {root}@{COMMITTED:#x}")
+
+
+@pytest.mark.parametrize(("applied_zxid", "is_quiet"), [(LOGGED, True), (LOGGED + 5, True), ((2 << 32) + 1, False)])
+def test_txns_in_flight_are_no_reason_to_warn_if_their_own_leader_commits_them(
+    member: Store, capsys: pytest.CaptureFixture[str], applied_zxid: int, is_quiet: bool
+) -> None:
+    uncommitted.time.sleep = lambda _: backup_markers.write_committed(member.directory.root, applied_zxid)
+    assert zkstore(["inspect", str(member.directory.root), "ls"]) == 0
+    assert (capsys.readouterr().err == "") == is_quiet

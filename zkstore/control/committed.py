@@ -175,15 +175,3 @@ def _without_uncommitted(info: SourceInfo, zxid: int) -> int:
         f" so they are left out. Check `zkstore status`; --at {zxid:#x} includes them"
     )
     return info.committed_zxid
-
-
-def warn_of_uncommitted(info: SourceInfo, zxid: int) -> None:
-    """Add a warning to the source's report unless all txns up to `zxid` are known to be committed."""
-    if not info.is_committed and info.committed_zxid < zxid <= info.end.zxid:
-        advice = "Choose an earlier point with --at, or back up HOST:PORT, which gives only committed txns"
-        if info.is_member:  # This is set only for the files of an Apache server.
-            advice = "Apache logs no commits; if this member crashed or was cut off, compare the log of another"
-        info.report.warn(
-            f"what comes after {info.committed_zxid:#x} is not known to be committed: this member"
-            f" wrote it, but its ensemble may have dropped it. {advice}"
-        )

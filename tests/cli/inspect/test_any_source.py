@@ -332,8 +332,9 @@ def test_a_number_outside_the_history_is_refused(flag: str, typed: str, suggeste
 
 def test_a_zxid_may_be_decimal_or_the_name_of_a_file(tmp_path: Path) -> None:
     member = incidents.member(tmp_path)
-    assert len(ask(member, f"log --from {incidents.LOG} --to {incidents.EPOCH + 6}")) == 2
-    assert len(ask(member, "log --from 1")) == 12
+    doubt = "is not known to be committed"
+    assert len(ask(member, f"log --from {incidents.LOG} --to {incidents.EPOCH + 6}", says=doubt)) == 2
+    assert len(ask(member, "log --from 1", says=doubt)) == 12
     ask(PLAIN, "ls --at 2d", says='Write 0x2d for that, or "2d ago" for a time', code=1)
 
 

@@ -23,7 +23,6 @@ from zkstore.control.committed import (
     CopyPoint,
     after_sync,
     is_running_member,
-    warn_of_uncommitted,
     why_not_live,
 )
 from zkstore.offline import any_source
@@ -31,6 +30,7 @@ from zkstore.offline.inspection import time_parsing
 from zkstore.offline.inspection.report import Kind, Report
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.source_info import SourceInfo
+from zkstore.offline.inspection.uncommitted import warn_of_uncommitted
 
 SOURCE_HELP: Final = "a data directory, snapshot or backup, zkstore's or Apache's, or an archive of one"
 _CURRENT_ADVICE: Final = (

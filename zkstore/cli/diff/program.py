@@ -34,6 +34,7 @@ from zkstore.offline.inspection import diff
 from zkstore.offline.inspection.folding import FoldedTotals
 from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.report import Report
+from zkstore.offline.inspection.uncommitted import warn_of_uncommitted
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _EPILOG: Final = """\
@@ -196,6 +197,7 @@ def _open(
     # Only --from may name a time before the first txn, which `resolve_since` turns into zxid 0.
     resolve = source.resolve if moment != options.since else source.resolve_since
     view = source.view(None if moment is None else resolve(moment))
+    warn_of_uncommitted(source.info, view.zxid, f"{name}@")
     if path != ROOT:
         view.check()
     znodes = view.znodes_expected if path == ROOT else None

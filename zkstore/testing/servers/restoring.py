@@ -12,6 +12,7 @@ from zkstore.offline.any_source import open_any
 from zkstore.offline.backup.new_directory import require_empty
 from zkstore.offline.backup.restore import restore
 from zkstore.offline.inspection.report import Kind, UnprovedError
+from zkstore.offline.inspection.uncommitted import warn_of_uncommitted
 from zkstore.server.config.myid import MY_ID_FILE
 from zkstore.storage.directory import locate
 
@@ -42,6 +43,7 @@ def _restore(path: Path, data_dir: Path) -> None:
         if source.info.lacks_only_history:
             report.accepted.add(Kind.REDUNDANT)
         source.prepare_copy(source.info.end.zxid)
+        warn_of_uncommitted(source.info, source.info.end.zxid, at_syntax="a backup with --at ")
         try:
             restore(source, data_dir)
         except UnprovedError as error:
