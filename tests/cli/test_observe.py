@@ -18,6 +18,7 @@ from zkstore.cli.serve import program as serve
 from zkstore.client import connect
 from zkstore.control import observing
 from zkstore.offline.inspection.source import open_source
+from zkstore.server.client_ports import describe_configured
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
 from zkstore.testing.ports import free_ports
@@ -35,7 +36,8 @@ def server_flags(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The flags that the server was started with."""
     flags: list[str] = []
 
-    def start(arguments: list[str], prepare: object, *, command: str, usage: str) -> int:
+    def start(arguments: list[str], prepare: object, *, command: str, usage: str, stays_local: bool) -> int:
+        assert stays_local
         flags.extend(arguments)
         return 0
 
@@ -98,16 +100,26 @@ def test_a_tls_only_client_port_carries_over_to_the_observer(
     assert "--client-port" not in flags
 
 
-def test_a_local_listen_address_carries_over_to_the_observer(tmp_path: Path, server_flags: list[str]) -> None:
-    here = ["--client-host", "127.0.0.1"]
-    (tmp_path / "zoo.cfg").write_text(LINES.replace(";2181", ";127.0.0.1:2181"), encoding="utf-8")
+@pytest.mark.parametrize(
+    ("lines", "where"),
+    [
+        (f"clientPortAddress=0.0.0.0\n{LINES}", "at localhost:2181"),
+        (LINES.replace(";2181", ";127.0.0.2:2181"), "at localhost:2181"),
+        (
+            LINES.replace(";2181", "") + "secureClientPort=2281\nsecureClientPortAddress=0.0.0.0\n",
+            "with TLS at localhost:2281",
+        ),
+    ],
+)
+def test_the_voters_file_does_not_open_the_observer(
+    tmp_path: Path, server_flags: list[str], lines: str, where: str
+) -> None:
+    (tmp_path / "zoo.cfg").write_text(lines, encoding="utf-8")
     assert observe.main([str(tmp_path / "zoo.cfg")]) == 0
-    assert server_flags[2:] == here
-    for host, flags in (("127.0.0.1", here), ("192.0.2.1", [])):
-        (tmp_path / "zoo.cfg").write_text(f"clientPort=2181\nclientPortAddress={host}\n{LINES}", encoding="utf-8")
-        server_flags.clear()
-        assert observe.main([str(tmp_path / "zoo.cfg")]) == 0
-        assert server_flags[2:] == flags
+    flags = dict(zip(server_flags[::2], server_flags[1::2], strict=True))
+    config, _ = load(None, {name.removeprefix("--").replace("-", "_"): value for name, value in flags.items()}, {})
+    said = describe_configured(config)
+    assert f"{where}: only this machine can connect" in said and "first give it the logins" in said
 
 
 def test_all_addresses_of_a_voter_are_named(tmp_path: Path, server_flags: list[str]) -> None:

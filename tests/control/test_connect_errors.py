@@ -19,3 +19,9 @@ def test_only_a_loopback_port_without_a_listener_gets_the_warning(capsys: pytest
         assert connect_errors.no_listener_hint(f"localhost:{port},zk1.example:{port}") == ""
         held.listen()
         assert connect_errors.no_listener_hint(f"127.0.0.1:{port}") == ""
+
+
+def test_a_refusal_by_another_machine_gets_a_hint_at_the_servers_host() -> None:
+    assert "--host" in connect_errors.refusal_hint("zk1:2181", "zk1:2181: Connection refused")
+    assert connect_errors.refusal_hint("zk1:2181", "zk1:2181: no answer") == ""
+    assert connect_errors.refusal_hint("localhost:2181,[::1]:2181", "Connection refused") == ""

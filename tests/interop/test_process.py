@@ -34,7 +34,8 @@ pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 def test_it_prints_one_line_when_it_serves(start_server: StartServer, tmp_path: Path) -> None:
     server = start_server()
     expected = f"zkstore {VERSION} serves clients at 127.0.0.1:{server.port}, standalone, with its data in "
-    assert server.ready_line == f"{expected}{tmp_path / 'data'}\n"
+    who = "only this machine can connect; --host 0.0.0.0 opens it to all others"
+    assert server.ready_line == f"{expected}{tmp_path / 'data'}; {who}\n"
     server.send(signal.SIGTERM)
     assert server.wait() == 0
     assert server.stdout().decode() == server.ready_line

@@ -17,7 +17,9 @@ from zkstore.cli import diff, reset, restore
 from zkstore.cli.main import main as zkstore
 from zkstore.client import connect_blocking
 from zkstore.offline.inspection.source import open_source
+from zkstore.server.host import lone_start
 from zkstore.storage import backup_markers
+from zkstore.testing import Server
 from zkstore.testing.ports import free_ports
 
 pytestmark = pytest.mark.heavy
@@ -139,22 +141,34 @@ def comes_back_and_is_cured(odd: Machine, healthy: list[Machine], cause: str, cu
     assert not any("zkstore reset" in machine.log for machine in healthy)
 
 
-def test_a_member_does_not_start_alone_beside_its_ensemble_but_a_copy_of_it_does(three, elsewhere) -> None:
+def test_a_member_does_not_start_alone_beside_its_ensemble(three, elsewhere) -> None:
     member, copy = three[2], elsewhere[2]
     member.process.stop()
     copy.take_disk(member.data)
-    member.start(lines=()).process.wait()
-    assert member.process.exit_code == 2 and "server 3 of an ensemble that still runs" in member.log
     copy.start(lines=(3,)).process.wait()
-    assert copy.process.exit_code == 2
+    assert copy.process.exit_code == 2 and "server 3 of an ensemble that still runs" in copy.log
     member.start(lines=(3,)).says("serves clients .* follower")
-    assert copy.start(lines=()).names() == {"before"} and "as a fork" in copy.log
 
 
-def test_a_member_that_has_written_standalone_is_refused(three) -> None:
+def test_a_member_does_not_start_standalone_but_its_restored_copy_does(three, elsewhere) -> None:
+    member, copy = three[2], elsewhere[2]
+    stop(three)
+    member.start(lines=()).process.wait()
+    assert member.process.exit_code == 2 and "a member of an ensemble of 3" in member.log
+    source = member.says("`zkstore restore ([^`]*) NEWDIR`")[1]
+    assert restore.main([*shlex.split(source), str(copy.data)]) == 0
+    assert copy.start(lines=()).names() == {"before"}
+    three[0].start()
+    assert member.start().names() == {"before"} and "forked" not in member.log
+
+
+def test_a_member_that_has_written_standalone_is_refused(three, monkeypatch: pytest.MonkeyPatch) -> None:
     *healthy, odd = three
     stop(three)
-    odd.start(lines=()).create("/fork")
+    monkeypatch.setattr(lone_start, "check", lambda *arguments: None)  # Earlier releases allowed this start.
+    with Server(odd.data) as alone, connect_blocking(alone.address, timeout_ms=DEADLINE_MS) as client:
+        client.create("/fork")
+    assert odd.start(lines=()).names() == {"before", "fork"} and "as a fork" in odd.log
     odd.process.stop()
     healthy[0].start(), healthy[1].start()
     comes_back_and_is_cured(odd, healthy, "has gone on standalone", odd.compare_and_reset)

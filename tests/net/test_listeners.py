@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import socket
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
 
 from zkstore.net.listeners import Listener, listen, listen_again, listen_instead, unmapped
+from zkstore.server.runtime import network_interfaces
 from zkstore.testing.ports import free_ports
 
 pytestmark = pytest.mark.localhost
@@ -125,3 +128,40 @@ def test_a_port_that_is_taken_for_ipv6_only_counts_as_taken() -> None:
 def test_only_a_mapped_address_becomes_ipv4(host: str) -> None:
     assert unmapped(host) == host
     assert unmapped("::ffff:10.0.0.1") == "10.0.0.1"
+
+
+needs_ipv6 = pytest.mark.skipif(not network_interfaces.is_this_machine("::1"), reason="this machine has no IPv6")
+
+
+def addresses_of_localhost(port: int) -> list[tuple[str, int]]:
+    with ExitStack() as stack:
+        listeners = listen("localhost", port, None)
+        for listener in listeners:
+            stack.enter_context(listener.socket)
+        return [listener.address for listener in listeners]
+
+
+@needs_ipv6
+def test_localhost_is_one_port_at_both_loopback_addresses() -> None:
+    (host, port), ipv6 = addresses_of_localhost(0)
+    assert (host, ipv6) == ("127.0.0.1", ("::1", port))
+
+
+@needs_ipv6
+def test_localhost_is_not_shared_with_a_server_at_the_ipv6_address() -> None:
+    [port] = free_ports(1)
+    with socket.create_server(("::1", port), family=socket.AF_INET6), pytest.raises(OSError, match="in use"):
+        addresses_of_localhost(port)
+    assert len(addresses_of_localhost(port)) == 2
+
+
+@pytest.mark.parametrize("number", [errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL])
+def test_localhost_needs_no_ipv6(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
+    class WithoutIpv6(socket.socket):
+        def __init__(self, family: int, kind: int) -> None:
+            if family == socket.AF_INET6:
+                raise OSError(number, "no IPv6")
+            super().__init__(family, kind)
+
+    monkeypatch.setattr(socket, "socket", WithoutIpv6)
+    assert [host for host, _ in addresses_of_localhost(0)] == ["127.0.0.1"]

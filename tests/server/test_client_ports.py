@@ -95,6 +95,11 @@ def test_a_port_that_another_setting_names_is_reported_with_that_setting() -> No
             open_ports(here(client_port=port, admin_port=port, admin_enabled=False))
 
 
+def test_an_open_tls_port_beside_a_local_plain_port_is_not_called_local() -> None:
+    said = ports_.who_can_connect(Config(), ("127.0.0.1", 2181), ("0.0.0.0", 2281))
+    assert said == "any machine that reaches the TLS port can connect"
+
+
 # --- a line that has changed ----------------------------------------------------------------------
 
 
@@ -150,7 +155,7 @@ def test_only_the_port_that_moves_gets_another_listener(caplog: pytest.LogCaptur
     old = open_ports(here(secure_client_port=0))
     before = bound(old)
     new, config = move_ports(old, before, replace(before, client_host="127.0.0.2"))
-    assert new.secure_listener is old.secure_listener
+    assert new.secure_listeners is old.secure_listeners
     assert new.plain is not None and old.plain is not None
     assert new.plain == ("127.0.0.2", old.plain[1])
     assert where(config)[0] == "127.0.0.2"

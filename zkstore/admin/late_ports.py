@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 import trio
 
 from zkstore.errors import ZkStoreError
-from zkstore.net.listeners import ALL_INTERFACES
+from zkstore.net.listeners import ALL_INTERFACES, LOCALHOST
 from zkstore.server.runtime import network_interfaces
 
 logger = logging.getLogger(__name__)
@@ -25,7 +25,7 @@ _Server = TypeVar("_Server")
 
 def is_here(host: str) -> bool:
     """Return whether a port can listen at `host` now. A name's first look-up blocks."""
-    return network_interfaces.is_this_machine(host or ALL_INTERFACES)
+    return host == LOCALHOST or network_interfaces.is_this_machine(host or ALL_INTERFACES)
 
 
 @asynccontextmanager

@@ -24,14 +24,16 @@ _USAGE: Final = f"""\
 usage: zkstore observe {_ARGUMENTS}
 
 Join a running Apache ZooKeeper ensemble as an observer, without changing its configuration. The observer records every
-write from now on, so you get history, undo and backups. It also serves clients.
+write from now on, so you get history, undo and backups. It also serves clients on this machine.
 
   SERVERS      all voters, by their quorum ports: zk1:2888,zk2:2888,zk3:2888
                A voter's id and further addresses are optional: 1=zk1:2888|zk1-b:2888
   ZOO.CFG      or one voter's configuration. The observer takes its timeouts, jute.maxbuffer, sslQuorum, ssl.quorum.*,
                skipACL, enforce.auth.*, sessionRequireClientSASLAuth and super's digest, but not its dataDir.
-               It also takes clientPortAddress if this machine has that address, and secureClientPort and ssl.* if
-               the voter has no plain port. Passwords from Java's options or a JAAS file must be given again
+               It also takes secureClientPort and ssl.* if the voter has no plain port. Passwords from Java's options
+               or a JAAS file must be given again
+  --host       the address to listen on (default: localhost). Before you let other machines in with 0.0.0.0, give the
+               observer the logins that the ensemble demands, because the voters do not check the observer's clients
   --data-dir   a directory that no other server has used (default: ./data)
   --new        start empty, as for another ensemble; the old data moves to former-* in the data directory
   --my-id N    the observer's id, 1 to 254, which no other server has; by default derived from host and directory
@@ -77,6 +79,7 @@ def main(arguments: list[str]) -> int:
         partial(observing.prepare, is_new=_NEW in flags, names_http_port=names_http_port),
         command="observe",
         usage=_ARGUMENTS,
+        stays_local=True,
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 
 from zkstore.client import connect_string
@@ -29,11 +30,21 @@ def describe(error: BaseException) -> str:
 
 def no_listener_hint(servers: str) -> str:
     """Return a hint to append to a message if all addresses are local and nothing listens on them, otherwise ""."""
+    if not _are_local(servers) or not local_sockets.is_visible():
+        return ""
     addresses = connect_string.parse(servers).addresses
-    if not all(host == "localhost" or local_sockets.is_loopback(host) for host, _ in addresses):
-        return ""
-    if not local_sockets.is_visible():
-        return ""
     if any(each.is_listening for _, port in addresses for each in local_sockets.tcp_sockets(port)):
         return ""
     return ": nothing listens there. `zkstore serve` starts a server, and `zkstore status` finds running ones"
+
+
+def refusal_hint(servers: str, failure: str) -> str:
+    """Return a hint to append to the text of a failure if another machine has refused the connection, otherwise ""."""
+    if os.strerror(errno.ECONNREFUSED) not in failure or _are_local(servers):
+        return ""
+    return "; if the server runs, it may listen only on its localhost (see its --host)"
+
+
+def _are_local(servers: str) -> bool:
+    addresses = connect_string.parse(servers).addresses
+    return all(host == "localhost" or local_sockets.is_loopback(host) for host, _ in addresses)

@@ -172,7 +172,8 @@ def _write(directory: Path, count: int, first_port: int, claims: ExitStack) -> N
         secret = f"zkstore.ensembleSecretFile={_escaped(_write_secret(directory.absolute()))}"
         admin = f"{_ADMIN_SETTING}={admins[number - 1]}"
         my_id = f"{settings.BY_NAME['my_id'].key}={number}"  # The file `myid` is gone when the disk is replaced.
-        config_lines = [f"dataDir={_escaped(own)}", my_id, "4lw.commands.whitelist=*", admin, secret, *lines]
+        metrics = f"metricsProvider.httpHost={_HOST}"  # In a zoo.cfg, its default is every interface.
+        config_lines = [f"dataDir={_escaped(own)}", my_id, "4lw.commands.whitelist=*", admin, metrics, secret, *lines]
         config = "".join(f"{line}\n" for line in config_lines)
         replace_file(_config_path(directory, number), config.encode(), is_private=False)
     choices = ", ".join(map(_describe_ports, _PURPOSES, preferred_ranges, runs))
@@ -354,9 +355,10 @@ class LocalEnsemble:
             self._is_brief = False
             addresses = ",".join(server.client_address for server in self._servers)
             where = self._servers[0].directory.parent.absolute()
+            _, _, who_can_connect = line.rpartition(f"{os.sep}{number}; ")  # It follows the server's data directory.
             self._announce(
                 f"zkstore {VERSION} serves clients at {addresses}, an ensemble of {len(self._servers)} with its data"
-                f" in {where}\n\n{self._table()}\n\n"
+                f" in {where}; {who_can_connect}\n\n{self._table()}\n\n"
                 f"to check the servers: zkstore status {addresses}\n"
                 f"to read and write:    zkstore shell --server {addresses}\n"
                 f"to open the web UI:   zkstore link --data-dir {shlex.quote(str(self._servers[0].directory))}"

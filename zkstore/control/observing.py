@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from zkstore.consensus.membership import WILDCARDS, ServerLine, host_and_port
+from zkstore.consensus.membership import ServerLine, host_and_port
 from zkstore.errors import ConfigError, StorageError, ZkStoreError
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of, stat_of
@@ -47,8 +47,6 @@ Without the access rules, the observer would expose the data of an ensemble that
 
 _CLIENT_TLS_SETTINGS: Final = re.compile("secure_client_port|tls_.*")
 """The settings that are also copied if the ensemble serves clients over TLS only."""
-
-_HOSTS: Final = ("client_host", "secure_client_host")
 
 _HTTP_PORTS: Final = range(8080, 8100)
 """The default HTTP port and its fallbacks. Another server, or Apache's AdminServer, often uses the default."""
@@ -132,11 +130,7 @@ def flags_from_file(path: Path) -> list[str]:
 
 def _setting_values(given: list[RawSetting], members: Sequence[ServerLine]) -> list[tuple[str, str]]:
     """Return (field, value) for what the server lines imply, and then for the settings, which take precedence."""
-    values = []
-    hosts = {member.client.host for member in members if member.client}
-    if len(hosts) == 1 and not hosts & WILDCARDS:  # All share one bind address, as they do behind per-machine proxies.
-        values.append(("client_host", hosts.pop()))
-    values += [("secure_client_port", str(each.secure_client.port)) for each in members if each.secure_client]
+    values = [("secure_client_port", str(each.secure_client.port)) for each in members if each.secure_client]
     for each in given:
         setting = settings.find(each.key.removeprefix("zookeeper."))
         if setting is not None:
@@ -156,11 +150,7 @@ def _copied_settings(given: list[RawSetting], members: Sequence[ServerLine]) -> 
 
     flags = {}
     for field, value in values:
-        if (
-            _SHARED_SETTINGS.fullmatch(field)
-            or (is_tls_only and _CLIENT_TLS_SETTINGS.fullmatch(field))
-            or (field in _HOSTS and _is_free(value, port=0))
-        ):
+        if _SHARED_SETTINGS.fullmatch(field) or (is_tls_only and _CLIENT_TLS_SETTINGS.fullmatch(field)):
             flags[field] = value
     return flags
 
@@ -184,7 +174,7 @@ def _settings_in_scripts(path: Path, in_file: list[RawSetting]) -> list[RawSetti
 
 
 def _is_free(host: str, port: int) -> bool:
-    """Return whether this machine can listen at the address. Port 0 only tests whether the host is local."""
+    """Return whether this machine can listen at the address."""
     try:
         for listener in listen(host, port, None):
             listener.socket.close()

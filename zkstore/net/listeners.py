@@ -13,6 +13,7 @@ from zkstore.errors import ConfigError
 from zkstore.net.resolver import RESOLVER
 
 ALL_INTERFACES: Final = "0.0.0.0"
+LOCALHOST: Final = "localhost"
 
 
 class Encryption(Enum):
@@ -61,8 +62,11 @@ def listen(host: str, port: int, backlog: int | None, encryption: Encryption = E
     """Bind and listen. Port 0 picks a free port. Raises OSError.
 
     `ALL_INTERFACES` includes IPv6 if the machine supports it, because a client of `localhost` may try ::1 first. As in
-    Java, a name's IPv4 addresses are preferred: a client of 127.0.0.1 must reach a server on `localhost`.
+    Java, a name's IPv4 addresses are preferred, and only one is used. `LOCALHOST` is both 127.0.0.1 and ::1, because
+    Java's client picks one of that name's addresses at random.
     """
+    if host == LOCALHOST:
+        return _listen_on_loopback(port, backlog, encryption)
     resolved = RESOLVER.resolve(host or ALL_INTERFACES, port)
     places = [(family, address) for family, address in resolved if family == socket.AF_INET]
     places += [(family, address) for family, address in resolved if family != socket.AF_INET]
@@ -85,6 +89,19 @@ def listen(host: str, port: int, backlog: int | None, encryption: Encryption = E
                 raise
         else:
             return [Listener(listening, encryption)]
+
+
+def _listen_on_loopback(port: int, backlog: int | None, encryption: Encryption) -> list[Listener]:
+    while True:
+        [ipv4] = listen("127.0.0.1", port, backlog, encryption)
+        try:
+            return [ipv4, *listen("::1", ipv4.address[1], backlog, encryption)]
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:  # The machine has no IPv6.
+                return [ipv4]
+            ipv4.socket.close()
+            if port:  # Another server at ::1 would get some of this one's clients.
+                raise
 
 
 def listen_instead(

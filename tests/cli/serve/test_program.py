@@ -66,6 +66,18 @@ def test_a_check_loads_the_settings_and_their_files_and_starts_nothing(
 
 
 @pytest.mark.parametrize(
+    ("flags", "said"),
+    [
+        ([], "at localhost:2181: only this machine can connect; --host 0.0.0.0 opens it"),
+        (["--host", "0.0.0.0"], "at 0.0.0.0:2181: any machine that reaches that address can connect"),
+    ],
+)
+def test_a_check_says_who_could_connect(capsys: pytest.CaptureFixture[str], flags: list[str], said: str) -> None:
+    assert program.main(["--check", *flags]) == 0
+    assert said in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
     ("name", "code", "said"), [("zoo.cfg", 2, ":1: tickTime"), ("zookeeper-env.sh", 0, ": ignored")]
 )
 def test_a_check_in_the_image_notices_the_files_in_bitnamis_directory(

@@ -83,6 +83,8 @@ def test_a_typical_zoo_cfg_loads_without_warnings(tmp_path: Path) -> None:
         data_log_dir=Path("/log"),
         client_port=2182,
         client_host="127.0.0.1",
+        secure_client_host="0.0.0.0",
+        metrics_host="0.0.0.0",
         listen_backlog=100,
         tick_ms=3_000,
         session_timeout_ms_min=6_000,
@@ -143,7 +145,8 @@ def test_the_container_images_variables_are_understood() -> None:
 
 
 def test_the_images_config_directory_is_used_when_no_file_is_named(tmp_path: Path) -> None:
-    assert load(None, {}, {"ZOO_CONF_DIR": str(tmp_path)}) == (Config(), [])
+    in_image = Config(client_host="0.0.0.0", secure_client_host="0.0.0.0", metrics_host="0.0.0.0")
+    assert load(None, {}, {"ZOO_CONF_DIR": str(tmp_path)}) == (in_image, [])
 
     zoo_cfg(tmp_path, "dataDir=/srv", "clientPort=2190")
 

@@ -139,14 +139,18 @@ def test_confluents_variables_apply_only_if_they_are_meant_for_a_server(tmp_path
     assert load(None, {}, {"ZOOKEEPER_SERVERS": "zk1:2181,zk2:2181", "ZOOKEEPER_HOST": "zk1"}) == (Config(), [])
 
 
+def in_image(**settings: object) -> Config:
+    return Config(client_host="0.0.0.0", secure_client_host="0.0.0.0", metrics_host="0.0.0.0", **settings)
+
+
 def test_the_port_for_prometheus_is_set_by_the_class_that_opens_it() -> None:
     extra = "metricsProvider.className=x.y.PrometheusMetricsProvider metricsProvider.httpPort=7070"
-    assert load(None, {}, {"ZOO_CFG_EXTRA": extra}) == (Config(metrics_enabled=True, metrics_port=7070), [])
+    assert load(None, {}, {"ZOO_CFG_EXTRA": extra}) == (in_image(metrics_enabled=True, metrics_port=7070), [])
     assert load(None, {"metrics_enabled": "true"}, {})[0].metrics_enabled is True
     silent = {"ZOO_CFG_EXTRA": "metricsProvider.className=x.DefaultMetricsProvider"}
-    assert load(None, {}, silent) == (Config(metrics_enabled=False), [])
+    assert load(None, {}, silent) == (in_image(metrics_enabled=False), [])
     config, [warning] = load(None, {}, {"ZOO_CFG_EXTRA": "metricsProvider.className=org.example.Graphite"})
-    assert config == Config(metrics_enabled=False)
+    assert config == in_image(metrics_enabled=False)
     assert "PrometheusMetricsProvider opens a port" in warning
 
 
@@ -159,8 +163,9 @@ def test_the_port_for_prometheus_is_set_by_the_class_that_opens_it() -> None:
     ],
 )
 def test_the_http_port_follows_the_images_variables(environ: dict[str, str]) -> None:
-    assert load(None, {}, environ) == (Config(admin_port=9090, admin_host="0.0.0.0"), [])
-    assert load(None, {}, {"ZOO_ADMINSERVER_ENABLED": "false"}) == (Config(admin_enabled=False), [])
+    expected = in_image if "ZOO_CFG_EXTRA" in environ else Config
+    assert load(None, {}, environ) == (expected(admin_port=9090, admin_host="0.0.0.0"), [])
+    assert load(None, {}, {"ZOO_ADMINSERVER_ENABLED": "false"}) == (in_image(admin_enabled=False), [])
 
 
 SERVERS = st.lists(

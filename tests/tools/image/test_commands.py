@@ -199,7 +199,8 @@ def test_the_variables_for_scripts_match_the_servers_defaults(started: Commands,
     environ = dict(re.findall(r"(ZOO\w+)=(\S+)", (FILES / "Containerfile").read_text()))
     environ |= {"ZOO_CONF_DIR": str(tmp_path), "ZOO_DATA_DIR": str(tmp_path)}
     told, _ = load(None, {}, environ)
-    assert replace(told, data_log_dir=None) == replace(Config(), data_dir=tmp_path)
+    hosts = dict.fromkeys(("client_host", "secure_client_host", "metrics_host"), "0.0.0.0")
+    assert replace(told, data_log_dir=None) == Config(data_dir=tmp_path, **hosts)
     assert program.main(["start-foreground"], environ) == 0
     assert environ.keys() == {"ZOO_CONF_DIR", "ZOOCFGDIR", "ZOO_DATA_DIR", "ZOO_LOG_DIR", DEFAULT_HTTP_HOST, IN_IMAGE}
 

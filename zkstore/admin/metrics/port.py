@@ -71,7 +71,7 @@ def _listen(config: Config) -> list[Listener]:
     listeners = []
     for port, encryption in _configured_ports(config):
         try:
-            listeners += listen(config.metrics_host, port, None, encryption)
+            of_port = listen(config.metrics_host, port, None, encryption)
         except OSError as error:
             key = f"metricsProvider.{'https' if encryption is Encryption.TLS else 'http'}Port"
             conflict = config.other_setting_with_port(key, port) if error.errno == errno.EADDRINUSE else ""
@@ -84,8 +84,9 @@ def _listen(config: Config) -> list[Listener]:
                 key,
             )
         else:
+            listeners += of_port
             scheme = "http" if encryption is Encryption.NONE else "https"
-            logger.info("metrics for Prometheus are at %s://%s:%d/metrics", scheme, *listeners[-1].address)
+            logger.info("metrics for Prometheus are at %s://%s:%d/metrics", scheme, *of_port[0].address)
     return listeners
 
 

@@ -24,6 +24,7 @@ from zkstore.common.clock import wall_ms
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.net.listeners import MissingAddressError
+from zkstore.server import client_ports
 from zkstore.server.access import authentication, owner_token
 from zkstore.server.config import image_variables, loading, settings, value_parsers
 from zkstore.server.config.config import Config
@@ -44,11 +45,13 @@ def main(
     *,
     command: str = "serve",
     usage: str | None = None,
+    stays_local: bool = False,
 ) -> int:
     """Run the command. Return 0 after a clean shutdown, 1 after a fatal error, and 2 for an invalid setting.
 
     `prepare` is called with the loaded configuration, and may change it or raise ZkStoreError. Another command that
-    starts a server passes its own `command` and `usage`, which appear in error messages.
+    starts a server passes its own `command` and `usage`, which appear in error messages. `stays_local` is as for
+    `loading.load`.
     """
     options = vars(parse_flags(arguments, command, usage))
     config_path = options.pop("config")
@@ -64,12 +67,12 @@ def main(
         print(f"zkstore {command}: --check is for one server's settings; leave out --ensemble", file=sys.stderr)
         return 2
     if only_checks:
-        return _check(command, config_path, flags)
+        return _check(command, config_path, flags, stays_local=stays_local)
     if count is not None:
         return _run_local_ensemble(count, config_path, flags)
 
     try:
-        config, warnings = loading.load(config_path, flags, os.environ, lone_start.is_survivor)
+        config, warnings = loading.load(config_path, flags, os.environ, lone_start.is_survivor, stays_local=stays_local)
         failpoints.arm_from(os.environ)
     except ConfigError as error:
         print(f"zkstore {command}: {_explain(error, config_path)}", file=sys.stderr)
@@ -88,13 +91,13 @@ def main(
     return run(config)
 
 
-def _check(command: str, config_path: Path | None, flags: dict[str, str]) -> int:
+def _check(command: str, config_path: Path | None, flags: dict[str, str], *, stays_local: bool) -> int:
     """Load the settings and the files that they name. Do not open the data, which a running server may be using."""
     logs.configure(sys.stderr, "warning", os.environ)
     environ = dict(os.environ)
     image_variables.find_mounted_configuration(environ)  # The image's start script does so too.
     try:
-        config, warnings = loading.load(config_path, flags, environ)
+        config, warnings = loading.load(config_path, flags, environ, stays_local=stays_local)
         failpoints.arm_from(environ)
         auth = authentication.load(config)
         http_ports = side_services.load_certificates(config)
@@ -106,6 +109,7 @@ def _check(command: str, config_path: Path | None, flags: dict[str, str]) -> int
     for warning in (*warnings, *(each.message for each in expiring)):
         print(f"warning: {warning}", file=sys.stderr)
     print("the settings and their files can be loaded; the data and the ports were not checked")
+    print(client_ports.describe_configured(config))
     return 0
 
 
@@ -116,7 +120,7 @@ def _explain(error: ConfigError, config_path: Path | None) -> str:
     if config_path is None or not any_source.looks_like_data(config_path):
         return shorten(str(error), MESSAGE_CHARACTERS_MAX)
     path = shlex.quote(str(config_path))
-    copy = f"run `zkstore restore {path} NEWDIR`, and then `zkstore serve --data-dir NEWDIR --host 127.0.0.1`"
+    copy = f"run `zkstore restore {path} NEWDIR`, and then `zkstore serve --data-dir NEWDIR`"
     if (config_path / "format").is_file():
         return f"{path} is a data directory, not a file of settings; give it as `--data-dir {path}`"
     return f"{path} holds data, not settings. To serve a copy, {copy}"

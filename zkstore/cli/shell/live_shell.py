@@ -17,7 +17,7 @@ from zkstore.cli.common import terminal
 from zkstore.cli.shell import formatting
 from zkstore.cli.shell.shell import Settings, Shell
 from zkstore.client import Client, SessionState, Watch, WatchEvent, connect, dial_tcp, dial_tls
-from zkstore.control.connect_errors import no_listener_hint
+from zkstore.control.connect_errors import no_listener_hint, refusal_hint
 from zkstore.errors import ClientError
 
 SLOW_CONNECT_S: Final = 2.0
@@ -138,7 +138,8 @@ class LiveShell(Shell):
     async def _report_slow_connect(self, client: Client) -> None:
         await trio.sleep(SLOW_CONNECT_S)
         if client.state is SessionState.CONNECTING:
-            terminal.print_error(f"still trying {self.servers} ({client.failure}){no_listener_hint(self.servers)}")
+            hint = no_listener_hint(self.servers) or refusal_hint(self.servers, str(client.failure))
+            terminal.print_error(f"still trying {self.servers} ({client.failure}){hint}")
 
     async def wait_given_up(self) -> None:
         """Wait until the servers have been unreachable for so long that the session must have expired."""

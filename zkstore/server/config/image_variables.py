@@ -29,6 +29,7 @@ CONFLUENT: Final = "ZOOKEEPER_"
 
 DEFAULT_HTTP_HOST: Final = "IN_ZKSTORE_IMAGE_HTTP_HOST"
 """The start script of zkstore's image sets this variable to a default that every source of settings overrides."""
+DEFAULT_HTTP_HOST_LABEL: Final = "the image's admin.serverAddress"
 
 
 class Kind(Enum):

@@ -365,6 +365,8 @@ class Server:
             "data_dir": str(self.data_dir),
             **self._settings,
         }
+        for name in ("secure_client_host", "metrics_host"):  # With a zoo.cfg, they would be on every interface.
+            values.setdefault(name, values["client_host"])
         values.setdefault("admin_enabled", str("admin_port" in values).lower())  # Test servers cannot share port 8080.
         if not any(line.startswith(("4lw.commands.whitelist", "four_letter_words")) for line in self._lines):
             values.setdefault("four_letter_words", "*")
