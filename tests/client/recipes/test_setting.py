@@ -252,6 +252,24 @@ def test_two_dataclasses_with_fields_of_their_own_share_a_setting(port: int, cap
             back.update(replace)
 
 
+@one_loop
+async def test_a_wrong_object_leaves_the_last_good_value_until_it_is_mended(harness: Harness) -> None:
+    await harness.admin.create("/a", b'{"is_open": true}', makepath=True)
+    async with harness.admin.setting("/a", Front, default=Front(theme="dark")) as front:
+        for _ in range(2):
+            await harness.admin.set("/a", b'{"error": "not found"}')
+            with pytest.raises(InvalidSettingError, match=r"lacks \['is_open'\].* edit the znode"):
+                await front.update(replace)
+            assert (front.value, bool(front.error)) == (Front(True), True)
+        await front.set(Front(True, "red"))
+        assert (front.value, front.error) == (Front(True, "red"), None)
+
+        await harness.admin.delete("/a")
+        await harness.admin.create("/a", b'{"threads": 2}')
+        await front.sync()
+        assert (front.value, front.error) == (Front(), None)
+
+
 def test_an_update_that_collides_does_not_wait_for_another_threads_function(
     port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -156,9 +156,37 @@ def test_a_copy_that_would_lose_its_key_to_an_item_without_one_is_refused() -> N
     assert_refused(list[Rule], RULES, lambda old: exchanged(old[:1]))
 
 
-def test_copies_with_equal_unknown_keys_are_stored() -> None:
-    result, _ = updated(list[Rule], [each | {"note": ""} for each in RULES], exchanged)
-    assert [each["note"] for each in result] == ["", ""]
+@pytest.mark.parametrize("new", [Rule(1, "/new"), Rule(3, "/a"), Rule(9, "/new")])
+def test_a_new_item_never_gets_the_keys_of_a_removed_one(new: Rule) -> None:
+    assert_refused(list[Rule], RULES, lambda old: [old[1], new])
+    without, _ = updated(list[Rule], RULES, lambda old: old[1:])
+    assert updated(list[Rule], without, lambda old: [*old, new]) == ([RULES[1], vars(new)], set())
+
+
+def test_an_item_without_unknown_keys_may_be_replaced() -> None:
+    result = updated(list[Rule], RULES, lambda old: [Rule(2, "/new"), replace(old[0])])
+    assert result == ([{"priority": 2, "pattern": "/new"}, RULES[0]], set())
+
+
+def test_an_item_that_moves_to_another_list_keeps_its_keys_unless_it_is_an_edited_copy() -> None:
+    kind, stored = dict[str, list[Rule]], {"on": RULES, "off": []}
+    result = updated(kind, stored, lambda old: deepcopy({"on": old["on"][1:], "off": old["on"][:1]}))
+    assert result == ({"on": RULES[1:], "off": RULES[:1]}, set())
+    assert_refused(kind, stored, lambda old: {"on": old["on"][1:], "off": [Rule(5, "/a")]})
+
+
+def test_an_item_may_leave_a_list_within_a_list() -> None:
+    assert updated(list[list[Rule]], [RULES], lambda old: [old[0][1:]]) == ([RULES[1:]], set())
+
+
+class Login(pydantic.BaseModel):
+    user: str = pydantic.Field("", validation_alias="login")
+    password: pydantic.SecretStr
+
+
+def test_copies_of_models_with_aliases_and_secrets_are_equal_to_their_originals() -> None:
+    stored = [{"login": "ann", "password": word, "note": word} for word in ("one", "two")]
+    assert updated(list[Login], stored, lambda old: deepcopy(old[::-1])) == (stored[::-1], set())
 
 
 @dataclass
@@ -184,7 +212,7 @@ def test_a_name_that_two_items_share_does_not_tell_their_copies_apart() -> None:
     assert_refused(list[Backend], stored, exchanged)
 
 
-def test_a_name_that_is_unique_in_its_list_confirms_the_first_field() -> None:
+def test_a_name_that_is_unique_in_its_list_tells_a_copy_apart() -> None:
     stored = {zone: [{"priority": 1, "host": "db", "port": int(zone), "note": zone}] for zone in "12"}
     result, _ = updated(
         dict[str, list[Backend]], stored, lambda old: {zone: [Backend(1, "db", 3 - int(zone))] for zone in old}
@@ -209,9 +237,3 @@ def test_renumbered_copies_are_refused_whatever_else_changes(patterns: list[str]
     rules = [CountedRule(priority, pattern, hits) for priority, pattern in enumerate(patterns, start=1)]
     stored = [{**each, "hits": 0} for each in RULES]
     assert_refused(dict[str, list[CountedRule]], {"in": stored, "out": stored}, lambda old: {**old, "in": rules})
-
-
-@pytest.mark.parametrize("pattern", ["/b", "/c"])
-def test_a_copy_that_keeps_its_first_field_gets_no_warning(pattern: str) -> None:
-    stored, warned = updated(list[Rule], RULES, lambda old: [Rule(1, pattern), old[1]])
-    assert (stored[0], warned) == ({"priority": 1, "pattern": pattern, "note": "for a"}, set())

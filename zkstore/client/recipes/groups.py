@@ -67,6 +67,7 @@ class Members(AsyncOnly, LiveMapping[T]):
     def __init__(self, mirror: Mirror) -> None:
         self.path = mirror.path
         self._mirror = mirror
+        mirror._keep_while_unreadable()
         self._cache: dict[str, T] = {}
         self._cached_change_count = -1
 
@@ -113,7 +114,7 @@ class Members(AsyncOnly, LiveMapping[T]):
 
     @property
     def is_behind(self) -> bool:
-        """Whether the mapping may be out of date. While the client is disconnected, it keeps the last known members."""
+        """Whether the mapping may be out of date. It keeps its members while the path is unreachable or unreadable."""
         return self._mirror.is_behind
 
     def changes(self) -> MemberChanges[T]:

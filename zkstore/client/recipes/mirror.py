@@ -30,6 +30,7 @@ from zkstore.errors import (
     ClientError,
     ConnectionLossError,
     MirrorOverflowError,
+    NoAuthError,
     RequestError,
     SessionLostError,
     SystemFailureError,
@@ -146,7 +147,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
             if services.is_behind:
                 log.warning("the list of services may be old")
         """
-        return not self._updater.is_current
+        return not self._updater.is_current or self._copy.is_hidden or self._copy.is_unreadable
 
     @property
     def is_exact(self) -> bool:
@@ -225,9 +226,11 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         try:
             self._updater.want(lease, zxid)
             while not lease.is_over:
-                if self._lease is lease and self.zxid >= zxid:
+                if self._lease is lease and self._updater.has_reached(zxid):
                     return True
                 self._check_open()
+                if self._copy.is_unreadable and self.zxid < 0:
+                    raise NoAuthError(self.path)
                 await self._moved.wait()
             return False
         finally:
@@ -303,6 +306,10 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
             except RequestError as error:
                 if not self._is_entered and not isinstance(error, _OVERLOADED):
                     raise
+                if isinstance(error, NoAuthError) and self._copy.keeps_hidden and self.zxid < 0:
+                    self._copy.is_unreadable = True
+                    self._note_access()
+                    self._moved.notify()
                 pause_s = min(2 * pause_s, _PAUSE_S_MAX) if self._problem else _PAUSE_S
                 self._warn(f"the server refuses it ({error})")
             await anyio.sleep(pause_s)
@@ -326,10 +333,19 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
             size = data_bytes + _CHANGE_BYTES * len(changes)
             for reader in self._readers:
                 reader._add(changes, size)
-        if self._problem and self._updater.is_current:
+        self._note_access()
+        if self._problem and not self.is_behind:
             self._problem = ""
             _log.info("the %s of %s has caught up, at zxid %#x", self._noun, self.path, self.zxid)
         self._moved.notify()
+
+    def _keep_while_unreadable(self) -> None:
+        """Keep the copy while the client may not read the top znode, as during a lost connection. Call this first."""
+        self._copy.keeps_hidden = True
+
+    def _note_access(self) -> None:
+        if self._copy.is_unreadable:
+            self._warn("this client may not read that znode")
 
     def _is_held_back(self) -> bool:
         return not self._syncs and any(reader._unread_bytes > HOLD_BYTES for reader in self._readers)

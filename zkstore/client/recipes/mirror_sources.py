@@ -8,6 +8,7 @@ connection. Otherwise a request could reach a server that does not know it, and 
 from __future__ import annotations
 
 import logging
+import math
 import struct
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
@@ -42,9 +43,12 @@ from zkstore.protocol import mirror as wire
 from zkstore.protocol.mirror import HEAD, MIRROR, MirrorRequest, Status, Verb
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
 from zkstore.protocol.records import AddWatchRequest, PathRequest, PathWatchRequest, RemoveWatchesRequest
-from zkstore.protocol.responses import ChildrenResponse, DataResponse
+from zkstore.protocol.responses import ChildrenResponse, DataResponse, StatResponse
 
 _POLL_INTERVAL_S: Final = 0.25
+# No server reports an unreadable znode's deletion, and no watch reports a new ACL, so `keeps_hidden` needs polling.
+_HIDDEN_INTERVAL_S: Final = 0.5
+_ACL_INTERVAL_S: Final = 5.0
 _READS_IN_FLIGHT_MAX: Final = 250
 _PASSES_MAX: Final = 4  # After this many passes of reads, a `_WatchSource` publishes even an inconsistent view.
 _DUE_MANY: Final = 100  # It publishes such a view earlier only if more paths than this have to be read again.
@@ -103,6 +107,7 @@ class MirrorUpdater:
         is_held: returns whether the mirror must pause, because a reader has too many unread changes.
         notifier: wakes the current source.
         lease: the session in which the copy is being updated. Zxids can be safely compared only within one session.
+        unchecked_zxid: from this zxid on, it is not known whether a top znode that a stream omits is unreadable.
     """
 
     def __init__(
@@ -123,6 +128,7 @@ class MirrorUpdater:
         self.lease: SessionLease | None = None
         self._wanted_lease: SessionLease | None = None
         self._wanted_zxid = -1
+        self.unchecked_zxid = math.inf
         self.is_current = False
         self.is_of_one_moment = True
         self._source: _Source | None = None
@@ -138,6 +144,10 @@ class MirrorUpdater:
             self._wanted_zxid = max(self._wanted_zxid, zxid) if self._wanted_lease is lease else zxid
             self._wanted_lease = lease
         self.notifier.notify()
+
+    def has_reached(self, zxid: int) -> bool:
+        """Return whether the copy, with its `is_unreadable`, is as of `zxid` or later."""
+        return zxid <= self.copy.zxid and (zxid < self.unchecked_zxid or not self.copy.lacks_top)
 
     def close(self) -> None:
         """Stop updating the copy."""
@@ -158,6 +168,7 @@ class MirrorUpdater:
 
         self.lease = lease
         source_class = _WatchSource if reply.code else _StreamSource
+        self.unchecked_zxid = 0 if self.copy.keeps_hidden and not reply.code else math.inf
         source = self._source = source_class(self, connections[0])
         session.stream_receivers[source.number] = source
         try:
@@ -226,13 +237,20 @@ class _Source:
                 copy.ticket = b""
                 copy.is_exact = False
 
-    async def _wait_for_work(self, *, is_held: bool) -> None:
-        """Wait for work.
+    async def _wait_for_work(self, *, is_held: bool, timeout_s: float | None = None) -> bool:
+        """Wait for work. Return False if `timeout_s` has passed instead.
 
         While a slow reader pauses the mirror, poll. That reader may be garbage-collected, which sends no notification.
         """
-        with anyio.move_on_after(_POLL_INTERVAL_S if is_held else None):
+        with anyio.move_on_after(_POLL_INTERVAL_S if is_held else timeout_s) as scope:
             await self._updater.notifier.wait()
+        return is_held or not scope.cancelled_caught
+
+    async def _stat_top(self) -> Reply:
+        reply = await self._request(Opcode.EXISTS, PathWatchRequest(self._updater.top, watch=False).encode())
+        if reply.code not in _ABSENT:
+            check(reply, self._copy.top)
+        return reply
 
 
 class _StreamSource(_Source):
@@ -243,6 +261,8 @@ class _StreamSource(_Source):
         self._entries: list[list[Any]] = []
         self._taken_bytes = 0
         self._end: Status | Exception | None = None
+        self._has_updated = False  # whether the stream has brought the copy to a zxid of this server
+        self._entry_count = 0
 
     async def run(self) -> None:
         updater = self._updater
@@ -269,9 +289,13 @@ class _StreamSource(_Source):
                     await self._sync()
                 # MARK asks for a frame with the server's zxid, even if the subtree has not changed.
                 await self._send_verb(MirrorRequest(Verb.MARK, self.number))
+            elif self._must_check_top():
+                await self._check_top()
             else:
                 updater.is_current &= self._taken_bytes < wire.WINDOW_BYTES
-                await self._wait_for_work(is_held=is_due)
+                timeout_s = _HIDDEN_INTERVAL_S if copy.is_hidden and self._has_updated else None
+                if not await self._wait_for_work(is_held=is_due, timeout_s=timeout_s):
+                    await self._check_top()
 
         if isinstance(self._end, Exception):
             raise self._end
@@ -282,6 +306,30 @@ class _StreamSource(_Source):
         if self._end is Status.TOO_EARLY:  # The server has not reached the copy's zxid yet.
             await self._sync()
             await anyio.sleep(_POLL_INTERVAL_S)
+
+    def _must_check_top(self) -> bool:
+        """Return whether the top znode has just gone from the stream, or a caller waits to know why it is absent."""
+        wanted_zxid = max(0, min(self._updater.wanted_zxid, self._copy.zxid))
+        return self._has_updated and self._copy.lacks_top and self._updater.unchecked_zxid <= wanted_zxid
+
+    async def _check_top(self) -> None:
+        """Ask whether the top znode, which the stream does not show, is missing or unreadable."""
+        updater = self._updater
+        copy = self._copy
+        zxid, entry_count = copy.zxid, self._entry_count
+        code = (await self._stat_top()).code
+        if (
+            self.closed or entry_count != self._entry_count
+        ):  # The reply may be older than what the stream has sent since.
+            return
+        updater.unchecked_zxid = zxid + 1
+        changes = []
+        if code == NoAuthError.code:
+            copy.is_hidden = copy.is_unreadable = True
+        elif code and copy.is_hidden:
+            changes = copy.compare(dict.fromkeys(copy.znodes), copy.zxid, is_exact=not copy.znodes)
+            copy.is_hidden = copy.is_unreadable = False
+        updater.publish(changes)  # Without a code, the znode is readable by now, and the stream will bring it.
 
     async def _send_verb(self, request: MirrorRequest) -> None:
         check(await self._request(MIRROR, request.encode()), self._copy.top)
@@ -328,7 +376,12 @@ class _StreamSource(_Source):
             changes = copy.apply(entries)
             copy.zxid = zxid
             copy.ticket = ticket
-            updater.is_of_one_moment = True
+            updater.is_of_one_moment = self._has_updated = True
+            self._entry_count += len(entries)
+            if copy.keeps_hidden and copy.lacks_top:
+                if entries:
+                    updater.unchecked_zxid = 0
+                updater.notifier.notify()
             updater.publish(changes)
         if self._taken_bytes >= wire.WINDOW_BYTES // 2:
             updater.notifier.notify()
@@ -367,7 +420,10 @@ class _WatchSource(_Source):
                 self._due |= dict.fromkeys(self._refused, True)
                 self._due.setdefault(copy.top, False)
             if not self._due or updater.is_held():
-                await self._wait_for_work(is_held=bool(self._due))
+                interval_s = _HIDDEN_INTERVAL_S if copy.is_hidden else _ACL_INTERVAL_S
+                timeout_s = interval_s if copy.keeps_hidden else None
+                if not await self._wait_for_work(is_held=bool(self._due), timeout_s=timeout_s):
+                    await self._check_acl()
                 continue
             start_zxid = self._session.last_zxid
             passes += 1
@@ -379,6 +435,21 @@ class _WatchSource(_Source):
                 self._publish_found(start_zxid)
                 passes = 0
 
+    async def _check_acl(self) -> None:
+        """Read the top znode again if its ACL may have changed.
+
+        Apache sends no events for an unreadable znode, so it may also have changed in other ways meanwhile.
+        """
+        copy = self._copy
+        if not copy.is_hidden:
+            known = copy.znodes.get(copy.top)
+            reply = await self._stat_top()
+            if known is None and reply.code == NoNodeError.code:
+                return
+            if known and not reply.code and StatResponse.decode(reply.body).stat.aversion == known.stat.aversion:
+                return
+        self._due[copy.top] = True
+
     def _publish_found(self, start_zxid: int) -> None:
         """Merge the znodes that were read into the copy. The last pass began at `start_zxid`."""
         updater = self._updater
@@ -388,6 +459,7 @@ class _WatchSource(_Source):
         copy.zxid = zxid
         copy.ticket = b""
         copy.is_exact = False
+        copy.is_unreadable = copy.is_hidden
         self._found = {}
         updater.is_of_one_moment = self._consistent_zxid is not None
         updater.is_current = not self._due
@@ -505,6 +577,15 @@ class _WatchSource(_Source):
         self._refused.discard(path)
         if path != top and parent_of(path) not in children:
             return {}
+        if path == top and self._copy.keeps_hidden and self._copy.zxid >= 0:
+            is_refused = reply.code == NoAuthError.code
+            if self._copy.is_hidden and not is_refused:  # The znodes that were kept may be out of date.
+                self._due |= dict.fromkeys(children, True)
+                self._consistent_zxid = None
+            self._copy.is_hidden = is_refused
+            if is_refused:
+                self._refused.add(top)
+                return {}
         if reply.code:
             if reply.code == NoAuthError.code:
                 if path == top and self._copy.zxid < 0:

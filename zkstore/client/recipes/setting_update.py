@@ -11,6 +11,7 @@ came from. `Mend` says which parts of pydantic's own output to correct, such as 
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from typing import Any, Final
 
 from zkstore.client.recipes import setting_codec, unknown_keys
@@ -56,15 +57,21 @@ class Update:
             return encoded
         # An unknown key stays with its Python object, but `new` is dumped from a decoded copy of `value`. So set the
         # `source` of each dump in `new` to the user's own object.
-        mend = encoded.mend or Mend.NOTHING
-        new = plain_of(encoded.value, mend)
-        for given, dump, _ in pairs(plain_of(value, mend), new):
+        new = plain_of(encoded.value, Mend.ALL)
+        for given, dump, _ in pairs(plain_of(value, Mend.ALL), new):
             if dump is not None and isinstance(given, Dump):
                 dump.source = given.source
         inheritance = unknown_keys.inherit(self._old, new, self._unknown)
         self.dropped |= inheritance.dropped
         self.passed_on = inheritance.passed_on
-        return encoded._replace(data=self._with_harmless(inheritance.kept, new, encoded))
+        # `new` is mended like the old value, so that the two compare. What is stored may need less mending.
+        to_store = plain_of(encoded.value, encoded.mend or Mend.NOTHING)
+        twins = dict(_twins(new, to_store))
+        kept = {
+            key: [(twins[id(heir)], part) for heir, part in heirs if id(heir) in twins]
+            for key, heirs in inheritance.kept.items()
+        }
+        return encoded._replace(data=self._with_harmless(kept, to_store, encoded))
 
     def _with_harmless(
         self, kept: dict[str, list[tuple[Dump, Any]]], new: Any, encoded: setting_codec.Encoded
@@ -112,3 +119,14 @@ class Update:
             return False
         # Compare the dumps too: a model with a private attribute, such as a lock, may never equal another instance.
         return bool(read == meant or plain_of(read, Mend.ALL) == plain_of(meant, Mend.ALL))
+
+
+def _twins(dump: Any, other: Any) -> Iterator[tuple[int, Dump]]:
+    """Walk two dumps of one value. Yield the id of each object in the first, with that object in the second."""
+    if isinstance(dump, Dump) and isinstance(other, Dump):
+        yield id(dump), other
+        dump, other = list(dump.values()), list(other.values())
+    if isinstance(dump, list) and isinstance(other, list):
+        for part, twin in zip(dump, other, strict=False):
+            if isinstance(part, dict | list):
+                yield from _twins(part, twin)

@@ -1,0 +1,109 @@
+"""Which stored values a running setting takes for wrong objects."""
+
+import json
+from dataclasses import dataclass, field
+from typing import Any
+
+import pydantic
+import pytest
+
+from zkstore.client.recipes.setting_codec import decode
+from zkstore.client.recipes.setting_resets import StoredValue
+
+
+@dataclass
+class Pool:
+    name: str = "main"
+    size: int = 10
+
+
+@dataclass
+class Route:
+    pattern: str = "/"
+    weight: int = 1
+
+
+@dataclass
+class Shop:
+    is_open: bool = False
+    pool: Pool = field(default_factory=Pool)
+    spares: list[Pool] = field(default_factory=list)
+    routes: list[Route] = field(default_factory=list)
+    zones: dict[str, Pool] = field(default_factory=dict)
+
+
+class PoolModel(pydantic.BaseModel):
+    name: str = "main"
+    size: int = 10
+
+
+class ShopModel(pydantic.BaseModel, extra="allow"):
+    is_open: bool = False
+    pool: PoolModel = PoolModel()
+    spares: list[PoolModel] = []
+    routes: list[Route] = []
+    zones: dict[str, PoolModel] = {}
+
+
+def follow(kind: Any, old: Any, new: Any) -> None:
+    before, after = (
+        StoredValue(kind, data, decode(kind, data)) for data in (json.dumps(it).encode() for it in (old, new))
+    )
+    before.check_successor(after)
+
+
+A, B = {"name": "a", "size": 1}, {"name": "b", "size": 2}
+kinds = pytest.mark.parametrize("kind", [Shop, ShopModel, pydantic.RootModel[Shop]])
+
+
+@kinds
+@pytest.mark.parametrize(
+    ("old", "new", "unknown", "reset"),
+    [
+        ({"is_open": True}, {"error": "not found"}, "error", "is_open"),
+        ({"is_open": True}, {"config": {"is_open": True}}, "config", "is_open"),
+        ({"pool": A}, {"database": A}, "database", "pool"),
+        ({"pool": A}, {"pool": {"name": "a", "count": 1}}, "pool.count", "pool.size"),
+        ({"pool": A}, {"pool": {"name": "a"}, "size": 1}, "size", "pool.size"),
+        ({"zones": {"eu": A}}, {"zones": {"eu": {"name": "a", "count": 1}}}, "zones.eu.count", "zones.eu.size"),
+        ({"spares": [A, B]}, {"spares": [{"name": "b", "count": 2}]}, "spares.0.count", "spares.0.size"),
+        ({"routes": [{"weight": 5}]}, {"routes": [{"share": 5}]}, "routes.0.share", "routes.0.weight"),
+    ],
+)
+def test_a_new_unknown_key_beside_a_reset_is_rejected(kind: Any, old: Any, new: Any, unknown: str, reset: str) -> None:
+    with pytest.raises(ValueError, match=rf"unknown keys \['{unknown}'\], and lacks \['{reset}'\]"):
+        follow(kind, old, new)
+
+
+@kinds
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        pytest.param({"is_open": True}, {"is_open": False, "theme": 1}, id="a key comes"),
+        pytest.param({"is_open": True, "theme": 1}, {"theme": 2}, id="a field is reset"),
+        pytest.param({"is_open": False}, {"theme": 1}, id="a key with its default goes"),
+        pytest.param({"color": 1}, {"theme": 1}, id="another program renames its key"),
+        pytest.param({"is_open": True}, {"pool": A}, id="a declared key comes"),
+        pytest.param({"zones": {"eu": A}}, {"zones": {"us": {"theme": 1}}}, id="a dict's entry is replaced"),
+        pytest.param({"spares": [A]}, {"spares": [{"name": "b", "theme": 1}]}, id="a named item is replaced"),
+        pytest.param({"routes": [{"weight": 5}]}, {"routes": [{"pattern": "/b", "theme": 1}]}, id="another item"),
+    ],
+)
+def test_what_operators_and_sharing_programs_rightly_do_is_accepted(kind: Any, old: Any, new: Any) -> None:
+    follow(kind, old, new)
+
+
+class Timed(pydantic.BaseModel):
+    timeout_ms: int = pydantic.Field(1, validation_alias=pydantic.AliasChoices("timeout_ms", "timeout"))
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def read_seconds(cls, stored: Any) -> Any:
+        return {"timeout_ms": 1000 * stored["seconds"]} if "seconds" in stored else stored
+
+
+@pytest.mark.parametrize("new", [{"timeout": 7, "theme": 1}, {"seconds": 7}])
+def test_a_field_that_a_model_reads_from_another_key_is_not_reset(new: Any) -> None:
+    follow(Timed, {"timeout_ms": 5}, new)
+    with pytest.raises(ValueError, match=r"lacks \['timeout_ms"):
+        follow(Timed, new, {"minutes": 1})

@@ -1,0 +1,137 @@
+"""Settings and groups whose znode becomes unreadable, by each means with which a mirror follows a server."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.client.recipes.mirror_steps import Dialler, run
+from tests.client.recipes.test_mirror import CLOSED, address, apache, clients, kind, shared  # noqa: F401
+from tests.waiting import until
+from zkstore.client import OPEN_ACL, connect
+from zkstore.client.recipes import mirror_sources
+from zkstore.errors import NoAuthError
+
+# ruff: noqa: F811
+
+
+@pytest.fixture(autouse=True)
+def quick_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mirror_sources, "_HIDDEN_INTERVAL_S", 0.02)
+    monkeypatch.setattr(mirror_sources, "_ACL_INTERVAL_S", 0.05)
+
+
+@pytest.mark.parametrize("is_away", [False, True])
+def test_a_setting_keeps_its_value_while_its_znode_is_closed(address: str, is_away: bool) -> None:
+    async def main() -> None:
+        async with clients(address) as (writer, reader, dialler):
+            await writer.create("/a", b"1")
+            async with reader.setting("/a", int, default=0) as setting:
+                changes = setting.changes()
+
+                async def close() -> None:
+                    if is_away:
+                        await dialler.cut()
+                    await writer.set_acl("/a", CLOSED)
+                    dialler.mend()
+                    await until(lambda: "may not read /a" in str(setting.error))
+                    assert setting.is_behind
+
+                await close()
+                for call in (lambda: setting.set(9), lambda: setting.update(abs)):
+                    with pytest.raises(NoAuthError):
+                        await call()
+                await writer.set_acl("/a", OPEN_ACL)
+                await until(lambda: setting.error is None and not setting.is_behind)
+
+                await close()
+                await writer.set("/a", b"2")
+                await writer.set_acl("/a", OPEN_ACL)
+                await until(lambda: (setting.value, setting.error) == (2, None))
+
+                await close()
+                await writer.transaction().delete("/a").create("/a", b"3").commit()
+                await until(lambda: (setting.value, setting.error) == (3, None))
+
+                await close()
+                await writer.delete("/a")
+                await until(lambda: (setting.value, setting.error) == (0, None))
+            assert [value async for value in changes] == [1, 2, 3, 0]
+
+    run(main)
+
+
+def test_a_sync_tells_an_unreadable_znode_from_a_missing_one(address: str) -> None:
+    async def main() -> None:
+        async with clients(address) as (writer, reader, dialler), reader.setting("/a", int, default=0) as setting:
+            await writer.create("/a", b"1", acl=CLOSED)
+            await setting.sync()
+            assert (setting.value, bool(setting.error)) == (0, True)
+            await writer.set_acl("/a", OPEN_ACL)
+            await setting.sync()
+            assert (setting.value, setting.error) == (1, None)
+            await dialler.cut()
+            await writer.set_acl("/a", CLOSED)
+            await writer.delete("/a")
+            dialler.mend()
+            await setting.sync()
+            assert (setting.value, setting.error) == (0, None)
+
+    run(main)
+
+
+def test_a_closed_ancestor_does_not_concern_a_setting(address: str) -> None:
+    async def main() -> None:
+        async with clients(address) as (writer, reader, _), reader.setting("/a/b", int, default=0) as setting:
+            await setting.set(1)
+            await writer.set_acl("/a", CLOSED)
+            assert (await setting.update(lambda old: old + 1), setting.error) == (2, None)
+
+    run(main)
+
+
+def test_a_setting_that_starts_on_a_closed_znode_says_so(address: str) -> None:
+    async def main() -> None:
+        async with clients(address) as (writer, reader, _), connect(address) as root:
+            await writer.create("/a", b"1", acl=CLOSED)
+            with pytest.raises(NoAuthError):
+                await reader.setting("/a", int, default=0).__aenter__()
+
+            path = await root.create("/late-", b"1", acl=CLOSED, sequential=True)
+            dialler = Dialler()
+
+            async def refuse(address: object) -> None:
+                raise ConnectionRefusedError
+
+            dial = refuse
+            async with (
+                connect(address, wait=False, dial=lambda address: dial(address)) as late,
+                late.setting(path, int, default=0) as setting,
+            ):
+                dial = dialler.dial
+                await until(lambda: "may not read" in str(setting.error))
+                with pytest.raises(NoAuthError):
+                    await setting.update(abs)
+                await root.set_acl(path, OPEN_ACL)
+                await until(lambda: (setting.value, setting.error) == (1, None))
+
+    run(main)
+
+
+def test_a_group_keeps_its_members_while_its_znode_is_closed(address: str) -> None:
+    async def main() -> None:
+        async with clients(address) as (writer, reader, _):
+            await writer.create("/g")
+            for name in "ab":
+                await writer.create(f"/g/{name}", ephemeral=True)
+            async with reader.group("/g") as group:
+                changes = group.changes()
+                await writer.set_acl("/g", CLOSED)
+                await group.sync()
+                assert (sorted(group), group.is_behind) == (["a", "b"], True)
+                await writer.transaction().delete("/g/a").create("/g/c", ephemeral=True).commit()
+                await writer.set_acl("/g", OPEN_ACL)
+                await until(lambda: sorted(group) == ["b", "c"] and not group.is_behind)
+            told = sorted([(change.name, change.kind.value) async for change in changes])
+            assert told == [("a", "created"), ("a", "deleted"), ("b", "created"), ("c", "created")]
+
+    run(main)
