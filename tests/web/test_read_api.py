@@ -366,15 +366,17 @@ async def test_what_is_forgotten_is_not_shown_by_a_page_that_had_the_files_open(
     await trio.to_thread.run_sync(opened.app.trees.close)
 
 
-async def test_an_export_says_by_its_name_that_closed_znodes_are_left_out(tmp_path: Path) -> None:
+async def test_an_export_leaves_out_closed_znodes_only_if_a_part_is_asked_for(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app")
         names = []
-        for acl in (OPEN_ACL, ALICE):
+        for acl, status in ((OPEN_ACL, 200), (ALICE, 403)):
             await live.client.create(f"/app/{len(acl[0].id)}", acl=acl)
-            response = await live.browser().send("GET", "/api/export", {"path": "/app"}, b"")
+            assert (await live.browser().send("GET", "/api/export", {"path": "/app"}, b"")).status == status
+            response = await live.browser().send("GET", "/api/export", {"path": "/app", "partial": "true"}, b"")
             names.append(response.headers["Content-Disposition"])
         assert names == ['attachment; filename="app.jsonl"', 'attachment; filename="app-without-closed-znodes.jsonl"']
+        assert "partial=true" in (await live.browser().ask("export", path="/app"))["error"]
 
 
 async def test_an_export_keeps_a_name_of_another_script(tmp_path: Path) -> None:

@@ -107,6 +107,27 @@ async def test_of_a_password_in_an_acl_only_the_hash_is_kept(tmp_path: Path) -> 
         assert [entry.id for entry in (await live.client.get_acl("/b"))[0]] == [hashed]
 
 
+@pytest.mark.parametrize(
+    ("who", "password", "said"),
+    [
+        (ALICE[0].id.replace("alice", "bob"), "", "enter that user's password"),
+        ("anyone", "", "enter that user's password"),
+        ("bob:", "", "enter that user's password"),
+        ("", "pw", "has no user"),
+    ],
+)
+async def test_a_new_digest_user_needs_a_name_and_a_password(
+    tmp_path: Path, who: str, password: str, said: str
+) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        await live.client.create("/a", acl=ALICE)
+        browser = live.browser()
+        await browser.order("login", **OWNER)
+        acl = [{"scheme": "digest", "id": who, "password": password, "may": ["read"]}]
+        assert said in (await browser.order("acl", path="/a", acl=acl, version=0))["error"]
+        assert said in (await browser.order("create", path="/a/b", data=b"", acl=acl))["error"]
+
+
 async def test_what_was_deleted_comes_back_with_children_acls_and_order(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
         client = live.client

@@ -14,6 +14,7 @@ from zkstore.client.restoring import planner
 from zkstore.errors import StorageError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
+from zkstore.model.escaping import quoted
 from zkstore.model.identity_names import NO_USER, shown_id
 from zkstore.web import parameters
 
@@ -52,8 +53,15 @@ def _credential(path: str, entry: Acl, password: str, unedited: set[str], algori
     """Return user:password, or None if the entry is stored as it is."""
     if entry.scheme != "digest":
         return None
+    user, _, secret = entry.id.partition(":")
+    if not user and (password or entry.id not in unedited):
+        raise ValueError("a digest entry has no user; enter a user and a password, or remove the entry")
     if password:
-        return f"{entry.id.partition(':')[0]}:{password}"
+        return f"{user}:{password}"
+    # A hash covers the user's name too, so under another name it matches no password.
+    is_renamed = entry.id not in unedited and any(secret == each.partition(":")[2] for each in unedited)
+    if is_renamed or not (secret or entry.id in unedited):
+        raise ValueError(f"the digest user {quoted(user)} is new in this ACL; enter that user's password")
     try:
         planner.check_acl(path, (entry,))
     except StorageError as error:

@@ -94,6 +94,65 @@ def test_a_new_znode_is_as_closed_as_its_parent(browser: Browser, server: WebUiS
     assert alice.get_acls("/app/secret")[0] == CLOSED
 
 
+@pytest.mark.parametrize("name", ["app/secret", "/app/secret"])
+def test_a_typed_path_gets_the_acl_of_its_real_parent(
+    browser: Browser, server: WebUiServer, alice: KazooClient, name: str
+) -> None:
+    alice.set_acls("/app", CLOSED)
+    page = open_page(browser, f"{server.address}#/tree")
+    page.get_by_role("button", name="New").click()
+    page.get_by_role("textbox", name="Name").fill("app/missing/secret")
+    acl = page.get_by_role("combobox", name="ACL")
+    expect(acl.locator("option:checked")).to_have_text("the same as /app")
+    page.get_by_role("textbox", name="Name").fill("secret")
+    expect(acl).to_have_value("usual")
+    page.get_by_role("textbox", name="Name").fill(name)
+    confirm(page, "Create")
+    assert alice.get_acls("/app/secret")[0] == CLOSED
+
+
+def test_a_znode_below_an_unreadable_parent_is_not_opened_unasked(
+    browser: Browser, server: WebUiServer, alice: KazooClient
+) -> None:
+    alice.set_acls("/app", [*CLOSED, make_acl("world", "anyone", create=True)])
+    page = open_page(browser, f"{server.address}#/tree", is_owner=False)
+    page.get_by_role("button", name="New").click()
+    page.get_by_role("textbox", name="Name").fill("app/secret")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("alert")).to_contain_text("auth needs you to be logged in")
+    assert alice.exists("/app/secret") is None
+
+
+def test_a_digest_entry_with_a_new_name_needs_a_password(
+    browser: Browser, server: WebUiServer, alice: KazooClient
+) -> None:
+    page = open_page(browser, f"{server.address}#/tree/app?tab=access")
+    page.get_by_role("button", name="Change").click()
+    page.get_by_role("combobox", name="scheme").select_option("digest")
+    page.get_by_label("New password").fill("pw")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("has no user")
+    page.get_by_label("Who").fill("alice")
+    confirm(page, "Save")
+    expect(page.get_by_role("rowheader", name="alice (digest)")).to_be_visible()
+
+    page.get_by_role("button", name="Change").click()
+    page.get_by_label("Who").fill(CLOSED[0].id.id.replace("alice", "bob"))
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("enter that user's password")
+    assert alice.get_acls("/app")[0] == CLOSED
+
+
+def test_an_export_of_a_part_is_a_choice(browser: Browser, server: WebUiServer, alice: KazooClient) -> None:
+    alice.set_acls("/app/database", CLOSED)
+    page = open_page(browser, f"{server.address}#/tree/app", is_owner=False)
+    page.get_by_role("button", name="More").click()
+    page.get_by_role("link", name="Export the subtree").click()
+    with page.expect_download() as started:
+        confirm(page, "Export the part")
+    assert started.value.suggested_filename == "app-without-closed-znodes.jsonl"
+
+
 def test_a_new_password_is_hashed_and_shows_in_the_history(
     browser: Browser, server: WebUiServer, alice: KazooClient
 ) -> None:

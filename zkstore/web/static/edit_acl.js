@@ -56,7 +56,8 @@ export function aclEditor(entries) {
 /** @param {Entry} entry @param {() => void} remove */
 function entryShown(entry, remove) {
   const scheme = choice(SCHEMES, entry.scheme, "scheme");
-  const who = h("input", { "aria-label": "Who", value: entry.id, oninput: () => (entry.id = who.value) });
+  const first = { scheme: entry.scheme, id: entry.id };
+  const who = h("input", { "aria-label": "Who", value: entry.id, oninput: () => (entry.id = withoutOldHash(who.value, first)) });
   const password = h("input", {
     type: "password",
     "aria-label": "New password",
@@ -68,6 +69,9 @@ function entryShown(entry, remove) {
   });
   scheme.addEventListener("change", () => {
     entry.scheme = scheme.value;
+    // An id means nothing in another scheme: "anyone" would become the name of a user.
+    entry.id = who.value = entry.scheme === first.scheme ? first.id : entry.scheme === "world" ? "anyone" : "";
+    entry.password = password.value = "";
     password.hidden = entry.scheme !== "digest";
   });
   const rights = RIGHTS.map((right) => {
@@ -75,6 +79,15 @@ function entryShown(entry, remove) {
     return h("label", { class: "check" }, box, right);
   });
   return h("fieldset", {}, scheme, who, password, rights, button({ icon: "close", label: "Remove this entry", onclick: remove }));
+}
+
+/**
+ * Drop the hash of a renamed digest user, so that the server asks for a password. The hash fits only the old name.
+ * @param {string} id @param {{scheme: string, id: string}} first the entry before it was edited
+ */
+function withoutOldHash(id, first) {
+  const [user, hash] = id.split(":");
+  return first.scheme === "digest" && id !== first.id && hash === first.id.split(":")[1] ? user : id;
 }
 
 /** @param {Entry} entry @param {string} right */

@@ -2,7 +2,7 @@ import { about } from "./about.js";
 import { address, apiGet, bytes, saveFile } from "./api.js";
 import { ChildPages } from "./child_pages.js";
 import { create } from "./create.js";
-import { attempt, note } from "./dialog.js";
+import { attempt, dialog, note } from "./dialog.js";
 import { ago, counted, duration, join, nameOf, number, passed, size, time } from "./display.js";
 import { button, fill, h, icon } from "./dom.js";
 import { editAcl } from "./edit_acl.js";
@@ -207,8 +207,25 @@ export class ZnodePane {
  */
 function fileLink(text, question, query, name, kind) {
   const href = address(question, query);
-  const start = doing(() => saveFile(href, name));
+  const start = doing(async () => {
+    try {
+      await saveFile(href, name);
+    } catch (error) {
+      if (/** @type {import("./api.js").ApiError} */ (error).kind !== "PartialExport") throw error;
+      offerPart(query.path, address(question, { ...query, partial: "true" }));
+    }
+  });
   return h("a", { class: kind, href, download: name, onclick: (/** @type {Event} */ event) => (event.preventDefault(), start()) }, text);
+}
+
+/** @param {string} path @param {string} href the address of the partial export */
+function offerPart(path, href) {
+  dialog({
+    title: `Export only a part of ${path}?`,
+    body: [h("p", {}, "You may not read some of its znodes, so the file would lack them. To export everything, log in as a user who may read them.")],
+    does: "Export the part",
+    act: () => saveFile(href, ""),
+  });
 }
 
 /** @param {string} text */
