@@ -19,7 +19,9 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 @pytest.fixture(scope="module")
 def target(tmp_path_factory: pytest.TempPathFactory, authority: Authority) -> Iterator[Target]:
-    server = ServerProcess(tmp_path_factory.mktemp("access") / "data", *flags(authority), "--admin-names", NAME)
+    # A caller behind a proxy then has all the rights of one on loopback, so that one table describes both.
+    for_proxies = ("--admin-names", NAME, "--admin-znodes-need-login", "false")
+    server = ServerProcess(tmp_path_factory.mktemp("access") / "data", *flags(authority), *for_proxies)
     try:
         server.start()
         yield Target(server.port, server.data_dir, server.log_file, authority)

@@ -120,11 +120,11 @@ def test_an_observer_of_an_apache_ensemble_enforces_the_table(
             assert all_surprises(target, "Apache's leader", callers=callers) == []
 
 
-@pytest.mark.parametrize(("who", "status"), [("stranger", 403), ("local", 200)])
-def test_only_a_verified_caller_counts_as_a_loopback_address(target: Target, who: str, status: int) -> None:
+@pytest.mark.parametrize(("who", "passes_root"), [("stranger", False), ("local", True)])
+def test_only_a_verified_caller_counts_as_a_loopback_address(target: Target, who: str, passes_root: bool) -> None:
     target.arrange(lambda client: client.set_acl("/", (Acl(ALL, "ip", "127.0.0.1"),)))
     response = Caller.direct(who, target).post("/commands/shed_connections", {"percentage": 0}, {"Authorization": "ip"})
-    assert response.status == status
+    assert (b"some znodes are closed to you" in response.body) == passes_root
 
 
 def test_the_change_stream_hides_the_deletion_of_a_closed_znode_from_a_stranger(target: Target) -> None:

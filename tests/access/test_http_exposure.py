@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+import http.client
+import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 import pytest
 
 from tests.access.http_callers import Tab
-from tests.waiting import wait_until
-from zkstore.cli.main import main as zkstore
+from tests.access.proxies import NAME, running
+from tests.waiting import DEADLINE_S, wait_until
 from zkstore.client import connect_blocking
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, digest_id
 from zkstore.replica.login_failures import digest_ids
-from zkstore.server.access.http_exposure import exposes_znodes
-from zkstore.server.config.config import Config
 from zkstore.server.view import ServerView
 from zkstore.testing.servers import Ensemble, Server
 
@@ -30,45 +32,67 @@ READS: Final = (
 )
 
 
-@pytest.mark.parametrize(
-    ("settings", "required_schemes", "address", "is_exposed"),
-    [
-        ({}, "", "0.0.0.0", True),
-        ({}, "", "192.0.2.1", True),
-        ({}, "", "::1", False),
-        ({}, "sasl x509", "::", False),
-        ({}, "sasl digest", "::", True),
-        ({}, "ip", "::", True),
-        ({"client_port": None}, "", "::", False),
-        ({"admin_needs_client_auth": True, "admin_port_unification": True}, "", "::", True),
-        ({"admin_needs_client_auth": True, "admin_force_https": True}, "", "::", False),
-        ({"admin_znodes_need_login": False}, "", "::", False),
-    ],
-)
-def test_only_a_port_that_admits_strangers_unasked_counts_as_exposed(
-    settings: dict[str, Any], required_schemes: str, address: str, is_exposed: bool
+PROXIED: Final = {"X-Forwarded-For": "192.0.2.7"}
+
+
+@pytest.mark.parametrize("proxy", ["nginx", "haproxy", "haproxy-tcp", "caddy-of-the-manual"])
+@pytest.mark.parametrize(("settings", "status"), [({}, 403), ({"admin_znodes_need_login": False}, 200)])
+@pytest.mark.interop
+def test_a_proxy_on_this_machine_counts_as_remote(
+    tmp_path: Path, proxy: str, settings: dict[str, Any], status: int
 ) -> None:
-    config = Config(data_dir=Path("data"), **settings)
-    assert exposes_znodes(config, set(required_schemes.split()), [address]) == is_exposed
-
-
-@pytest.mark.parametrize("settings", [{}, {"admin_znodes_need_login": True}])
-def test_the_log_and_status_name_the_setting_until_it_is_set(
-    tmp_path: Path, settings: dict[str, Any], caplog: pytest.LogCaptureFixture, capfd: pytest.CaptureFixture[str]
-) -> None:
-    with Server(tmp_path, admin_host="0.0.0.0", admin_port=0, **settings) as server:
-        assert zkstore(["status", server.address]) == 0
-    for text in (caplog.text, capfd.readouterr().out):
-        assert ("zkstore.adminZnodesNeedLogin=true" in text) == (not settings)
-
-
-@pytest.mark.parametrize("stranger", ["", "digest made:up", "ip"])
-def test_the_setting_takes_only_znodes_and_only_from_strangers(tmp_path: Path, stranger: str) -> None:
+    data_dir = tmp_path / "data"
     with (
-        Server(tmp_path, admin_port=0, admin_znodes_need_login=True) as server,
+        Server(data_dir, admin_port=0, admin_names=NAME, **settings),
+        running(proxy, tmp_path / "proxy", urlsplit((data_dir / "owner-link").read_text()).port) as port,
+        closing(http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)) as connection,
+    ):
+        connection.request("GET", "/api/v1/storage/zookeeper", headers={"Host": f"{NAME}:{port}"})
+        with connection.getresponse() as response:
+            assert response.status == status
+
+
+def test_a_remote_user_gets_znodes_for_as_long_as_some_acl_names_it(tmp_path: Path) -> None:
+    with (
+        Server(tmp_path, admin_port=0) as server,
+        connect_blocking(server.address) as client,
+        Tab(tmp_path, "digest ann:known") as script,
+        Tab(tmp_path) as browser,
+    ):
+        client.create("/shop", b"kept")
+        for path in ("/first", "/second"):
+            client.create(path, acl=[Acl(ALL, "digest", digest_id(b"ann:known"))])
+        script.headers |= PROXIED
+        browser.headers |= PROXIED
+        assert browser.log_in("digest", "ann", "wrong").status == 403
+        assert browser.log_in("digest", "ann", "known").status == 200
+        for path, status in (("/first", 200), ("/second", 403)):
+            client.delete(path)
+            assert [tab.ask("/api/v1/storage/shop").status for tab in (script, browser)] == [status] * 2
+
+
+@pytest.mark.thorough
+def test_other_members_show_paths_to_a_browser_on_this_machine_but_not_to_a_stranger() -> None:
+    with Ensemble(3, admin_port=0) as ensemble, ExitStack() as stack:
+        tabs = [stack.enter_context(Tab(ensemble[number].data_dir)) for number in (1, 2, 3)]
+        assert [tab.ask("/livez").status for tab in tabs] == [200] * 3
+        for headers, shows_paths in (({}, True), (PROXIED, False)):
+            tabs[0].headers |= headers
+            servers = json.loads(tabs[0].ask("/commands/top?servers=all&is_stranger=false").body)["servers"]
+            assert [each["shows_paths"] for each in servers] == [shows_paths] * 3
+
+
+@pytest.mark.parametrize(("settings", "headers"), [({"admin_znodes_need_login": True}, {}), ({}, PROXIED)])
+@pytest.mark.parametrize("stranger", ["", "digest made:up", "ip"])
+def test_only_znodes_need_a_login(
+    tmp_path: Path, stranger: str, settings: dict[str, Any], headers: dict[str, str]
+) -> None:
+    with (
+        Server(tmp_path, admin_port=0, **settings) as server,
         connect_blocking(server.address) as client,
         Tab(tmp_path, stranger) as tab,
     ):
+        tab.headers |= headers
         client.create("/shop", b"kept", ephemeral=True)
         client.set_acl("/", (*OPEN_ACL, Acl(ALL, "digest", digest_id(b"ann:known"))))
         for path in (*READS, "/api/live?id=1"):
@@ -80,8 +104,9 @@ def test_the_setting_takes_only_znodes_and_only_from_strangers(tmp_path: Path, s
         for path in ("/", "/livez", "/readyz", "/metrics", *commands):
             response = tab.ask(path)
             assert response.status == 200 and b"shop" not in response.body, path
-        for known in ("digest ann:known", f"Bearer {(tmp_path / 'owner-token').read_text().strip()}"):
-            tab.headers["Authorization"] = known
+        token = (tmp_path / "owner-token").read_text().strip()
+        for known in ({**headers, "Authorization": "digest ann:known"}, {"Authorization": f"Bearer {token}"}):
+            tab.headers = known
             assert tab.ask("/api/v1/storage/shop").body == b"kept"
 
 

@@ -70,7 +70,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[OpenServ
     """The server, and a snapshot with the open znode /app."""
     data_dir = tmp_path_factory.mktemp("data")
     users = {"super_digest": digest_id(b"super:most"), "sasl_passwords": "bob=builder"}
-    with Server(data_dir, admin_port=0, admin_command_interval_ms=0, **users) as server:
+    with Server(data_dir, admin_port=0, admin_command_interval_ms=0, admin_znodes_need_login=False, **users) as server:
         found = OpenServer(server, data_dir)
         found.arrange(lambda client: client.create("/app", b"old"))
         yield found, found.snapshot()
@@ -110,29 +110,24 @@ def test_a_snapshot_shows_no_digests_that_a_client_would_not_get(server: OpenSer
     assert server.ask("/commands/snapshot", who=GUEST).status == 403
 
 
-@pytest.mark.parametrize(
-    ("entry", "who", "status"),
-    [
-        (Acl(ALL, "sasl", "bob"), "sasl bob:builder", 200),
-        (Acl(READ, "sasl", "bob"), "sasl bob:builder", 403),
-        (Acl(ALL, "ip", "0.0.0.0/0"), "ip", 403),
-    ],
-)
-def test_an_admin_is_named_in_the_acl_of_the_root(
-    server: OpenServer, old: bytes, entry: Acl, who: str, status: int
+@pytest.mark.parametrize("others", [OPEN_ACL, ()])
+def test_a_place_in_the_acl_of_the_root_opens_no_closed_znode(
+    server: OpenServer, old: bytes, others: tuple[Acl, ...]
 ) -> None:
     server.close_app()
-    server.arrange(lambda client: client.set_acl("/", (*OPEN_ACL, entry)))
-    assert server.ask("/commands/restore", "POST", old, who).status == status
+    server.arrange(lambda client: client.set_acl("/", (*others, Acl(ALL, "digest", digest_id(b"made:up")))))
+    assert server.transfers(GUEST, old) == [403] * 3
+    assert server.data("/app") == b"new"
 
 
 @pytest.mark.parametrize(
     ("closed", "settings", "warns"),
     [
-        (["/app"], {}, True),
-        ([], {}, False),
-        (["/app", "/"], {}, False),
-        (["/app"], {"admin_snapshot_enabled": False, "admin_restore_enabled": False}, False),
+        (["/app"], {"close_root": True}, True),
+        (["/app"], {}, False),
+        ([], {"close_root": True}, False),
+        (["/app", "/"], {"close_root": True}, False),
+        (["/app"], {"close_root": True, "admin_snapshot_enabled": False, "admin_restore_enabled": False}, False),
     ],
 )
 def test_a_start_warns_if_an_open_root_exposes_closed_znodes(
@@ -140,6 +135,7 @@ def test_a_start_warns_if_an_open_root_exposes_closed_znodes(
 ) -> None:
     with Server(tmp_path, admin_enabled=False) as first, connect_blocking(first.address) as client:
         client.create("/app")
+        client.set_acl("/", OPEN_ACL)  # From now on, closeRoot leaves it alone.
         for path in closed:
             client.set_acl(path, ALICE)
     with Server(tmp_path, admin_port=0, **settings) as second:

@@ -91,7 +91,7 @@ def test_the_web_ui_works_behind_a_proxy(browser: Browser, target: Target, proxy
 
 
 def test_a_page_behind_a_proxy_outlasts_a_restart_of_its_server(browser: Browser, tmp_path: Path) -> None:
-    with closing(WebUiServer(tmp_path / "data")) as server:
+    with closing(WebUiServer(tmp_path / "data", "--admin-znodes-need-login", "false")) as server:
         server.start()
         assert server.address
         with running("nginx-of-the-manual", tmp_path / "proxy", server.http_port) as port:

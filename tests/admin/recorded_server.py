@@ -19,6 +19,7 @@ from zkstore.net.clients.traffic import Traffic
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 from zkstore.replica.standalone import standalone_member
+from zkstore.server.access.digest_users import DigestUsers
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.health.facts import Facts
@@ -99,6 +100,7 @@ class RecordedServer:
             replica.watches.watch_data(b"/%d" % number, watcher)
         self.member, self.traffic, self.started_ms = standalone_member(replica), Traffic(replica), 0
         self.checkpoints_ms = self.stalls_ms = self.recovery_ms = self.recovered_txns = Summary()
+        self.digest_users = DigestUsers(lambda: tree)
         self.warnings = Warnings(replica, self.config)
         self.fsync_ms = Summary()
         self.fsync_ms.add(0, times=5)

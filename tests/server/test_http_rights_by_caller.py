@@ -16,6 +16,7 @@ from zkstore.model.tree import ACLS_HELD_MAX
 from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.locality import Locality
 from zkstore.replica.sasl import SaslSettings
+from zkstore.server.access.digest_users import DigestUsers
 from zkstore.server.config.config import Config
 from zkstore.server.http_rights import HttpRights, open_root_warning
 
@@ -41,11 +42,14 @@ USERS_ZNODE = {"znodes": {"/app": grant("user")}}
 NEEDS_SASL = {"required_schemes": frozenset({"sasl"})}
 NEEDS_CERTIFICATE = {"config": {"client_port": None, "secure_client_port": 2281}}
 NEEDS_LOGIN = {"config": {"admin_znodes_need_login": True}}
+BY_DEFAULT = {"config": {"admin_znodes_need_login": None}}
+CLOSES_ROOT = {"close_root": True}
 SKIPS_ACLS = {"skip_acl": True}
 
 
 def server(root: tuple[Acl, ...] = OPEN_ACL, znodes: Any = (), config: Any = (), **settings: Any) -> Any:
-    """Return the part of a `ServerView` that rights depend on."""
+    """Return the part of a `ServerView` that rights depend on. Unless `config` says otherwise, strangers get znodes."""
+    config = {"admin_znodes_need_login": False, **dict(config)}
     settings |= {"super_digest": digest_id(b"super:pw")}
     writer = World(super_digest=settings["super_digest"]).client()
     writer.add_auth("digest", b"super:pw")
@@ -56,7 +60,8 @@ def server(root: tuple[Acl, ...] = OPEN_ACL, znodes: Any = (), config: Any = (),
     world = World(tree, sasl=SaslSettings({"bob": "pw"}), acl_schemes=frozenset({"digest", "ip", "sasl"}), **settings)
     return SimpleNamespace(
         member=SimpleNamespace(replica=world.replica, has_been_in_sync=True),
-        config=lambda: Config(skip_acl=world.replica.settings.skip_acl, **dict(config)),
+        config=lambda: Config(skip_acl=world.replica.settings.skip_acl, close_root="close_root" in settings, **config),
+        digest_users=DigestUsers(lambda: tree),
         is_serving=lambda: True,
         acls=lambda: [(path, tree.acl(path)) for path in tree.records],
     )
@@ -86,6 +91,12 @@ def who(view: Any, has_right: Callable[[HttpRights], object]) -> set[str]:
         ("is_admin", {"root": OPEN_ACL + grant("admin")}, {"admin", *SUPERS}),
         ("is_admin", {"root": grant("admin", ADMIN)}, SUPERS),
         ("is_admin", {"root": (Acl(ALL, "ip", "0.0.0.0/0"),)}, SUPERS),
+        ("passes_acls", CLOSED_ROOT, SUPERS),
+        ("passes_acls", CLOSED_ROOT | CLOSES_ROOT, {"admin", *SUPERS}),
+        ("may_use_znodes", BY_DEFAULT | CLOSED_ROOT, {"local", *KNOWN}),
+        ("may_write", BY_DEFAULT, {"local", "sasl", *SUPERS}),
+        ("may_run_commands", BY_DEFAULT, EVERYBODY),
+        ("could_read_every_znode", BY_DEFAULT, {"local", "sasl", *SUPERS}),
         ("has_all_rights_on_root", {"close_root": True}, EVERYBODY),
         ("may_use_znodes", CLOSED_ROOT, EVERYBODY),
         ("may_use_znodes", NEEDS_LOGIN | CLOSED_ROOT | USERS_ZNODE, {"local", *KNOWN}),
@@ -111,6 +122,39 @@ def who(view: Any, has_right: Callable[[HttpRights], object]) -> set[str]:
 )
 def test_exactly_these_callers_have_a_right(right: str, setup: dict[str, Any], callers: set[str]) -> None:
     assert who(server(**setup), attrgetter(right)) == callers
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("other_acls", [0, ACLS_HELD_MAX + 1])
+@pytest.mark.parametrize(("setup", "has_access"), [(BY_DEFAULT, {"user"}), (NEEDS_LOGIN, set())])
+async def test_by_default_a_user_whom_only_its_own_znode_names_is_no_stranger(
+    setup: dict[str, Any], has_access: set[str], other_acls: int
+) -> None:
+    view = server(znodes=readable_acls(other_acls)["znodes"] | USERS_ZNODE["znodes"], **setup)
+    for caller in EVERYBODY:
+        await rights_of(view, caller).look_up_user()
+    assert who(view, attrgetter("may_use_znodes")) == {"local", "sasl", *SUPERS, *has_access}
+
+
+@pytest.mark.parametrize(
+    ("headers", "is_http_1_0", "is_stranger"),
+    [
+        ({"host": "localhost:8080"}, False, False),
+        ({"host": "[::1]:8080"}, False, False),
+        ({"host": "this-machine:8080"}, False, False),
+        ({"host": "127.0.0.1:9000"}, False, False),  # the near end of a tunnel
+        ({}, True, False),
+        ({"host": "127.0.0.1:8080"}, True, True),
+        ({"host": "localhost:8080", "x-forwarded-for": "127.0.0.1"}, False, True),
+        ({"host": "this-machine"}, False, True),
+        ({"host": "192.0.2.1:8080"}, False, True),
+    ],
+)
+def test_a_caller_over_loopback_is_a_stranger_at_any_sign_of_a_proxy(
+    headers: dict[str, str], is_http_1_0: bool, is_stranger: bool
+) -> None:
+    request = Request("GET", "/", {}, headers, Mock(), "127.0.0.1", own_port=8080, is_http_1_0=is_http_1_0)
+    assert HttpRights(server(**BY_DEFAULT), request).may_use_znodes != is_stranger
 
 
 def test_a_closed_root_counts_even_before_a_member_has_caught_up() -> None:
@@ -144,9 +188,10 @@ def test_copying_digests_needs_admin_and_replacing_needs_every_permission(
         ({}, b"/app", EVERYBODY),
         ({}, b"/missing/a/b", EVERYBODY),
         ({}, b"/app/lock", {"user", "local", *SUPERS}),
-        (CLOSED_ROOT, b"/app/missing/lock", {"user", "admin", "local", *SUPERS}),
+        (CLOSED_ROOT, b"/app/missing/lock", {"user", "local", *SUPERS}),
+        (BY_DEFAULT, b"/app", {"sasl", "local", *SUPERS}),
         ({"root": grant("admin")}, b"/", EVERYBODY),
-        ({"root": grant("admin")}, b"/app/lock", {"admin", "local", *SUPERS}),
+        ({"root": grant("admin")} | CLOSES_ROOT, b"/app/lock", {"admin", "local", *SUPERS}),
         (NEEDS_SASL, b"/app", {"sasl", "local", *SUPERS}),
     ],
 )
@@ -187,4 +232,5 @@ def test_the_log_names_each_caller() -> None:
     ],
 )
 def test_an_open_root_gets_a_warning_only_if_it_exposes_a_closed_znode(setup: dict[str, Any], warns: bool) -> None:
-    assert bool(open_root_warning(server(**USERS_ZNODE | setup))) == warns
+    assert bool(open_root_warning(server(**USERS_ZNODE | CLOSES_ROOT | setup))) == warns
+    assert not open_root_warning(server(**USERS_ZNODE | setup))

@@ -113,6 +113,7 @@ class LiveWebUi:
 @asynccontextmanager
 async def live_web_ui(directory: Path, **settings: Any) -> AsyncIterator[LiveWebUi]:
     """Run a server with its web UI."""
+    settings.setdefault("admin_znodes_need_login", False)  # Most tests use another address for a caller without rights.
     config = Config(data_dir=directory, client_port=0, **settings)
     async with open_service(config) as service, trio.open_nursery() as nursery:
         await nursery.start(service.run)

@@ -219,9 +219,9 @@ CONFIGURATION: Final = (
         "The HTTP port reveals sessions and paths.",
     ),
     KnownDifference(
-        "The HTTP port reads and writes znodes as far as their ACLs allow, also for callers that cannot reach the "
-        "client port. zkstore.adminZnodesNeedLogin=true reserves that for known users.",
-        "The web UI and the storage API need znodes. The server warns if strangers on other machines get them.",
+        "The HTTP port reads and writes znodes as far as their ACLs allow. Callers beyond loopback or behind a proxy "
+        "must log in for that.",
+        "The web UI and the storage API need znodes.",
     ),
     KnownDifference(
         "Without a leader, the admin commands snapshot, restore and shed answer with the status 503.",
@@ -234,8 +234,9 @@ CONFIGURATION: Final = (
         "Sessions, addresses and names help an attacker.",
     ),
     KnownDifference(
-        "Unless the caller has access to every znode, the admin commands snapshot, restore and shed_connections "
-        "need the superuser or a user named in the ACL of /. Apache's server accepts any password while / is open.",
+        "Unless the caller has access to every znode, the admin commands snapshot, restore and shed_connections need "
+        "the superuser or, with zkstore.closeRoot, a user named in the ACL of /. "
+        "Apache's server accepts any password while / is open.",
         "A made-up password must not read or overwrite protected znodes.",
     ),
     KnownDifference(

@@ -22,6 +22,7 @@ from zkstore.protocol.opcodes import ABBREVIATIONS
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.member import Member
 from zkstore.replica.waiting import ConnectionState
+from zkstore.server.access.digest_users import DigestUsers
 from zkstore.server.config.config import Config
 from zkstore.server.events import Events
 from zkstore.server.health.facts import Facts
@@ -82,6 +83,7 @@ class ServerView:
         self._config = config
         self.member = member
         self._replica = replica = member.replica
+        self.digest_users = DigestUsers(lambda: replica.tree)
         self._history = DiskGauge(
             HistoryGauge(store).measure, HistoryExtent(used_bytes=0, budget_bytes=0, oldest_zxid=0, oldest_ms=None)
         )

@@ -35,8 +35,11 @@ async def verify(app: WebApp, request: Request, log_in: LogIn) -> Sequence[Ident
 
     failure = await http_logins.digest_failure(view, identities)
     rights = HttpRights(view, request, identities)
+    await rights.look_up_user()
     if not rights.may_use_znodes:
         http_logins.report(view, request, failure or LoginFailure(http_logins.NOT_ENOUGH, rights.user))
+        if rights.is_admitted and view.config().admin_znodes_need_login is None:
+            raise _refusal("the password is wrong, or no ACL names this user")
         raise _refusal(_demand(settings, identities))
     if failure is not None:
         http_logins.report(view, request, failure)

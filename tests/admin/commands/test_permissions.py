@@ -31,7 +31,8 @@ pytestmark = pytest.mark.trio
 @pytest.fixture
 async def live(tmp_path: Path) -> AsyncIterator[LiveWebUi]:
     """A server whose admin is alice, and which has a znode that is closed to her."""
-    async with live_web_ui(tmp_path / "data", super_digest=digest_id(b"super:pw")) as running:
+    async with live_web_ui(tmp_path / "data", super_digest=digest_id(b"super:pw"), close_root=True) as running:
+        await running.client.add_auth("digest", b"super:pw")
         await running.client.create("/bobs", acl=[Acl(ALL, "digest", digest_id(b"bob:pw"))])
         await running.client.set_acl("/", ALICE_AND_OPS)
         yield running

@@ -64,7 +64,8 @@ def test_a_caller_with_all_permissions_on_the_root_sees_the_rest(
 
 
 def test_while_the_root_is_open_every_command_answers_without_a_header_as_it_does_to_curl() -> None:
-    for server in (RecordedServer(), RecordedServer(serving=False)):
+    shows_paths = Config(admin_znodes_need_login=False)
+    for server in (RecordedServer(shows_paths), RecordedServer(shows_paths, serving=False)):
         for command in (each for each in COMMANDS if server.serving or not each.needs_server):
             heard = ask(server, f"/{command.names[0]}?traceMask=1", address=ELSEWHERE)
             assert heard == ask(server, f"/{command.names[0]}?traceMask=1"), command.names

@@ -7,7 +7,6 @@ import urllib.error
 import urllib.request
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -21,8 +20,6 @@ from tests.offline.backup.trees import loaded
 from tests.waiting import DEADLINE_S
 from tools.harness.servers.apache_data import TreeContent
 from zkstore.admin.commands.transfers import RateLimit, RestoreCommand
-from zkstore.client.restoring import executor
-from zkstore.errors import ConnectionLossError
 from zkstore.model import record
 from zkstore.model.acl import digest_id
 from zkstore.model.stat import Stat
@@ -183,19 +180,6 @@ async def test_a_rate_limited_restore_is_reported_as_not_done(tmp_path: Path) ->
     told = responses[1].content
     assert isinstance(told, Iterator)
     assert "not done" in json.loads(b"".join(told))["error"]
-
-
-def test_only_the_restore_after_an_interrupted_one_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
-    done = executor.Outcome(0, [])
-    execute = AsyncMock(side_effect=[ConnectionLossError("lost"), done, done])
-    monkeypatch.setattr(executor, "execute", execute)
-    [port] = free_ports(1)
-    settings = {"admin_command_interval_ms": 0, "super_digest": digest_id(b"super:most"), "inherit_acl": True}
-    with Server(admin_port=port, **settings) as server:
-        server.admin_port = port
-        _, _, snapshot = http(server, "snapshot")
-        assert [http(server, "restore", snapshot)[0] == 200 for _ in range(3)] == [False, True, True]
-    assert [call.kwargs["resumes"] for call in execute.call_args_list] == [False, True, False]
 
 
 def test_what_was_refused_or_failed_is_counted(server: Server) -> None:

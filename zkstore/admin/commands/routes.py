@@ -76,6 +76,8 @@ def _transfer_routes(view: ServerView, url: str) -> Iterator[Route]:
         transfers = await late_imports.load("zkstore.admin.commands.transfers")
         if not handlers:
             handlers.update(transfers.handlers(view))
+        if view.is_serving():
+            await HttpRights(view, request).look_up_user()
         return await handlers[name](request)
 
     for name in ("snapshot", "snap"):
@@ -103,6 +105,7 @@ def _handler(view: ServerView, command: AdminCommand) -> Handler:
                 return access_denied(name, request, rights) if view.is_serving() else not_serving(name, view)
             if command.is_mutating:
                 await rights.check_host_name()
+            await rights.look_up_user()
             call = CommandCall(request.query, rights.path_filter())
 
         if command.is_slow:
@@ -137,6 +140,7 @@ async def _top(view: ServerView, request: Request) -> Response:
     rights = HttpRights(view, request)
     if not rights.may_run_commands:
         return access_denied("top", request, rights)
+    await rights.look_up_user()
     if request.query.get("servers") == "all":
         minute = {"minute": request.query["minute"]} if "minute" in request.query else {}
         servers = await ensemble_reports.listed(view, load_report.REPORT, rights, minute)
@@ -151,7 +155,9 @@ async def _warnings(view: ServerView, request: Request) -> Response:
     """
     if view.is_recovering:
         return not_serving("warnings", view)
-    return command_response("warnings", {"warnings": load_report.warnings(view, HttpRights(view, request))})
+    rights = HttpRights(view, request)
+    await rights.look_up_user()
+    return command_response("warnings", {"warnings": load_report.warnings(view, rights)})
 
 
 async def _run_for_operator(view: ServerView, command: Command, request: Request) -> Response:

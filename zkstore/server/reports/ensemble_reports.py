@@ -24,6 +24,8 @@ from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 
 SESSIONS_REPORT: Final = "sessions"
+_IS_STRANGER: Final = "is_stranger"
+"""A parameter of every query. Only the server that the caller has connected to can tell."""
 
 Fields: TypeAlias = dict[str, Any]
 Reporter: TypeAlias = Callable[[ServerView, HttpRights, Mapping[str, str]], Awaitable[Fields]]
@@ -85,7 +87,8 @@ async def ask(view: ServerView, server_id: int, name: str, rights: HttpRights, p
     # The caller then merely sees less.
     address = rights.identities[0]
     fewer_identities = (address, SUPER) if rights.is_super else (address,)
-    bodies = (json.dumps([name, parameters, some]).encode() for some in (rights.identities, fewer_identities))
+    passed_on = {**parameters, _IS_STRANGER: json.dumps(rights.is_stranger)}
+    bodies = (json.dumps([name, passed_on, some]).encode() for some in (rights.identities, fewer_identities))
     try:
         reply = await queries.ask(server_id, next(each for each in bodies if len(each) <= PEER_QUERY_BYTES_MAX))
         return await report_thread.run(lambda: dict(json.loads(zlib.decompress(reply))))
@@ -105,13 +108,16 @@ async def answer(view: ServerView, body: bytes) -> bytes:
         from zkstore.net.peers.queries import NO_HTTP, QueryError
 
         raise QueryError(NO_HTTP)
-    report = await view.reporters[name](view, rights_of(view, address.id, logged_in), parameters)
+    rights = rights_of(view, address.id, logged_in, is_vouched_for=parameters.pop(_IS_STRANGER, None) == "false")
+    report = await view.reporters[name](view, rights, parameters)
     return await report_thread.run(lambda: zlib.compress(json.dumps(report).encode(), level=1))
 
 
-def rights_of(view: ServerView, address: str, logged_in: Sequence[Identity]) -> HttpRights:
+def rights_of(
+    view: ServerView, address: str, logged_in: Sequence[Identity], *, is_vouched_for: bool = False
+) -> HttpRights:
     """Return the rights of a caller that has not connected to this server's HTTP port."""
-    return HttpRights(view, Request("GET", "/", {}, {}, _no_body(), address), logged_in)
+    return HttpRights(view, Request("GET", "/", {}, {}, _no_body(), address), logged_in, is_vouched_for=is_vouched_for)
 
 
 async def _no_body() -> AsyncIterator[bytes]:
