@@ -119,11 +119,24 @@ def set_acl(operator: Operator) -> Outcome:
     return operator.run("shell", "setAcl", "-R", operator.top, text)
 
 
+def _choose_old_acls(operator: Operator) -> None:
+    task = operator.ensemble.task
+    task.asked = replace(task.asked, opens=True)
+
+
+def _with_old_acls_if_asked(operator: Operator, *arguments: str) -> Outcome:
+    outcome = operator.run(*arguments)
+    if "--old-acls for the old ones" not in outcome.last_line:
+        return outcome
+    _choose_old_acls(operator)
+    return operator.run(*arguments, "--old-acls")
+
+
 def _restore(operator: Operator, zxid: int, asked: Asked, *flags: str) -> Outcome:
     ensemble = operator.ensemble
     ensemble.ask(asked)
     source = [str(ensemble.member.data_dir), "--at", hex(zxid), "--subtree", operator.top]
-    return operator.run("restore", *source, "--to", ensemble.stepper.address, *flags)
+    return _with_old_acls_if_asked(operator, "restore", *source, "--to", ensemble.stepper.address, *flags)
 
 
 def restore(operator: Operator, *flags: str) -> Outcome:
@@ -137,7 +150,7 @@ def restore(operator: Operator, *flags: str) -> Outcome:
 def restore_over(operator: Operator) -> Outcome:
     zxid = _good_moment(operator)
     _mishap(operator)
-    asked = replace(_back_to(operator, operator.top, zxid), overwrites=(operator.top,))
+    asked = replace(_back_to(operator, operator.top, zxid), overwrites=(operator.top,), opens=operator.top == "/")
     return _restore(operator, zxid, asked, "--overwrite")
 
 
@@ -154,7 +167,7 @@ def _undo(operator: Operator, asked: Asked, *selection: str) -> Outcome:
     source = [str(ensemble.member.data_dir)] if reads_files else []
     preview = ensemble.preview("undo", *source, *selection, "--to", ensemble.stepper.address)
     command = printed_command(preview)
-    return preview if command is None else operator.run(*command)
+    return preview if command is None else _with_old_acls_if_asked(operator, *command)
 
 
 def undo_since(operator: Operator) -> Outcome:
@@ -206,7 +219,7 @@ def put_back(operator: Operator) -> Outcome:
 
     def run_command_of(row: dict) -> Outcome:
         _, *arguments = shlex.split(row["command"].replace(ensemble.member.address, ensemble.stepper.address))
-        return operator.run(*arguments)
+        return _with_old_acls_if_asked(operator, *arguments)
 
     return _put_back(operator, list_rows, run_command_of)
 
@@ -248,6 +261,10 @@ def _confirm(operator: Operator, action: str, fields: dict, file: bytes | None =
         return (route, given) if file is None else (f"{route}?{urlencode(given)}", file)
 
     preview = operator.ensemble.preview_request("POST", *target_and_body(f"/api/preview/{action}", fields))
+    if preview.is_success and json.loads(preview.body)["openings"]:
+        _choose_old_acls(operator)
+        fields = {**fields, "old_acls": "true"}
+        preview = operator.ensemble.preview_request("POST", *target_and_body(f"/api/preview/{action}", fields))
     if operator.rng.random() < 0.5 and preview.is_success:
         fields = {**fields, "mark": json.loads(preview.body)["mark"]}
     return operator.ensemble.request("POST", *target_and_body(f"/api/{action}", fields))
@@ -305,6 +322,8 @@ def web_import(operator: Operator) -> Outcome:
     else:
         wanted = _with_live_acls(operator, wanted)
     ensemble.ask(Asked(user, wanted, as_of_zxid=zxid, overwrites=(operator.top,), keeps_acls=not takes_file_acls))
+    if takes_file_acls:
+        _choose_old_acls(operator)
     return operator.send(partial(_confirm, operator, "import", fields, export.body))
 
 
@@ -328,6 +347,11 @@ def _with_live_acls(operator: Operator, in_file: Tree) -> dict[str, Znode]:
 
 def _take_back(operator: Operator, **which: str) -> Outcome:
     plan = operator.ensemble.preview_request("GET", f"/api/plan?{urlencode(which)}")
+    if plan.is_success and json.loads(plan.body)["openings"]:
+        _choose_old_acls(operator)
+        which["old_acls"] = "true"
+    if plan.is_success:
+        plan = operator.ensemble.preview_request("POST", "/api/preview/take-back", which)
     if not plan.is_success:
         return plan
     return operator.ensemble.request("POST", "/api/take-back", {**which, "mark": json.loads(plan.body)["mark"]})
@@ -389,7 +413,9 @@ LARGE_WRITES: Final = {
     "web-copy": LargeWrite(partial(web_copy, moves=False), ("POST /api/preview/copy", "POST /api/copy")),
     "web-move": LargeWrite(partial(web_copy, moves=True), ("POST /api/preview/copy", "POST /api/copy")),
     "web-import": LargeWrite(web_import, ("GET /api/export", "POST /api/preview/import", "POST /api/import")),
-    "web-undo-since": LargeWrite(web_undo_since, ("GET /api/plan", "POST /api/take-back")),
-    "web-undo-txn": LargeWrite(web_undo_txn, ("GET /api/plan", "POST /api/take-back")),
+    "web-undo-since": LargeWrite(
+        web_undo_since, ("GET /api/plan", "POST /api/preview/take-back", "POST /api/take-back")
+    ),
+    "web-undo-txn": LargeWrite(web_undo_txn, ("GET /api/plan", "POST /api/preview/take-back", "POST /api/take-back")),
     "web-put-back": LargeWrite(web_put_back, ("GET /api/gone", "POST /api/take-back")),
 }

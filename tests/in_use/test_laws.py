@@ -80,6 +80,10 @@ def test_a_change_of_access_is_noticed_however_short(ensemble: EnsembleInUse) ->
     shown_too_late = SUCCESS._replace(text=f"world:anyone gains read on {QUEUE}")
     with breaks(ensemble, Law.ACCESS, "anyone was not shown", Asked(wanted={QUEUE: readable}), shown_too_late):
         admin.set_acls(QUEUE, for_kazoo(readable.acl))
+    unchosen = Asked(wanted={CONFIG: ensemble.replay.tree[CONFIG]._replace(acl=readable.acl)})
+    with breaks(ensemble, Law.ACCESS, "by nobody's choice", unchosen):
+        ensemble.task.shown = f"world:anyone gains read on {CONFIG}"
+        admin.set_acls(CONFIG, for_kazoo(readable.acl))
     with breaks(ensemble, Law.ACCESS, "the watcher"):
         ensemble.bystanders.seen_without_login.add(Value(PASSWORD, b"the new password"))
     for words, target in (("the rate limit", "/blog/feed"), ("the refused address", "127.0.0.9")):

@@ -11,8 +11,7 @@ import pytest
 from tests.web.in_process import live_web_ui
 from tests.web.users import ALICE, ALICE_AND_OPS
 from zkstore.client import OPEN_ACL, Acl
-from zkstore.client.restoring import executor, interim_acls
-from zkstore.errors import ConnectionLossError
+from zkstore.client.restoring import interim_acls
 from zkstore.model import acl as acls
 
 pytestmark = pytest.mark.trio
@@ -69,10 +68,9 @@ async def test_a_line_without_an_acl_gets_what_a_create_would_get(inherits: bool
         assert ("everybody can read" in str(reply)) != inherits
 
 
-async def test_only_the_repeat_of_an_interrupted_import_searches_the_children_of_others(tmp_path: Path) -> None:
-    async def fail(_: object) -> None:
-        raise ConnectionLossError("lost")
-
+async def test_a_repeated_import_removes_inherited_entries_even_if_the_server_knows_of_no_first_run(
+    tmp_path: Path,
+) -> None:
     interim = (*OPEN_ACL, interim_acls.NOBODY_ENTRY)
     file = file_of({"/app": OPEN_ACL})
     async with live_web_ui(tmp_path, inherit_acl=True) as live:
@@ -80,16 +78,9 @@ async def test_only_the_repeat_of_an_interrupted_import_searches_the_children_of
         await live.client.create("/app/heir")
         await live.client.set_acl("/app", OPEN_ACL)
         browser = await live.browser_of("alice")
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(executor._Run, "close", fail)
-            assert "error" in await browser.upload("import", file, path="/app")
         assert live.stored_acl("/app/heir") == interim
-        assert await browser.upload("import", file, path="/app") == {"count": 0}
+        assert "error" not in await browser.upload("import", file, path="/app")
         assert live.stored_acl("/app/heir") == OPEN_ACL
-
-        await live.client.create("/app/of-another-run", acl=interim)
-        assert await browser.upload("import", file, path="/app") == {"count": 0}
-        assert live.stored_acl("/app/of-another-run") == interim
 
 
 @pytest.mark.parametrize(

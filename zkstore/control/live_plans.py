@@ -8,13 +8,13 @@ so that it can read what an interrupted run has left.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from shlex import quote
 from typing import Final, NamedTuple
 
 from zkstore.client.client import Client
-from zkstore.client.restoring import logins, pipelining, planner, refreshing, subtrees
+from zkstore.client.restoring import containers, logins, openings, pipelining, planner, refreshing, subtrees
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
 from zkstore.history.deleted_records import DeletedRecords
@@ -32,7 +32,8 @@ async def for_undo(client: Client, plan: Plan, *, merges: bool = False) -> Plan:
 
     With `merges`, the znodes that others have changed since are left out instead.
     """
-    plan = await refreshing.refreshed(client, plan, _CHANGED_ADVICE, merges=merges)
+    in_history = {path: current for path, current, _ in plan.changes}
+    plan = containers.noted_in(await refreshing.refreshed(client, plan, _CHANGED_ADVICE, merges=merges), in_history.get)
     if not merges:
         planner.check_childless(plan.changes)
         await _require_parents(client, plan.changes)
@@ -54,19 +55,32 @@ async def for_deletion(client: Client, deleted: DeletedRecords, progress: Callab
     live_parents: dict[bytes, bytes | None] = {}
     async for _, found in pipelining.pipelined([path.decode() for path in deleted.parents], read):
         live_parents |= found
-    return deleted.noted_in(await for_merge(client, deleted.wanted(live_parents), progress))
+    return deleted.noted_in(await for_merge(client, deleted.wanted(live_parents), progress, deleted.recreated.get))
 
 
-async def for_merge(client: Client, wanted: dict[bytes, bytes], progress: Callable[[str], None]) -> Plan:
+async def for_merge(
+    client: Client,
+    wanted: dict[bytes, bytes],
+    progress: Callable[[str], None],
+    stored: containers.Stored = lambda _: None,
+) -> Plan:
     """Plan to add `wanted` to the server's tree; see `planner.merge`. Raises StorageError and RequestError."""
     await logins.resume_login(client, wanted.values())
     await client.sync()
     tops = [path.decode() for path in wanted if path == paths.ROOT or parent_of(path) not in wanted]
     live = await _read(client, tops, lambda path: path.encode() in wanted, progress)
-    plan = planner.merge(await live.changes_to(client, wanted))
+    plan = containers.noted_in(planner.merge(await live.changes_to(client, wanted)), stored)
     plan = plan.with_live_ephemerals(await _ephemerals_below(client, plan.paths_with_new_acl))
     await _require_parents(client, plan.changes)
     return live.noted_in(plan)
+
+
+async def with_chosen_acls(
+    client: Client, plan: Plan, were_public: Collection[bytes], choice: openings.Choice | None
+) -> Plan:
+    """Apply `openings.decided`, with the ACLs that the parents have now. Raises StorageError and RequestError."""
+    parent_acls = await openings.read_acls(client, openings.parents_to_read(plan, were_public))
+    return openings.decided(plan, were_public, parent_acls, choice)
 
 
 class _LiveZnodes(NamedTuple):
@@ -207,7 +221,7 @@ async def _plan(
     plan = live.noted_in(planner.plan(await live.changes_to(client, wanted), checks_versions=False))
     # Sort by path, but put the deletes last and keep their order.
     plan.steps.sort(key=lambda step: (True, "") if step.verb is StepVerb.DELETE else (False, step.path))
-    return plan
+    return containers.noted_in(plan)
 
 
 def _resumes_restore(plan: Plan) -> bool:

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from zkstore.client.restoring import planner
+from zkstore.client.restoring import openings, planner
 from zkstore.client.restoring.planner import Omission, Plan
 from zkstore.errors import StorageError
 from zkstore.history.deletions import Selection, top_level_of
@@ -32,15 +32,16 @@ class DeletedRecords(NamedTuple):
         parents: the ancestors that survived the deletion. They are needed if they have been deleted since.
         ephemerals: how many ephemerals were deleted, which cannot be put back.
         other_values: the paths that were deleted again with other data, each with the zxid of that delete.
-        now_containers: the paths that had a value, and have since been recreated as containers. The server deletes a
-            container once it is empty, and the undo restores no child of these paths that would prevent that.
+        recreated: the newest records of the deleted znodes that exist again. They show which are containers now.
+        public_parents: the parents that everybody could read when their children were deleted.
     """
 
     znodes: dict[bytes, bytes]
     parents: dict[bytes, bytes]
     ephemerals: int
     other_values: dict[bytes, int]
-    now_containers: frozenset[bytes]
+    recreated: dict[bytes, bytes]
+    public_parents: frozenset[bytes]
 
     def wanted(self, live_parents: Mapping[bytes, bytes | None]) -> dict[bytes, bytes]:
         """Return the records to merge.
@@ -62,12 +63,6 @@ class DeletedRecords(NamedTuple):
         others = [
             Omission(text_of(path), f"it was recreated, and the value that was deleted at {zxid:#x} does not come back")
             for path, zxid in self.other_values.items()
-        ]
-        reason = "it is a container now, so its value goes with its last child. Give it a persistent child"
-        others += [
-            Omission(text_of(path), reason)
-            for path, current, _ in plan.changes
-            if current and path in self.now_containers
         ]
         return plan._replace(ephemerals=plan.ephemerals + self.ephemerals, omissions=[*plan.omissions, *others])
 
@@ -107,7 +102,7 @@ def _deleted_paths(history: History, selection: Selection) -> tuple[int, set[byt
 
 
 def _with_ancestors(paths: set[bytes]) -> set[bytes]:
-    found = set(paths)
+    found = {ROOT, *paths}
     for path in paths:
         while (path := parent_of(path)) != ROOT and path not in found:
             found.add(path)
@@ -127,6 +122,7 @@ class _Replay:
         self._selected: dict[bytes, bytes] = {}
         self._deleted_by_others: dict[bytes, bytes] = {}
         self._needed_parents: set[bytes] = set()
+        self._public_parents: set[bytes] = set()
         self._other_values: dict[bytes, int] = {}
         self._ephemerals = 0
 
@@ -169,6 +165,7 @@ class _Replay:
     def _select(self, zxid: int, path: bytes, record: bytes) -> None:
         """Keep a deleted znode's record. If its path is deleted several times, keep the first record with data."""
         first = self._selected.setdefault(path, record)
+        self._public_parents |= openings.public_among([(parent_of(path), self._records[parent_of(path)])])
         if first is not record and (data := records_.data_of(record)):
             if not records_.data_of(first):
                 self._selected[path] = record
@@ -193,21 +190,9 @@ class _Replay:
         for records in (self._selected, parents):
             for path in self._counters.keys() & records.keys():
                 records[path] = _with_counter(records[path], self._counters[path])
-        now_containers = frozenset(filter(self._would_vanish, self._selected))
-        return DeletedRecords(self._selected, parents, self._ephemerals, self._other_values, now_containers)
-
-    def _would_vanish(self, path: bytes) -> bool:
-        """Return whether a restored value would end up in a container, which the server deletes once it is empty.
-
-        Curator's recipes recreate their parents as containers, and a client cannot tell containers from other znodes.
-        """
-        current = self._records[path]
-        wanted = self._selected[path]
-        if current is None or path in self._needed_parents or not records_.data_of(wanted):
-            return False
-        is_container = _extras_of(current).owner == records_.CONTAINER_OWNER
-        was_container = _extras_of(wanted).owner == records_.CONTAINER_OWNER
-        return is_container and not was_container
+        recreated = {path: record for path in self._selected if (record := self._records[path])}
+        public_parents = frozenset(self._public_parents)
+        return DeletedRecords(self._selected, parents, self._ephemerals, self._other_values, recreated, public_parents)
 
 
 def _changed(record: bytes, txn: SetDataTxn | SetAclTxn) -> bytes:

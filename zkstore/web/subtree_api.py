@@ -2,22 +2,21 @@
 
 /api/preview/NAME takes the same request as /api/NAME, and writes nothing. Its reply has a `mark`, which identifies the
 changes that it shows. If you pass that `mark` to /api/NAME, the server refuses to do anything that the preview did not
-show. The preview of an undo is GET /api/plan instead, because the read-only web UI for files offers it too.
+show. The first preview of an undo is also GET /api/plan, because the read-only web UI for files offers it too.
+
+A preview may have `openings` or `far_counters`. The writes then need an answer; see `writing.answers`.
 """
 
 from __future__ import annotations
 
 import json
-from collections import deque
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
-from zkstore.client.restoring import preview, rate_limits
+from zkstore.client.restoring import choices, preview, rate_limits
 from zkstore.client.restoring.executor import Outcome
-from zkstore.client.retrying import SESSION_ERRORS
-from zkstore.errors import RequestError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
@@ -25,27 +24,31 @@ from zkstore.net.http.routes import Route
 from zkstore.server.runtime import report_thread
 from zkstore.web import parameters, undo_review
 from zkstore.web.app import WebApp, json_handler
-from zkstore.web.writing import copying, importing, previews, single, whole_subtrees
+from zkstore.web.writing import answers, copying, importing, previews, single, whole_subtrees
 from zkstore.web.writing.actions import Action, Writer
 from zkstore.web.writing.single import ANY_VERSION, ConflictError
 
 _PREVIEW: Final = "/api/preview/"
-_INTERRUPTED_MAX: Final = 100
 _CHANGED: Final = "somebody has changed these znodes since the preview, so nothing was written"
 
 
 def routes(app: WebApp) -> list[Route]:
     """Return a route for each endpoint."""
-    handlers = {"/api/count": _Call.count, "/api/take-back": _Call.undo}
-    with_preview = {"delete": _Call.delete, "acl": _Call.set_acl, "copy": _Call.copy, "import": _Call.import_}
+    handlers: dict[str, Callable[[_Call], Awaitable[Response]]] = {"/api/count": _Call.count}
+    with_preview = {
+        "delete": _Call.delete,
+        "acl": _Call.set_acl,
+        "copy": _Call.copy,
+        "import": _Call.import_,
+        "take-back": _Call.undo,
+    }
     for name, work in with_preview.items():
         handlers[f"/api/{name}"] = handlers[_PREVIEW + name] = work
-    interrupted = deque[int](maxlen=_INTERRUPTED_MAX)
 
     async def handle(path: str, request: Request) -> Response:
         # An import's body is the raw file, because parsing it as one JSON string would block the server.
         given = request.query if path.endswith("/import") else await parameters.body(request)
-        return await handlers[path](_Call(app, request, given, interrupted, is_preview=path.startswith(_PREVIEW)))
+        return await handlers[path](_Call(app, request, given, is_preview=path.startswith(_PREVIEW)))
 
     def bytes_max(path: str) -> int:
         return importing.IMPORTED_BYTES_MAX if path.endswith("/import") else app.body_bytes_max
@@ -56,16 +59,12 @@ def routes(app: WebApp) -> list[Route]:
 
 
 class _Call:
-    """One request. `given` has its parameters, and `interrupted` the keys of the actions that await a repeat."""
+    """One request. `given` has its parameters."""
 
-    def __init__(
-        self, app: WebApp, request: Request, given: Mapping[str, Any], interrupted: deque[int], *, is_preview: bool
-    ) -> None:
+    def __init__(self, app: WebApp, request: Request, given: Mapping[str, Any], *, is_preview: bool) -> None:
         self._app = app
         self._request = request
         self._given = given
-        self._interrupted = interrupted
-        self._key = hash((request.path, str(given.get("path"))))
         self._is_preview = is_preview
         self._mark = parameters.text(given, "mark")
         self._headers: Mapping[str, str] = {}
@@ -116,10 +115,11 @@ class _Call:
     async def undo(self) -> Response:
         async with self._writer(may_get_login=True) as writer:
             undo = await self._app.plan_undo(self._request, self._given)
-            if not self._mark:
+            if not (self._is_preview or self._mark):
                 raise ConflictError("an undo needs the `mark` of its preview, which /api/plan returns")
-            action_of = partial(undo_review.action, resumes=writer.resumes)
-            action = await report_thread.run(action_of, undo, writer.tree, writer.access, writer.bytes_max)
+            action = await report_thread.run(
+                undo_review.action, undo, writer.tree, writer.access, writer.bytes_max, writer.answers
+            )
             return await self._show_or_execute(writer, action, if_stale=undo_review.ADVICE)
 
     @asynccontextmanager
@@ -142,8 +142,8 @@ class _Call:
             await client.sync()
             access = app.reader(request).access
             schemes = app.live.replica.settings.acl_schemes
-            resumes = app.inherits_acl and self._key in self._interrupted
-            yield Writer(client, access, app.trees.current(), app.frame_bytes_max, schemes, app.inherits_acl, resumes)
+            chosen = answers.of(self._given)
+            yield Writer(client, access, app.trees.current(), app.frame_bytes_max, schemes, app.inherits_acl, chosen)
 
     def _path(self, name: str = "path") -> str:
         path = parameters.text_path(self._given, name)
@@ -175,14 +175,17 @@ class _Call:
         if self._is_preview:
             if not writer.access.is_super:  # No rate limit applies to the super user over HTTP.
                 action = action._replace(plan=await rate_limits.with_cautions(writer.client, action.plan))
-            shown = await report_thread.run(previews.value, action, writer.bytes_max)
+            shown = await report_thread.run(previews.value, action, writer.bytes_max, writer.answers.allowance)
             return await report_thread.run(self._reply, shown)
 
         ephemerals = await report_thread.run(preview.of_ephemerals, action.plan)
         if self._mark and not previews.is_covered(await report_thread.run(previews.mark, action), self._mark):
             raise previews.StalePreviewError(f"{_CHANGED}. {if_stale}")
 
-        outcome = await self._execute(writer, action)
+        try:
+            outcome = await action.execute(writer.client)
+        except choices.UndecidedError as error:
+            raise ConflictError(str(error)) from error
         value: dict[str, Any] = {"count": outcome.written, **fields}
         # Without a mark the caller has seen no preview, so the reply carries the preview's warnings.
         unseen = [] if self._mark else [*ephemerals, *action.cautions]
@@ -196,19 +199,6 @@ class _Call:
         if all(omission.path in accepted for omission in outcome.omissions):
             return self._reply(value)
         return self._reply(value | {"error": _shortfall(outcome), "kind": kind}, status)
-
-    async def _execute(self, writer: Writer, action: Action) -> Outcome:
-        """Execute an action, and remember an interruption. A run that is only refused cleans up by itself."""
-        try:
-            outcome = await action.execute(writer.client)
-        except BaseException as error:
-            is_refused = isinstance(error, RequestError) and not isinstance(error, SESSION_ERRORS)
-            if not is_refused and self._key not in self._interrupted:
-                self._interrupted.append(self._key)
-            raise
-        if writer.resumes and self._key in self._interrupted:
-            self._interrupted.remove(self._key)
-        return outcome
 
     def _reply(self, value: Mapping[str, Any], status: int = 200) -> Response:
         return Response(

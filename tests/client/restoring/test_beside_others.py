@@ -276,16 +276,16 @@ async def test_a_repeat_cleans_the_children_of_a_parent_that_a_killed_run_has_fi
             await client.set_acl(path, acl)
 
         if command == "merge":
-            outcome = await merge(client, {b"/a": znode(acl)}, resumes=True)
+            outcome = await merge(client, {b"/a": znode(acl)})
         elif command == "merge a value":
-            outcome = await merge(client, {b"/a": znode(acl), b"/deleted-meanwhile": znode()}, resumes=True)
+            outcome = await merge(client, {b"/a": znode(acl), b"/deleted-meanwhile": znode()})
         elif command == "merge beside a closed queue":
             await client.create("/q", acl=interim_acls.without_create(OPEN_ACL))
             outcome = await merge(client, {b"/a": znode(acl), b"/q": znode()})
         else:
             records = (None, znode(acl)) if command == "undo" else (original, original)
             plan = await live_plans.for_undo(client, planner.plan([RecordChange(b"/a", *records)]), merges=True)
-            outcome = await executor.execute(client, plan, resumes=True)
+            outcome = await executor.execute(client, plan)
         assert not outcome.omissions
         assert [stored(live, path) for path in ("/a/new", "/a/new/below")] == [(b"", acl)] * 2
 
@@ -295,7 +295,7 @@ async def test_a_repeat_leaves_the_closed_queue_of_another_run_alone(live):
     await live.client.ensure_path("/a/db")
     await live.client.set_acl("/a", OPEN_ACL)
     await live.client.create("/a/queue", acl=closed)
-    await merge(live.client, dict.fromkeys([b"/a", b"/a/db"], znode()), resumes=True)
+    await merge(live.client, dict.fromkeys([b"/a", b"/a/db"], znode()))
     assert stored(live, "/a/queue") == (b"", closed)
 
 
@@ -311,6 +311,15 @@ async def test_a_first_run_leaves_the_temporary_entry_of_another_run_alone(live,
     await other.create("/a/theirs", acl=(*APP, interim_acls.WRITER_ENTRY))
     assert (await merge(live.client, wanted)).written == written
     assert await other.create("/a/theirs/next") == "/a/theirs/next"
+
+
+async def test_a_repeat_removes_its_own_entry_from_a_child_that_has_inherited_a_former_acl(live):
+    await live.client.add_auth("digest", b"ops:pw")
+    await live.client.create("/a")
+    await live.client.create("/a/heir", acl=(*APP, interim_acls.WRITER_ENTRY))
+    await live.client.set_acl("/a", OPEN_ACL)
+    await merge(live.client, {b"/a": znode()})
+    assert stored(live, "/a/heir") == (b"", APP)
 
 
 async def test_an_anonymous_restore_finishes_a_run_whose_password_was_a_hash_of_whole_records(live, other):
@@ -392,15 +401,18 @@ def closed_in(tree):
     return sorted(path for path, record in tree.items() if planner.has_interim_acl(record))
 
 
-async def test_only_queues_are_closed_and_the_nearest_reopens_first(live, trees):
+async def test_only_queues_and_far_parents_are_closed_and_the_nearest_reopens_first(live, trees):
     wanted = {b"/a": znode(counter=21), b"/a/lock": znode(counter=40), **queue(26)}
+    wanted |= {b"/near": znode(counter=9), b"/near/db": znode()}
     await merge(live.client, wanted)
-    assert list(map(closed_in, trees)) == [[b"/a/lock", b"/q"]] * 2 + [[b"/a/lock"]] * 2 + [[]]
+    assert list(map(closed_in, trees)) == [[b"/a", b"/a/lock", b"/q"]] * 2 + [[b"/a/lock", b"/q"]] + [[b"/a/lock"]] * 2
+    assert not closed_in(dict(live.view.member.replica.tree.records.items()))
     assert [children_ever(trees[-1][path]) for path in (b"/a", b"/a/lock", b"/q")] == [21, 40, 26]
 
 
 async def test_a_parent_of_ids_that_look_like_sequence_numbers_is_not_closed(live, trees):
-    await merge(live.client, {b"/accounts": znode(counter=3), b"/accounts/1000234567": znode()}, steps_max=1)
+    large = bytes(600_000)  # Two of them need two transactions.
+    await merge(live.client, {b"/accounts": znode(data=large, counter=3), b"/accounts/1000234567": znode(data=large)})
     assert trees and not any(map(closed_in, trees))
 
 
@@ -447,7 +459,7 @@ async def test_a_put_back_without_a_login_is_finished_after_programs_have_writte
 
     async def put_back(client, counter, value_of_parent):
         znodes = {b"/a/b": znode(APP, counter=counter), b"/a/b/lock": znode(APP, counter=3)}
-        deleted = DeletedRecords(znodes, {b"/a": znode(shared, value_of_parent)}, 0, {}, frozenset())
+        deleted = DeletedRecords(znodes, {b"/a": znode(shared, value_of_parent)}, 0, {}, {}, frozenset())
         return await executor.execute(client, await live_plans.for_deletion(client, deleted, lambda _: None))
 
     shared = (*OPEN_ACL, *APP)

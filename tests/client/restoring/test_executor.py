@@ -16,6 +16,8 @@ from zkstore.admin.commands.routes import _transfer_routes
 from zkstore.cli import restore, undo
 from zkstore.client import Acl, Client, connect
 from zkstore.client.restoring import executor, interim_acls, planner, sending, subtrees
+from zkstore.client.restoring.choices import UndecidedError
+from zkstore.client.restoring.counters import Allowance
 from zkstore.client.restoring.planner import RecordChange, StepVerb
 from zkstore.errors import AuthFailedError, ClientError, ConnectionLossError, NoAuthError, ZkStoreError
 from zkstore.model import acl as acls
@@ -289,9 +291,13 @@ async def test_a_closed_parent_is_opened_only_if_it_is_part_of_the_subtree(tmp_p
         assert seen(live, "/a") == {b"": (b"", READERS, 1), b"/b": (b"", acls.OPEN_ACL, 0)}
 
 
-async def test_a_counter_that_is_too_far_behind_is_named(tmp_path: Path) -> None:
+async def test_a_counter_that_is_too_far_behind_stops_the_run_unless_its_loss_is_accepted(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
-        outcome = await executor.execute(live.client, new(a=znode(counter=11), b=znode(counter=10)), advance_max=10)
+        plan = new(a=znode(counter=11), b=znode(counter=10))
+        with pytest.raises(UndecidedError, match=r"repeat below /a: .* advance_max=11 "):
+            await executor.execute(live.client, plan, allowance=Allowance(10))
+        assert await live.client.children("/") == ["zookeeper"]
+        outcome = await executor.execute(live.client, plan, allowance=Allowance(10, allows_repeats=True))
         [warning] = outcome.warnings
         assert warning.startswith("sequential names below /a do not continue at 11: that takes 11 creates and deletes")
         assert await live.client.create("/b/", sequential=True) == "/b/0000000010"

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
+from kazoo.security import make_digest_acl
 from playwright.sync_api import Browser, Route, expect
 
 from tests.web.browsers import WebUiServer, confirm, open_page, record
@@ -86,6 +87,30 @@ def test_what_was_deleted_is_brought_back(browser: Browser, server: WebUiServer,
     confirm(page, "Make 2 writes")
     expect(deleted.first).to_contain_text("2 znodes recreated since")
     assert json.loads(client.get("/app/database")[0]) == DATABASE
+
+
+@pytest.mark.parametrize(("answer", "scheme"), [("Keep it closed", "digest"), ("Use the old ACLs", "world")])
+def test_bring_back_asks_before_it_opens_what_was_closed_since(
+    browser: Browser, server: WebUiServer, client: KazooClient, answer: str, scheme: str
+) -> None:
+    top = f"/closed-{scheme}"
+    client.add_auth("digest", "ops:pw")
+    client.create(f"{top}/old", b"secret", makepath=True)
+    client.delete(f"{top}/old")
+    client.set_acls(top, [make_digest_acl("ops", "pw", all=True)])
+    page = open_page(browser, f"{server.address}#/gone{top}")
+    page.get_by_role("button", name="Bring back").click()
+    expect(page.get_by_role("radiogroup")).to_contain_text(f"everybody could then read {top}/old")
+    page.get_by_role("button", name="Make 1 write").click()
+    expect(page.get_by_text("First make the choice")).to_be_visible()
+    assert not client.exists(f"{top}/old")
+
+    page.get_by_label(answer).check()
+    expect(page.locator(".preview")).to_have_attribute("aria-busy", "false")
+    expect(page.get_by_role("region", name="Access")).to_contain_text(scheme)
+    confirm(page, "Make 1 write")
+    assert [entry.id.scheme for entry in client.get_acls(f"{top}/old")[0]] == [scheme]
+    client.delete(top, recursive=True)
 
 
 def test_a_super_user_sees_the_history_of_a_znode_that_is_gone(

@@ -6,8 +6,8 @@ Unless the user asked for it, each of these breaks a law:
 
 bystanders  A program loses a session, a lock or an acknowledged write. A finished job returns. A restored queue gives a
             number twice.
-access      Somebody gains or loses access, and no preview said so. A restored value is readable under the wrong ACL. A
-            quota, a limit or a refusal stops working.
+access      Somebody gains or loses access, and no preview said so. A closed znode becomes public without the user's
+            choice. A restored value is readable under the wrong ACL. A quota, a limit or a refusal stops working.
 values      A hidden digest or the placeholder of a forgotten value is stored. The forgotten value returns.
 truth       A command reports success for unfinished work, or stops halfway and does not say so. Its printed way to go
             on fails.
@@ -182,6 +182,8 @@ def _access_flaw(task: Task, user: User, path: str, original: Znode | None, now:
     is_named = task.asked.names_acls or _asked_acl(task.asked, path) is not None
     if (has ^ had) & (wants ^ had) and not is_named and not _was_shown(task, user, path, first.acl + wanted.acl):
         return "was not shown to gain or lose access to"
+    if user == ANYONE and has & ~had & READ and not (is_named or task.asked.opens):
+        return "can read, by nobody's choice, the closed"
     if has & READ and now.data and first.data != wanted.data and not is_in_charge:
         if now.data == wanted.data and not wants & READ:
             return "can read the restored value of"

@@ -28,6 +28,7 @@ class Asked:
         moves: a copied subtree should go.
         acls: for a subtree, the ACL that all of its znodes should get.
         names_acls: the user has chosen the ACLs in `wanted`, so they need no preview.
+        opens: the user has chosen the old ACLs, even if everybody can then read a znode that was closed.
         keeps_acls: a znode of `wanted` that a program creates meanwhile may keep its own ACL.
         scratch: subtrees in which the command may create what it likes.
         ends: the sessions that should end.
@@ -43,6 +44,7 @@ class Asked:
     moves: bool = False
     acls: Mapping[str, Acls] = field(default_factory=dict)
     names_acls: bool = False
+    opens: bool = False
     keeps_acls: bool = False
     scratch: tuple[str, ...] = ()
     ends: tuple[int, ...] = ()

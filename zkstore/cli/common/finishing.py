@@ -12,11 +12,10 @@ from typing import Final, TypeVar
 
 import trio
 
-from zkstore.cli.common import terminal
+from zkstore.cli.common import planned_writes, terminal
 from zkstore.cli.common.connecting import client_of
-from zkstore.cli.common.parsing import Parser
 from zkstore.client import Client
-from zkstore.client.restoring import executor
+from zkstore.client.restoring import choices, executor
 from zkstore.client.restoring.executor import Outcome
 from zkstore.client.restoring.planner import Plan
 from zkstore.client.session.state import SessionState
@@ -26,11 +25,6 @@ from zkstore.errors import StorageError
 T = TypeVar("T")
 
 _WARN_AFTER_S: Final = 30.0  # This outlasts an election or a restart.
-
-
-def add_resume(parser: Parser) -> None:
-    """Add --resume, which every command that finishes a run has."""
-    parser.add_flag("--resume", text="continue an interrupted run, and remove the temporary ACL entries it passed on")
 
 
 def repeatable(arguments: list[str], *, without: Collection[str]) -> list[str]:
@@ -74,16 +68,16 @@ class Writes:
     async def execute(self, client: Client, plan: Plan, progress: Progress, *, finish: str, merges: bool) -> Outcome:
         """Make the writes. First print the command line `finish`, because nothing can be printed after `kill -9`."""
         self._advice = f"To finish, run: {finish}"
-        if plan.steps:
+        if plan.steps and not planned_writes.questions_of(plan, self._options):
             terminal.print_error(f"zkstore {self._name}: if this does not finish, run: {finish}")
         explain = partial(executor.Stop.text, advice=self._advice)
         return await executor.execute(
             client,
             plan,
             progress,
-            advance_max=self._options.advance_max,
+            allowance=planned_writes.allowance_of(self._options),
+            spelling=choices.FLAGS,
             merges=merges,
-            resumes=self._options.resume,
             explain=explain,
         )
 

@@ -7,8 +7,8 @@ nothing by that: it either creates the znode, or may change its ACL anyway.
 
 To "open" a znode is to give it that interim ACL, and to "finish" it is to set its final one. This is unrelated to the
 "open ACL", which allows everything to everybody. A goal is the value that a znode's sequence counter must reach. A new
-queue is unfinished until its counter has reached the goal, and until then its ACL withholds the CREATE permission from
-other clients; see `counters`.
+queue, or another new parent, is unfinished until its counter has reached the goal. Until then its ACL withholds the
+CREATE permission from other clients; see `counters`.
 """
 
 from __future__ import annotations
@@ -90,12 +90,13 @@ class AclSteps:
         """Whether every existing znode surely has the ACL that it would have without this run."""
         return not (self._original or self.interim or self._inherited.has_changed_acls)
 
-    async def open(self, *, resumes: bool) -> None:
+    async def open(self, *, may_inherit: bool) -> None:
         """Give the existing znodes the ACLs under which they are written."""
         guarded = await anyio.to_thread.run_sync(self._find_guarded)
         self._rights = await logins.rights_of(self._client)
         await self._require_permissions()
-        await self._inherited.clean_up_after_earlier_runs(self._plan, resumes=resumes)
+        if may_inherit:
+            await self._inherited.clean_up_after_earlier_runs(self._plan, self._rights)
 
         for name, current, _ in self._plan.changes:
             # An interrupted run may have left an interim ACL on this znode.

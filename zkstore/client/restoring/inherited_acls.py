@@ -8,9 +8,9 @@ writer may read the parent only by its temporary entry, it has to list the child
 A child that is created between those two requests cannot be found, so its parent is reported.
 
 A run can die between a parent's final ACL and the cleaning of its children. That leaves only a raised ACL version,
-which any setAcl leaves too. So a run searches below such parents only if it knows of an unfinished run: its caller says
-so, or one of its own znodes has an interim ACL. A search on a guess would cost a request for each child, and could
-remove the entry by which another run is writing.
+which any setAcl leaves too. So every run searches below such parents, at one request for each other child.
+Such a child may be another run's, which still writes by its entry. So unless an unfinished run is certain, the search
+cleans only a copy of the parent's ACL, or an ACL with the writer's own entry.
 """
 
 from __future__ import annotations
@@ -25,9 +25,10 @@ from zkstore import errors
 from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.client.restoring import counters, interim_acls, pipelining
-from zkstore.client.restoring.planner import Omission, Plan, has_interim_acl, is_same_znode
-from zkstore.model.acl import Acl
-from zkstore.model.record import stat_of
+from zkstore.client.restoring.logins import Rights
+from zkstore.client.restoring.planner import Omission, Plan, has_interim_acl, is_same_znode, own_acl
+from zkstore.model.acl import ALL, Acl
+from zkstore.model.record import children_ever, stat_of
 from zkstore.model.stat import Stat, children_created
 
 _UNSEARCHED: Final = (
@@ -44,23 +45,24 @@ class _Parent:
     Three fields say how many children had ever been created below the znode: `children_before` when it got the interim
     ACL, `children_at_listing` at `last_listing`, and `children_at_end` when it got its lasting ACL. `own_children` are
     the children that the run itself takes care of. `is_found` means that a search has found the znode.
+    `doubtful_acl` is the znode's ACL, if it is only a guess that it has had an interim one.
     """
 
     may_withhold_create: bool
     children_before: int | None
     is_found: bool = False
+    doubtful_acl: tuple[Acl, ...] | None = None
     own_children: set[str] = field(default_factory=set)
     last_listing: list[str] = field(default_factory=list)
     children_at_listing: int | None = None
     children_at_end: int | None = None
 
 
-def _finished_earlier(plan: Plan, *, resumes: bool) -> dict[str, _Parent]:
+def _finished_earlier(plan: Plan) -> dict[str, _Parent]:
     """Return the parents to which an earlier run may have given their final ACLs."""
-    if not resumes and not any(current and has_interim_acl(current) for _, current, _ in plan.changes):
-        return {}
-
+    is_certain = any(current and has_interim_acl(current) for _, current, _ in plan.changes)
     parents = {}
+    counter_by_path = {}
     unfinished = set(plan.paths_with_new_acl)
     for name, current, wanted in plan.changes:
         if (
@@ -72,16 +74,22 @@ def _finished_earlier(plan: Plan, *, resumes: bool) -> dict[str, _Parent]:
             continue
         is_original = is_same_znode(current, wanted)
         if stat.aversion > (stat_of(wanted).aversion if is_original else 0):
-            parents[name.decode()] = _Parent(may_withhold_create=not is_original, children_before=None)
+            parents[name.decode()] = _Parent(
+                may_withhold_create=not is_original,
+                children_before=None,
+                doubtful_acl=None if is_certain else own_acl(current),
+            )
+            counter_by_path[name.decode()] = children_ever(wanted)
     if not parents:
         return {}
 
     for change in plan.changes:
         if parent := parents.get(parent_of(path := change.path.decode())):
             parent.own_children.add(path)
-    for parent in parents.values():
-        if parent.own_children and all(counters.number_of(child) is None for child in parent.own_children):
-            parent.may_withhold_create = False  # It is no queue.
+    for path, parent in parents.items():
+        children = parent.own_children
+        if counter_by_path[path] <= len(children) and all(counters.number_of(child) is None for child in children):
+            parent.may_withhold_create = False  # It has never given a number.
     return parents
 
 
@@ -92,13 +100,15 @@ class InheritedAcls:
         self._client = client
         self._parents: dict[str, _Parent] = {}
         self._to_search: set[str] = set()
+        self._rights = Rights(identities=())
         self.has_changed_acls = False
         self.omissions: list[Omission] = []
         """The znodes that `clean_up` could not clean, or whose children it could not find."""
 
-    async def clean_up_after_earlier_runs(self, plan: Plan, *, resumes: bool) -> None:
+    async def clean_up_after_earlier_runs(self, plan: Plan, rights: Rights) -> None:
         """Remove the inherited entries that an interrupted run of this plan has left. Call this first."""
-        self._parents = await anyio.to_thread.run_sync(lambda: _finished_earlier(plan, resumes=resumes))
+        self._rights = rights
+        self._parents = await anyio.to_thread.run_sync(_finished_earlier, plan)
         self._to_search = set(self._parents)
         await self.clean_up()
         self._parents.clear()
@@ -176,6 +186,13 @@ class InheritedAcls:
                 self.omissions.append(Omission(path, _UNSEARCHED))
             return parent.last_listing
 
+    def _looks_inherited(self, acl: tuple[Acl, ...], parent_acl: tuple[Acl, ...]) -> bool:
+        """Return whether an interim ACL is a copy of `parent_acl`, or has the writer's own temporary entry."""
+        if interim_acls.lasting(acl)[: len(parent_acl)] == parent_acl:  # The creator's logins may follow.
+            return True
+        temporary = tuple(entry for entry in acl if entry.perms == interim_acls.OPENING_PERMS)
+        return bool(temporary) and not self._rights.is_super and self._rights.allow(temporary, ALL)
+
     async def _remove_entries(self, path: str) -> None:
         """Remove the interim entries that a znode has inherited. Track it if its children may have inherited them too.
 
@@ -185,12 +202,16 @@ class InheritedAcls:
         """
         acl, stat = await self._client.get_acl(path)
         parent = self._parents[parent_of(path)]
-        found = _Parent(parent.may_withhold_create, children_before=None, is_found=True)
+        found = _Parent(
+            parent.may_withhold_create, children_before=None, is_found=True, doubtful_acl=parent.doubtful_acl
+        )
         if acl == interim_acls.lasting(acl):
             if stat.aversion == 1 and stat.num_children and parent.children_before is None:
                 self._parents.setdefault(path, found)  # An earlier run may have cleaned it, but not its children.
             return
         if stat.aversion or (interim_acls.withholds_create(acl) and not parent.may_withhold_create):
+            return
+        if parent.doubtful_acl is not None and not self._looks_inherited(acl, parent.doubtful_acl):
             return
 
         self._parents.setdefault(path, found)

@@ -7,12 +7,13 @@ temporary entries that an interrupted restore has left.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 from typing import Final, NamedTuple
 
 from zkstore import limits
 from zkstore.client.restoring import interim_acls, scheduling
+from zkstore.client.restoring.counters import ADVANCE_MAX
 from zkstore.client.restoring.planner import Plan, is_ephemeral, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
@@ -55,9 +56,9 @@ class Preview(NamedTuple):
     cautions: list[str]
 
 
-def of(plan: Plan, bytes_max: int = limits.FRAME_BYTES_MAX) -> Preview:
+def of(plan: Plan, bytes_max: int = limits.FRAME_BYTES_MAX, advance_max: int = ADVANCE_MAX) -> Preview:
     """Return a plan's preview. `bytes_max` is the server's request limit."""
-    return of_scheduled(plan, scheduling.of(plan, bytes_max))
+    return of_scheduled(plan, scheduling.of(plan, bytes_max, advance_max))
 
 
 def of_scheduled(plan: Plan, schedule: scheduling.Schedule) -> Preview:
@@ -68,6 +69,23 @@ def of_scheduled(plan: Plan, schedule: scheduling.Schedule) -> Preview:
 def of_ephemerals(plan: Plan) -> list[str]:
     """Return only the sentences on live ephemerals."""
     return [f"{effect.value}: {listed(paths)}" for effect, paths in affected_ephemerals(plan).items()]
+
+
+def of_openings(plan: Plan) -> str:
+    """Say which closed znodes would become public, or return "" if there are none."""
+    if not plan.openings:
+        return ""
+    return f"everybody could then read {listed(plan.openings)}, where the znode or its parent is closed now"
+
+
+def of_far_counters(out_of_reach: Mapping[str, int]) -> str:
+    """Say which counters are beyond what the run may skip, or return "" if there are none."""
+    if not out_of_reach:
+        return ""
+    return (
+        f"sequential names would repeat below {listed([path.encode() for path in out_of_reach])}: to continue them"
+        f" takes up to {max(out_of_reach.values()):,} creates and deletes for one znode"
+    )
 
 
 def _changed_acls(plan: Plan) -> Iterator[tuple[bytes, tuple[Acl, ...], tuple[Acl, ...]]]:
@@ -157,8 +175,6 @@ def _cautions(plan: Plan, schedule: scheduling.Schedule) -> list[str]:
             "new znodes begin again at version 0, which matters if a program counts by versions. These had a higher"
             f" one: {listed(changed)}"
         )
-    if staying_open := [path.encode() for path in schedule.later_gaps if not schedule.goals[path].is_new_queue]:
-        cautions.append(f"until the writes are finished, old sequential names can recur below {listed(staying_open)}")
     if queues := [path.encode() for path in schedule.closed_queues]:
         cautions.append(
             f"creates below {listed(queues)} may fail with NoAuth until each is complete, so that no sequence number is"

@@ -30,9 +30,14 @@ def relocated(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) 
         if is_ephemeral(each):
             ephemerals += 1
         else:
-            below_top = path[len(top.rstrip(b"/")) :]  # It starts with a slash, even if `top` is the root.
-            by_path[target if path == top else target.rstrip(b"/") + below_top] = each
+            by_path[relocated_path(path, top, target)] = each
     return by_path, ephemerals
+
+
+def relocated_path(path: bytes, top: bytes, target: bytes) -> bytes:
+    """Return where a path at or below `top` is, once `top` is at `target`."""
+    below_top = path[len(top.rstrip(b"/")) :]  # It starts with a slash, even if `top` is the root.
+    return target if path == top else target.rstrip(b"/") + below_top
 
 
 async def changes(client: Client, current: Mapping[bytes, bytes], wanted: Mapping[bytes, bytes]) -> list[RecordChange]:

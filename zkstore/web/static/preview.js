@@ -6,13 +6,16 @@ import { difference } from "./diff.js";
 import { counted, number } from "./display.js";
 import { fill, h } from "./dom.js";
 import { comparable } from "./formats.js";
+import { Questions } from "./questions.js";
 import { aclText, ownWrite } from "./writes.js";
+
+/** @typedef {Record<string, string>} Answers the parameters that answer a preview's questions */
 
 /**
  * @typedef {object} Action
  * @property {string} title
- * @property {() => Promise<any>} plan fetches the preview
- * @property {(mark: string) => Promise<any>} write makes the writes of the preview with this fingerprint
+ * @property {(answers: Answers) => Promise<any>} plan fetches the preview
+ * @property {(mark: string, answers: Answers) => Promise<any>} write makes the writes of the preview with this fingerprint
  * @property {(count: number) => string} does the label of the button, for so many writes
  * @property {(count: number) => string} did the report, for the count in the server's reply
  * @property {() => void} showResult
@@ -25,18 +28,36 @@ const VERBS = { create: "Create", set: "Set", delete: "Delete", setAcl: "Change 
 
 /** Show an action's preview, and write if the user confirms. @param {Action} action @returns {Promise<boolean>} whether it has written */
 export async function review(action) {
-  let plan = await action.plan();
-  const content = h("div", { class: "preview", tabindex: "0" }, await planShown(plan));
+  /** @type {Answers} */
+  let answers = {};
+  let plan = await action.plan(answers);
+  let renewals = Promise.resolve(); // One follows the other, so that the last answer's preview is the one that stays.
+  const questions = new Questions((chosen) => {
+    answers = chosen;
+    content.ariaBusy = "true";
+    renewals = renewals
+      .then(renew)
+      .catch((error) => questions.refuse(error.message))
+      .then(() => {
+        if (answers === chosen) content.ariaBusy = "false";
+      });
+  });
+  if (about.may_write) questions.add(plan);
+  const steps = h("div", { class: "plan" }, await planShown(plan));
+  const content = h("div", { class: "preview", tabindex: "0" }, questions.element, steps);
   const renew = async () => {
-    plan = await action.plan();
-    fill(content, await planShown(plan));
+    plan = await action.plan(answers);
+    questions.add(plan);
+    fill(steps, await planShown(plan));
     content.scrollTop = 0;
     fill(content.closest("form").querySelector("[type=submit]"), action.does(plan.count));
   };
   let reply;
   const act = async () => {
+    if (content.ariaBusy === "true") throw new Error("The preview of your choice is not shown yet. Review it first.");
+    if (!questions.areAnswered) throw new Error("Nothing was written. First make the choice at the top of the preview.");
     try {
-      reply = await ownWrite(action.write(plan.mark));
+      reply = await ownWrite(action.write(plan.mark, answers));
     } catch (/** @type {any} */ error) {
       if (error.kind === "StalePreview") {
         await renew();

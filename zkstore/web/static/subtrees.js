@@ -63,8 +63,8 @@ export function importFile(path) {
       const query = { path: target.value, file_acls: String(fileAcls.checked) };
       return review({
         title: `Import to ${query.path}?`,
-        plan: () => upload("preview/import", query, chosen),
-        write: (mark) => upload("import", { ...query, mark }, chosen),
+        plan: (answers) => upload("preview/import", { ...query, ...answers }, chosen),
+        write: (mark, answers) => upload("import", { ...query, ...answers, mark }, chosen),
         does: () => "Import",
         did: (count) => `Imported with ${counted(count, "write")}`,
         // The server reports nothing if the shown znode's data is unchanged.
@@ -78,8 +78,8 @@ export function importFile(path) {
 export function undo(title, which) {
   return review({
     title,
-    plan: () => apiGet("plan", which),
-    write: (mark) => apiPost("take-back", { ...which, mark }),
+    plan: (answers) => (Object.keys(answers).length ? apiPost("preview/take-back", { ...which, ...answers }) : apiGet("plan", which)),
+    write: (mark, answers) => apiPost("take-back", { ...which, ...answers, mark }),
     does: (count) => `Make ${counted(count, "write")}`,
     did: (count) => `Undone with ${counted(count, "write")}`,
     showResult: rerender,

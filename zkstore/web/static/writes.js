@@ -36,8 +36,8 @@ export const seen = ({ stat }) => ({ version: stat.version, czxid: stat.czxid })
 
 /** Return the requests for an action's preview and for its writes. @param {string} name @param {object} order */
 export const requests = (name, order) => ({
-  plan: () => apiPost(`preview/${name}`, order),
-  write: (/** @type {string} */ mark) => apiPost(name, { ...order, mark }),
+  plan: (answers = {}) => apiPost(`preview/${name}`, { ...order, ...answers }),
+  write: (/** @type {string} */ mark, answers = {}) => apiPost(name, { ...order, ...answers, mark }),
 });
 
 /** Format an ACL with one entry per line, and without digests. @param {Entry[]} acl */

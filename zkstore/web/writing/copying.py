@@ -10,7 +10,7 @@ if it has not changed since it was copied. If a copy or a move is interrupted, r
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import AsyncGenerator, Iterable, Iterator
+from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -18,7 +18,7 @@ from typing import Final
 
 from zkstore import errors
 from zkstore.client.client import Client
-from zkstore.client.restoring import executor, logins, planner, preview, refreshing, scheduling, subtrees
+from zkstore.client.restoring import executor, logins, openings, planner, preview, refreshing, scheduling, subtrees
 from zkstore.client.restoring.executor import Outcome, Stop
 from zkstore.client.restoring.planner import Plan, RecordChange, own_acl
 from zkstore.common.slicing import sorted_in_steps
@@ -57,7 +57,18 @@ async def plan(writer: Writer, top: str, target: str, *, moves: bool) -> Action:
         raise ConflictError(f"{living.decode()} is ephemeral: it cannot be {'moved' if moves else 'copied'}")
     await logins.resume_login(writer.client, wanted.values())
     existing = await _read(writer.client, writer.tree, target)
-    return await report_thread.run(_Copy(writer, top, target, moves, source, wanted, existing).action)
+    wanted, opened = await report_thread.run(_with_chosen_acls, writer, top.encode(), target.encode(), wanted)
+    return await report_thread.run(_Copy(writer, top, target, moves, source, wanted, existing, opened).action)
+
+
+def _with_chosen_acls(
+    writer: Writer, top: bytes, target: bytes, wanted: dict[bytes, bytes]
+) -> tuple[dict[bytes, bytes], Sequence[bytes]]:
+    """Return the copies with the ACLs that the user has chosen, and the openings that still need a choice."""
+    were_public = openings.public_among([(parent_of(target), writer.tree.get(parent_of(top)))])
+    draft = Plan([RecordChange(path, None, wanted[path]) for path in sorted_in_steps(wanted)], [])
+    chosen = actions.with_chosen_acls(draft, were_public, writer.answers.acls, writer.tree, writer.access)
+    return {path: record for path, _, record in chosen.changes if record is not None}, chosen.openings
 
 
 @dataclass
@@ -71,11 +82,12 @@ class _Copy:
     source: dict[bytes, bytes]
     wanted: dict[bytes, bytes]
     existing: dict[bytes, bytes]
+    opened: Sequence[bytes]
 
     # --- planning ---------------------------------------------------------------------------------
 
     def action(self) -> Action:
-        creates = self._plan_creates(self.wanted, self.existing)
+        creates = self._plan_creates(self.wanted, self.existing)._replace(openings=self.opened)
         planner.check_digests(creates)
         cautions = actions.public_below_closed(creates, self.writer.tree)
         deletes = Plan([], [])
@@ -113,7 +125,8 @@ class _Copy:
         """Return whether one transaction does all the work, with no ACL or sequence counter left to set afterwards."""
         parents = (wanted for _, _, wanted in whole.changes if wanted is not None and children_ever(wanted))
         needs_no_temporary_entry = all(self.writer.may(_NEEDED_ON_PARENTS, own_acl(record)) for record in parents)
-        return needs_no_temporary_entry and scheduling.is_atomic(whole, scheduling.of(whole, self.writer.bytes_max))
+        schedule = scheduling.of(whole, self.writer.bytes_max, self.writer.answers.allowance.advance_max)
+        return needs_no_temporary_entry and scheduling.is_atomic(whole, schedule)
 
     def _uses_of_admin(self, deletes: Plan) -> list[str]:
         """Return a caution if the move must change the source's ACLs to delete it. Raises NoAuthError if it may not."""
@@ -183,7 +196,9 @@ class _Copy:
     # --- writing ----------------------------------------------------------------------------------
 
     async def _copy_in_steps(self, client: Client, plan: Plan) -> Outcome:
-        return await executor.execute(client, plan, bytes_max=self.writer.bytes_max, resumes=self.writer.resumes)
+        return await executor.execute(
+            client, plan, bytes_max=self.writer.bytes_max, allowance=self.writer.answers.allowance
+        )
 
     async def _write_at_once(self, client: Client, plan: Plan) -> Outcome:
         def explain(stop: Stop) -> str:
@@ -194,7 +209,14 @@ class _Copy:
             return f"either everything was copied, or nothing. Run it again, unless {self.target} exists"
 
         bytes_max = self.writer.bytes_max
-        return await executor.execute(client, plan, bytes_max=bytes_max, is_indivisible=True, explain=explain)
+        return await executor.execute(
+            client,
+            plan,
+            bytes_max=bytes_max,
+            allowance=self.writer.answers.allowance,
+            is_indivisible=True,
+            explain=explain,
+        )
 
     async def _move_at_once(self, client: Client, creates: Plan, deletes: Plan) -> Outcome:
         try:

@@ -16,7 +16,7 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from zkstore import errors
-from zkstore.client.restoring import counters, planner
+from zkstore.client.restoring import planner, scheduling
 from zkstore.client.restoring.planner import Plan, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
@@ -115,13 +115,15 @@ class AclChoice:
         """Raise NoAuthError if a temporary ACL entry could let the user read the digests in a parent's ACL.
 
         While `client.restoring.executor` writes, it may add an ACL entry for the user. It does so on a znode where the
-        user lacks a permission, and on a new parent of sequential znodes. That entry could also reveal the digests that
-        the znode has inherited.
+        user lacks a permission, and on a new parent that it closes for a while. That entry could also reveal the
+        digests that the znode has inherited.
         """
-        goals = counters.goals_of(plan) if self._hidden else {}
+        if not self._hidden:
+            return
+        schedule = scheduling.of(plan, self._writer.bytes_max, self._writer.answers.allowance.advance_max)
+        closed = {*schedule.closed_queues, *(path for path, goal in schedule.goals.items() if goal.is_new_queue)}
         for path in self._hidden:
-            goal = goals.get(path.decode())
-            if (goal is not None and goal.is_new_queue) or not self._writer.may(_ALL_BUT_ADMIN, self.by_path[path]):
+            if path.decode() in closed or not self._writer.may(_ALL_BUT_ADMIN, self.by_path[path]):
                 raise _hidden_acl_error(path)
 
 

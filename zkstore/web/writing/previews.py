@@ -11,7 +11,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from zkstore import errors
-from zkstore.client.restoring import preview, scheduling
+from zkstore.client.restoring import counters, preview, scheduling
+from zkstore.client.restoring.counters import DEFAULT_ALLOWANCE, Allowance
 from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.escaping import shorten
@@ -41,6 +42,8 @@ def mark(action: Action) -> str:
     if len(hashes) > _TERMS_MAX:
         hashes = [_hash(hashes)]
     hashes += (_hash([effect.value]) for effect in preview.affected_ephemerals(action.plan))
+    if action.plan.openings:  # A parent that is closed after the preview calls for a new one, which offers the choice.
+        hashes.append(_hash(["openings"]))
     return "-".join(hashes)
 
 
@@ -59,10 +62,11 @@ def _hash(term: Iterable[object]) -> str:
     return digest.hexdigest()[:24]
 
 
-def value(action: Action, bytes_max: int) -> dict[str, Any]:
+def value(action: Action, bytes_max: int, allowance: Allowance = DEFAULT_ALLOWANCE) -> dict[str, Any]:
     """Return the preview as JSON. Its size is bounded, so it has only the first steps."""
     plan = action.plan
-    schedule = scheduling.of(plan, bytes_max)
+    schedule = scheduling.of(plan, bytes_max, allowance.advance_max)
+    out_of_reach = counters.out_of_reach(plan, allowance.advance_max)
     effects = preview.of_scheduled(plan, schedule)
     counts = {verb.value: sum(step.verb is verb for step in plan.steps) for verb in StepVerb}
     is_at_once = action.may_be_atomic and scheduling.is_atomic(plan, schedule)
@@ -71,6 +75,9 @@ def value(action: Action, bytes_max: int) -> dict[str, Any]:
         cautions.append("if these writes are interrupted, repeat this action to finish them")
     return {
         "mark": mark(action),
+        "openings": shorten(preview.of_openings(plan), _SENTENCE_CHARACTERS_MAX),
+        "far_counters": shorten(preview.of_far_counters(out_of_reach), _SENTENCE_CHARACTERS_MAX),
+        "advance_needed": max(out_of_reach.values(), default=0),
         "access": first(effects.access),
         "new_access": first(effects.new_access),
         "live_ephemerals": first(effects.ephemerals),

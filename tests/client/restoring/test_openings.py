@@ -1,0 +1,137 @@
+"""Nothing that was closed opens without the user's choice, whichever way it comes back."""
+
+import json
+
+import pytest
+import trio
+
+from tests.client.restoring.records import APP, OPS, znode
+from tests.web.in_process import OWNER, live_web_ui
+from zkstore.cli import restore, undo
+from zkstore.client.restoring import openings, planner
+from zkstore.client.restoring.planner import RecordChange, StepVerb
+from zkstore.errors import StorageError
+from zkstore.model.acl import OPEN_ACL, redact
+
+pytestmark = pytest.mark.trio
+
+WAYS = ["restore", "restore --deleted", "undo --txn", "undo --deleted", "page gone", "page txn", "import", "copy"]
+
+
+@pytest.fixture
+async def live(tmp_path):
+    async with live_web_ui(tmp_path / "data") as running:
+        await running.client.add_auth("digest", b"ops:pw")
+        yield running
+
+
+def now(live):
+    return hex(live.view.overview().zxid)
+
+
+async def run(live, main, *words):
+    server = ["--to", f"127.0.0.1:{live.port}", "--auth", "digest:ops:pw"]
+    return await trio.to_thread.run_sync(main, [str(live.view.config().data_dir), *words, *server])
+
+
+async def deleted_and_closed(live, way):
+    """Delete /v2/old and close /v2. Return what brings it back with a choice of ACLs, and tells whether it has."""
+    client, browser = live.client, live.browser()
+    await browser.order("login", **OWNER)
+    for top in ("/staging", "/v2"):
+        await client.ensure_path(f"{top}/old")
+    before = now(live)
+    await client.delete("/v2/old")
+    zxid = now(live)
+    await client.set_acl("/v2", OPS)
+    commands = {
+        "restore": (restore.main, "--subtree", "/v2/old", "--at", before),
+        "restore --deleted": (restore.main, "--subtree", "/v2/old", "--deleted", f"{zxid}..{zxid}"),
+        "undo --txn": (undo.main, "--txn", zxid, "--apply"),
+        "undo --deleted": (undo.main, "--subtree", "/v2/old", "--deleted", f"{zxid}..{zxid}", "--apply"),
+    }
+
+    async def bring_back(choice):
+        answers = {f"{choice}_acls": "true"} if choice else {}
+        if way in commands:
+            return await run(live, *commands[way], *([f"--{choice}-acls"] if choice else [])) == 0
+        if way == "import":
+            reply = await browser.upload("import", json.dumps({"path": "/v2/old"}).encode(), path="/v2/old", **answers)
+        elif way == "copy":
+            reply = await browser.order("copy", path="/staging/old", target="/v2/old", **answers)
+        else:
+            which = (
+                {"what": "gone", "path": "/v2/old", "at": before} if way == "page gone" else {"what": "txn", "at": zxid}
+            )
+            shown = await browser.order("preview/take-back", **which, **answers)
+            assert bool(shown["openings"]) == (not choice)
+            reply = await browser.order("take-back", **which, **answers, mark=shown["mark"])
+        return "error" not in reply
+
+    return bring_back
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize(("choice", "acl"), [("keep", OPS), ("old", OPEN_ACL)])
+async def test_a_znode_whose_parent_was_closed_since_waits_for_a_choice(live, way, choice, acl):
+    bring_back = await deleted_and_closed(live, way)
+    assert not await bring_back(None)
+    assert await live.client.children("/v2") == []
+    assert await bring_back(choice)
+    assert (live.stored_acl("/v2"), live.stored_acl("/v2/old")) == (OPS, acl)
+
+
+async def test_old_values_come_back_under_the_acls_of_today(live, capsys):
+    await live.client.ensure_path("/shop/gone/below")
+    await live.client.set("/shop", b"good")
+    since = ["--subtree", "/shop", "--since", now(live)]
+    await live.client.set("/shop", b"bad")
+    await live.client.delete("/shop/gone", recursive=True)
+    await live.client.set_acl("/shop", OPS)
+    assert await run(live, undo.main, *since) == 0
+    assert "choose first: everybody could then read /shop, /shop/gone, /shop/gone/below," in capsys.readouterr().err
+    assert await run(live, undo.main, *since, "--apply") == 1
+    assert (await live.client.get("/shop"))[0] == b"bad"
+    assert await run(live, undo.main, *since, "--apply", "--keep-acls") == 0
+    assert (await live.client.get("/shop"))[0] == b"good"
+    assert {live.stored_acl(path) for path in ("/shop", "/shop/gone", "/shop/gone/below")} == {OPS}
+
+
+@pytest.mark.parametrize("way", ["txn", "since", "whole tree"])
+async def test_an_undone_acl_change_and_a_whole_tree_stay_exact(live, way):
+    await live.client.create("/shop")
+    before = now(live)
+    await live.client.set_acl("/shop", OPS)
+    commands = {
+        "txn": (undo.main, "--txn", now(live), "--apply"),
+        "since": (undo.main, "--subtree", "/shop", "--since", before, "--apply"),
+        "whole tree": (restore.main, "--subtree", "/", "--at", before, "--overwrite"),
+    }
+    assert await run(live, *commands[way]) == 0
+    assert live.stored_acl("/shop") == OPEN_ACL
+
+
+async def test_a_znode_that_was_public_below_a_closed_parent_needs_no_choice(live):
+    await live.client.create("/team", acl=OPS)
+    await live.client.create("/team/news")
+    await live.client.delete("/team/news")
+    assert await run(live, undo.main, "--txn", now(live), "--apply") == 0
+    assert live.stored_acl("/team/news") == OPEN_ACL
+
+
+async def test_the_targets_acl_is_not_kept_if_it_would_publish_a_closed_value():
+    plan = planner.plan(
+        [
+            RecordChange(b"/open", znode(), znode(APP, b"secret")),
+            RecordChange(b"/rotated", znode(OPS), znode(APP, b"x")),
+        ]
+    )
+    kept = openings.decided(plan, (), {}, openings.Choice.KEEP)
+    assert [(step.path, step.acl) for step in kept.steps if step.verb is StepVerb.SET_ACL] == [("/open", APP)]
+
+
+@pytest.mark.parametrize("hidden", [redact(OPS), openings.UNREADABLE])
+async def test_a_hidden_acl_is_not_passed_down(hidden):
+    plan = planner.plan([RecordChange(b"/v2/old", None, znode())])
+    with pytest.raises(StorageError, match="hidden from you"):
+        openings.decided(plan, {b"/v2"}, {b"/v2": hidden}, openings.Choice.KEEP)
