@@ -62,6 +62,7 @@ kinds = pytest.mark.parametrize("kind", [Shop, ShopModel, pydantic.RootModel[Sho
     [
         ({"is_open": True}, {"error": "not found"}, "error", "is_open"),
         ({"is_open": True}, {"config": {"is_open": True}}, "config", "is_open"),
+        ({"is_open": True}, {"spares": [{"error": 1}]}, "error", "is_open"),
         ({"pool": A}, {"database": A}, "database", "pool"),
         ({"pool": A}, {"pool": {"name": "a", "count": 1}}, "pool.count", "pool.size"),
         ({"pool": A}, {"pool": {"name": "a"}, "size": 1}, "size", "pool.size"),

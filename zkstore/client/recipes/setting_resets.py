@@ -29,14 +29,17 @@ class StoredValue:
 
     def check_successor(self, new: StoredValue) -> None:
         """Raise ValueError if `new` has a new unknown key, and lacks a key whose field it would thereby reset."""
-        if not (_may_lose_keys([self._raw], [new._raw]) and _may_lose_keys([new._raw], [self._raw])):
+        if not _may_lose_keys([self._raw], [new._raw]):
             return  # This is the usual case, and spares dumping both values.
         old_dump, new_dump = plain_of(self._value, Mend.ALL), plain_of(new._value, Mend.ALL)
-        comparison = _Comparison([*pairs(self._raw, old_dump), *pairs(new._raw, new_dump)])
+        before, after = list(pairs(self._raw, old_dump)), list(pairs(new._raw, new_dump))
+        comparison = _Comparison(before + after)
         comparison.compare(old_dump, new_dump, "")
-        if comparison.appeared and comparison.reset:
+        # An object that is compared with none may bring a new key too.
+        appeared = comparison.appeared or list(_unknown_keys(after) - _unknown_keys(before))
+        if appeared and comparison.reset:
             raise ValueError(
-                f"it has the new unknown keys {_listed(comparison.appeared)}, and lacks {_listed(comparison.reset)},"
+                f"it has the new unknown keys {_listed(appeared)}, and lacks {_listed(comparison.reset)},"
                 " which would fall back to their defaults; store those keys too, with their defaults if you want these"
             )
 
@@ -73,7 +76,7 @@ class _Comparison:
                 self.compare(before, item, f"{prefix}{index}.")
         elif self._are_comparable(old, new):
             had = self._stored[id(old)].raw
-            self.appeared += [prefix + key for key in self._unknown_keys(new) if key not in had]
+            self.appeared += [prefix + key for key in _unknown_keys([self._stored[id(new)]]) if key not in had]
             missing = self._stored_fields(old) - self._stored_fields(new)
             self.reset += [prefix + name for name in missing if _field(old, name) != _field(new, name)]
             for key, part in new.items():
@@ -100,15 +103,17 @@ class _Comparison:
     def _are_comparable(self, old: Any, new: Any) -> bool:
         return id(old) in self._stored and id(new) in self._stored and old.kind is new.kind
 
-    def _unknown_keys(self, dump: Dump) -> list[str]:
-        extra = dump.source.model_extra if model_fields(dump.source) else None  # A model may allow and keep them.
-        return [*self._stored[id(dump)].unknown, *(extra or ())]
-
     def _stored_fields(self, dump: Dump) -> set[str]:
         """Return the names of the fields that have not taken their defaults."""
         if fields := model_fields(dump.source):  # Only the model knows what its aliases and validators have read.
             return set(dump.source.model_fields_set & fields.keys())
         return self._stored[id(dump)].raw.keys() & field_names(dump.kind)
+
+
+def _unknown_keys(stored: list[Pair]) -> set[str]:
+    models = [pair.dump.source for pair in stored if pair.dump is not None and model_fields(pair.dump.source)]
+    allowed = {key for model in models for key in model.model_extra or ()}  # With extra="allow", a model keeps them.
+    return allowed.union(*(pair.unknown for pair in stored))
 
 
 def _field(dump: Dump, name: str) -> Any:
