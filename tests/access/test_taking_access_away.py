@@ -21,9 +21,10 @@ from zkstore import errors, manual
 from zkstore.cli.main import main as zkstore
 from zkstore.client import BlockingClient, connect_blocking
 from zkstore.client.session.connection import dial_tcp, dial_tls
+from zkstore.key_files import pem
 from zkstore.model import distinguished_name
 from zkstore.model.acl import ALL, Acl, digest_id
-from zkstore.net.tls import certificates, pem
+from zkstore.net.tls import certificates
 from zkstore.server.access import sasl_users
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import errno
 import shutil
+import ssl
 from pathlib import Path
 
 import pytest
 
 from tests.authority import Authority
 from zkstore.client import ConfigError, connect_blocking, dial_tcp, read_profile
+from zkstore.client.session.tls_files import TlsFiles
 from zkstore.testing.servers import Server
 
 
@@ -31,7 +33,7 @@ def test_any_editors_file_gives_the_same_arguments(tmp_path: Path, encoding: str
         ('server = "a:0"', "0 is not a port"),
         ("admin_port = true", "such as 8080"),
         ('ca = "gone.pem"', "/gone.pem is missing"),
-        ('ca = "profile.toml"', "give a PEM file"),
+        ('ca = "profile.toml"', "there is no certificate of an authority"),
         ('key = "profile.toml"', "needs its certificate"),
         ('ca = "profile.toml"\ntls = false', "contradicts"),
     ],
@@ -77,3 +79,27 @@ def test_each_connection_uses_the_newest_certificate_that_can_be_loaded(tmp_path
         assert "CN=old" in identities()
         authority.client("new").replace(file)
         assert "CN=new" in identities()
+
+
+def test_an_intermediate_authority_in_der_and_a_key_store_serve_as_in_the_commands(tmp_path: Path) -> None:
+    issuing = Authority(tmp_path, parent=Authority(tmp_path / "root"))
+    (tmp_path / "ca.der").write_bytes(ssl.PEM_cert_to_DER_cert(issuing.ca_file.read_text()))
+    issuing.store(issuing.client("app"), password=None)
+    tls = {"tls_certificate_file": issuing.server_file, "tls_ca_file": issuing.ca_file}
+    with Server(tmp_path / "data", port_unification=True, **tls) as server:
+        (tmp_path / "profile.toml").write_text(f'server = "{server.address}"\nca = "ca.der"\ncert = "app.p12"')
+        with connect_blocking(**read_profile(tmp_path)) as client:
+            assert "CN=app" in str(client.who_am_i())
+
+
+def test_the_server_is_verified_as_in_java_on_every_python(tmp_path: Path) -> None:
+    context = TlsFiles(Authority(tmp_path).ca_file, None, None).context()
+    assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, True)
+    assert not context.verify_flags & ssl.VERIFY_X509_STRICT
+
+
+def test_an_encrypted_key_is_refused_without_a_prompt(tmp_path: Path) -> None:
+    Authority(tmp_path).client("app", password="secret")
+    (tmp_path / "profile.toml").write_text('cert = "app.pem"')
+    with pytest.raises(ConfigError, match=r"app\.pem: encrypted; give a PEM file without a password"):
+        read_profile(tmp_path)

@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from zkstore.key_files.pem import blocks
 from zkstore.net.peers.tls import address_of
-from zkstore.net.tls.pem import blocks
 
 _AUTHORITY_LIFETIME: Final = timedelta(days=30 * 365)
 _CLOCK_SKEW: Final = timedelta(days=1)

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from zkstore.net.tls import pem
+from zkstore.key_files import pem
 from zkstore.net.tls.expiry import Expiry, first_expiry
 
 

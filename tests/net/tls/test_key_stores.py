@@ -26,7 +26,7 @@ from pyasn1_modules import rfc5208
 from tests.authority import Authority, parts
 from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS
 from zkstore.errors import ConfigError
-from zkstore.net.tls.key_stores import AUTHORITY, REVOCATIONS, KeyFile, PemKind, load_identity, load_trust
+from zkstore.key_files.key_stores import AUTHORITY, REVOCATIONS, KeyFile, PemKind, load_identity, load_trust
 
 pytestmark = pytest.mark.thorough
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.authority import Authority, parts
-from zkstore.net.tls import pem
+from zkstore.key_files import pem
 
 
 @pytest.fixture

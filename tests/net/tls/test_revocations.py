@@ -10,8 +10,8 @@ import pytest
 
 from tests.authority import Authority
 from zkstore.errors import ConfigError, ProtocolError
+from zkstore.key_files import pem
 from zkstore.net.clients.client_tls import ClientTls
-from zkstore.net.tls import pem
 from zkstore.net.tls.certificates import Certificates, TlsSettings
 from zkstore.net.tls.channel import TlsChannel
 from zkstore.net.tls.revocations import Revocations

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from zkstore.cli.common.credentials import JAVA_OPTIONS
 from zkstore.common import decoding
 from zkstore.errors import ConfigError
-from zkstore.net.tls.key_stores import read_password
+from zkstore.key_files.key_stores import read_password
 from zkstore.server.config import properties
 from zkstore.server.config.properties import Property
 from zkstore.server.config.value_parsers import ciphers, tls_version, tls_versions

@@ -13,8 +13,9 @@ from typing import Final, NamedTuple
 from zkstore.cli.common import client_properties
 from zkstore.cli.common.client_properties import ClientProperties, NamedFile
 from zkstore.errors import ConfigError
+from zkstore.key_files.client_context import client_context
+from zkstore.key_files.key_stores import KeyFile
 from zkstore.net.tls.certificates import CLIENT_SETTING_NAMES, restrict_protocols
-from zkstore.net.tls.key_stores import KeyFile, load_identity, load_trust
 from zkstore.server.config.value_parsers import TLS_VERSIONS
 
 _TERMINAL: Final = Path("/dev/tty")
@@ -65,29 +66,23 @@ def make_context(options: TlsOptions) -> ssl.SSLContext | None:
             )
         return None
     given = options.given
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    if given.trust_store is None:
-        context.load_default_certs()
-    else:
-        load_trust(context, _key_file(given.trust_store, given.trust_password, "trustStore"))
-        # As in Java, any certificate in the trust store is a trust anchor, even if it is not a root.
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    if options.key_file is not None and given.key_store is None:
+        raise ConfigError(f"{options.key_file.path}: a key needs its certificate; add --cert")
+    context = client_context(
+        trust=_key_file(given.trust_store, given.trust_password, "trustStore"),
+        certificate=_key_file(given.key_store, given.key_password, "keyStore"),
+        key=_key_file(options.key_file, given.key_password, "keyStore"),
+    )
     restrict_protocols(
         context, given.versions or frozenset(TLS_VERSIONS.values()), given.ciphers or (), CLIENT_SETTING_NAMES
     )
     context.check_hostname = given.checks_host is not False
-    if given.key_store is not None:
-        load_identity(
-            context,
-            _key_file(given.key_store, given.key_password, "keyStore"),
-            None if options.key_file is None else _key_file(options.key_file, given.key_password, "keyStore"),
-        )
-    elif options.key_file is not None:
-        raise ConfigError(f"{options.key_file.path}: a key needs its certificate; add --cert")
     return context
 
 
-def _key_file(file: NamedFile, password: str | None, store: str) -> KeyFile:
+def _key_file(file: NamedFile | None, password: str | None, store: str) -> KeyFile | None:
+    if file is None:
+        return None
     setting = f"zookeeper.ssl.{store}.password"
     label = f"{file.named_by}={file.path}"
 

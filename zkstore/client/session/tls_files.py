@@ -7,6 +7,8 @@ import ssl
 from pathlib import Path
 
 from zkstore.errors import ConfigError
+from zkstore.key_files.client_context import client_context
+from zkstore.key_files.key_stores import KeyFile
 
 logger = logging.getLogger(__name__)
 
@@ -40,13 +42,12 @@ class TlsFiles:
         return [(each.st_ino, each.st_ctime_ns, each.st_size) for each in stats]
 
     def _load(self) -> ssl.SSLContext:
-        file = self._ca
-        try:
-            context = ssl.create_default_context(cafile=file)
-            if file := self._cert:
-                context.load_cert_chain(file, self._key, password="")  # Without a password, OpenSSL would prompt.
-        except OSError as error:
-            raise ConfigError(
-                f"{file}: cannot be used ({error.strerror}); give a PEM file without a password"
-            ) from None
-        return context
+        return client_context(*(_key_file(file) if file else None for file in (self._ca, self._cert, self._key)))
+
+
+def _key_file(path: Path) -> KeyFile:
+    def refuse() -> str:
+        """A library must not prompt, and a profile has no setting for a password."""
+        raise ConfigError(f"{path}: encrypted; give a PEM file without a password")
+
+    return KeyFile(path, str(path), refuse, password_name="", has_password=False)

@@ -1,10 +1,8 @@
 """TLS support that the client port, the peer port and the HTTP server share.
 
 certificates   builds TLS contexts from the settings, and reloads them
-key_stores     reads PEM, DER, PKCS12, JKS and JCEKS files
 revocations    finds revoked certificates among open connections
 self_check     finds out whether other servers would accept a reloaded certificate
 openssl        switches off the resumption of TLS sessions, for which Python has no API
-pem            normalises PEM text
 channel        runs one TLS connection over memory buffers
 """

@@ -19,11 +19,7 @@ from typing import Final, NamedTuple
 import trio
 
 from zkstore.errors import ConfigError
-from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
-from zkstore.net.listeners import ClientAuth
-from zkstore.net.tls import openssl
-from zkstore.net.tls.expiry import Expiry, authority_expiries, first_expiry, is_self_signed
-from zkstore.net.tls.key_stores import (
+from zkstore.key_files.key_stores import (
     REVOCATIONS,
     KeyFile,
     lists_among_authorities,
@@ -31,7 +27,11 @@ from zkstore.net.tls.key_stores import (
     load_trust,
     read_password,
 )
-from zkstore.net.tls.pem import Block
+from zkstore.key_files.pem import Block
+from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
+from zkstore.net.listeners import ClientAuth
+from zkstore.net.tls import openssl
+from zkstore.net.tls.expiry import Expiry, authority_expiries, first_expiry, is_self_signed
 from zkstore.net.tls.revocations import Revocations, RevokingContext
 from zkstore.net.tls.self_check import SelfCheck
 

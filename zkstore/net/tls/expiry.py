@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from zkstore.errors import ProtocolError
+from zkstore.key_files.pem import Block
 from zkstore.model.distinguished_name import CertificateSummary, summary_of
-from zkstore.net.tls.pem import Block
 
 
 class Expiry(NamedTuple):

@@ -14,9 +14,9 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from zkstore.key_files.pem import Block
 from zkstore.net.tls.expiry import Expiry
 from zkstore.net.tls.openssl import FullHandshakeContext
-from zkstore.net.tls.pem import Block
 
 if TYPE_CHECKING:
     from cryptography.x509 import Name
