@@ -239,7 +239,7 @@ class ContendingProgram(Program):
                     if random.random() < 0.5:
                         self._believe(held, section)
                     if random.random() < 0.7:  # Otherwise the block's end commits it.
-                        scope.deadline = trio.current_time() + _SHIELDED_S
+                        scope.relative_deadline = _SHIELDED_S
                         await write.commit()
         except (ProgramError, Interrupt):
             if not held.is_lost:
