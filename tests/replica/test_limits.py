@@ -12,7 +12,8 @@ from zkstore.model.acl import OPEN_ACL, SUPER
 from zkstore.model.client_limits import LIMITS, Action
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.protocol import jute
-from zkstore.protocol.noop_write import NOOP_WRITE_BODY
+from zkstore.protocol.multi import MultiRequest
+from zkstore.protocol.noop_write import NOOP_WRITE_BODY, OVERTAKING_XIDS, XID_CONFIRM
 from zkstore.protocol.opcodes import XID_PING, CreateMode, Opcode
 from zkstore.protocol.records import DeleteRequest, RequestHeader, SetDataRequest
 from zkstore.replica.clients.authentication import add_identities
@@ -21,6 +22,10 @@ from zkstore.replica.clients.authentication import add_identities
 def flood(client: Client, requests: int, path: bytes = b"/") -> None:
     frames = Frames()
     client.receive(b"".join(frames.exists(path) for _ in range(requests)))
+
+
+def multi(xid: int, body: bytes = NOOP_WRITE_BODY) -> bytes:
+    return jute.buffer(RequestHeader(xid, Opcode.MULTI).encode() + body)
 
 
 @pytest.fixture
@@ -221,17 +226,47 @@ def test_a_malformed_or_changed_limit_is_ignored_with_one_warning(world: Limited
     assert sum(said in notice and "is ignored" in notice for notice in world.replica.notices) == 1
 
 
+@pytest.mark.parametrize("xid", [7, XID_CONFIRM])
 @pytest.mark.parametrize("target", ["10.0.0.7", "/"])
 def test_a_lock_holders_noop_write_passes_a_limit_but_a_flood_of_them_does_not(
-    world: LimitedWorld, target: str
+    world: LimitedWorld, target: str, xid: int
 ) -> None:
     holder, neighbour = world.client("10.0.0.7"), world.client("10.0.0.7")
     world.impose(target, 0.01)
     flood(neighbour, 5)
-    noop_write = jute.buffer(RequestHeader(7, Opcode.MULTI).encode() + NOOP_WRITE_BODY)
     for count in (1, 1, 100):
-        holder.receive(noop_write * count)
-        assert world.run(200, holder) == [[7]]
+        holder.receive(multi(xid) * count)
+        assert world.run(200, holder) == [[xid]]
+
+
+@pytest.mark.parametrize("xid", OVERTAKING_XIDS)
+def test_a_noop_write_with_a_reserved_xid_overtakes_a_limit(world: LimitedWorld, xid: int) -> None:
+    holder, frames = world.client(), Frames()
+    world.impose(holder.session_id, 10)
+    before, after = (b"".join(frames.set_data(b"/") for _ in range(10)) for _ in range(2))
+    holder.receive(before + multi(xid) + after)
+    (xids,) = world.run(3_000, holder)
+    assert xids == [1, 2, xid, *range(3, 21)]  # The first two pass as a burst.
+
+
+@pytest.mark.parametrize(
+    ("xid", "body"), [(77, NOOP_WRITE_BODY), (XID_CONFIRM, MultiRequest(()).encode())], ids=["xid", "body"]
+)
+def test_no_other_multi_overtakes_a_limit(world: LimitedWorld, xid: int, body: bytes) -> None:
+    client = world.client()
+    world.impose(client.session_id, 10)
+    flood(client, 10)
+    client.receive(multi(xid, body))
+    assert world.run(3_000, client) == [[*range(1, 11), xid]]
+
+
+def test_a_noop_write_that_cannot_pass_at_once_is_the_next_to_be_executed(world: LimitedWorld) -> None:
+    holder = world.client()
+    world.impose(holder.session_id, 10)
+    flood(holder, 10)
+    for xid in OVERTAKING_XIDS:  # The second comes too soon to be free.
+        holder.receive(multi(xid))
+    assert world.run(3_000, holder) == [[1, 2, *OVERTAKING_XIDS, *range(3, 11)]]
 
 
 @pytest.mark.parametrize("is_over_http", [False, True])

@@ -4,20 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from zkstore.cli.common import terminal
 from zkstore.cli.limiting import common
 
 _NOTES: Final = """\
 Requests above the rate wait, and the server keeps their sessions. Each part of a multi counts as a request.
 Each server applies the rate to the sum of the target's clients on that server. It replaces the target's earlier rate.
-
-A client that holds a lock through zkstore's own library gives up its session, and so the lock, if its requests wait too
-long: from about an eighth of its session timeout on. An idle holder keeps its lock.
 """
-_WARNING: Final = (
-    "a busy lock holder that uses zkstore's client can lose its session and its lock, if this rate delays its requests"
-    " by an eighth of its session timeout"
-)
 
 
 def main(arguments: list[str]) -> int:
@@ -35,7 +27,6 @@ def main(arguments: list[str]) -> int:
     common.add_duration(parser, "forever")
     options = parser.parse(arguments)
     body = {"target": options.target, "rate": _rate(options.rate), "duration_s": options.duration_s}
-    terminal.print_warnings("limit", [_WARNING])
     return common.change(parser, options, "limit", body, _describe)
 
 

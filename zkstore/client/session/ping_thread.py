@@ -23,15 +23,16 @@ from zkstore.client.session.frames import FrameBuffer
 from zkstore.errors import ConnectionLossError, ProtocolError
 from zkstore.model.integers import unpack_int32
 from zkstore.protocol import jute
-from zkstore.protocol.noop_write import NOOP_WRITE_BODY
+from zkstore.protocol.noop_write import NOOP_WRITE_BODY, XID_PING_THREAD
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import PathWatchRequest, RequestHeader
 
-_XID: Final = 0x7FFFFFFF  # The session's own xids stay below this one.
-_OWN_REPLY_PREFIX: Final = jute.int32(_XID)
-_READ: Final = jute.buffer(RequestHeader(_XID, Opcode.EXISTS).encode() + PathWatchRequest(b"/", watch=False).encode())
+_OWN_REPLY_PREFIX: Final = jute.int32(XID_PING_THREAD)
+_READ: Final = jute.buffer(
+    RequestHeader(XID_PING_THREAD, Opcode.EXISTS).encode() + PathWatchRequest(b"/", watch=False).encode()
+)
 # While a lock relies on the session (`reliers`), only a committed write extends the deadline; see `deadline`.
-_NOOP_WRITE: Final = jute.buffer(RequestHeader(_XID, Opcode.MULTI).encode() + NOOP_WRITE_BODY)
+_NOOP_WRITE: Final = jute.buffer(RequestHeader(XID_PING_THREAD, Opcode.MULTI).encode() + NOOP_WRITE_BODY)
 _CODE_OFFSET: Final = 12  # A reply's error code follows its xid and zxid.
 _POLL_INTERVAL_S: Final = 0.02
 

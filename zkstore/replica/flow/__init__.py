@@ -1,7 +1,8 @@
 """Flow control: decides when a request is executed, so that no client holds up another or fills the server's memory.
 
 A request is executed as it arrives, unless `admission.admit` finds one of these reasons. Then the module `gate` holds
-it, and all later requests of its connection wait behind it. Only pings overtake them.
+it, and all later requests of its connection wait behind it. Only pings and a lock holder's no-op write overtake
+them.
 
     reason      why the request waits                                      until
     QUORUM      there is no leader, or the session's lease has run out     there is a leader, or the lease is renewed

@@ -9,7 +9,7 @@ import { rerender } from "./router.js";
 /** @typedef {{session: string | null, host?: string | null, identity?: string, path?: string | null}} Client */
 
 const DURATIONS = { 600: "10 minutes", 3600: "1 hour", 86400: "1 day", "": "until it is lifted" };
-const RATE_HINT = "On each server. It replaces the target's earlier rate. Further requests wait. A busy lock holder that uses zkstore's client can lose its lock if they wait for seconds.";
+const RATE_HINT = "On each server. It replaces the target's earlier rate. Further requests wait.";
 
 /** Name the other limits that apply to a target, as the end of a note. @param {any[]} others */
 function stillInForce(others) {
