@@ -30,6 +30,9 @@ class ThreadsLoop(Loop):
         self._reports.release()
         return handle
 
+    async def shutdown_default_executor(self, *_timeout) -> None:
+        await super().shutdown_default_executor()  # The clock would jump to the timeout at once.
+
     def end_thread(self, may_end: threading.Event) -> None:
         may_end.set()
         assert self._reports.acquire(timeout=DEADLINE_S)
