@@ -73,7 +73,7 @@ BASH_XTRACEFD=9
 set -x
 """
 _APACHES = f"""\
-python {CHECKOUT / "tools/apaches.py"} > "$_kept/apaches.out" 2> "$_kept/apaches.err" &
+(cd {CHECKOUT} && exec python -m tools start-apache) > "$_kept/apaches.out" 2> "$_kept/apaches.err" &
 _serving apaches $!
 until grep -q "^for servers" "$_kept/apaches.out"; do sleep 0.1; done
 """

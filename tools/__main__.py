@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from difflib import get_close_matches
 from importlib import import_module
 from inspect import signature
-from pathlib import Path
 from typing import Final, NamedTuple
 
 
@@ -95,6 +94,4 @@ def main(arguments: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
-    # The launchers of earlier releases run this file from any directory, and name their command.
-    sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-    sys.exit(main([*globals().get("COMMAND", "").split(), *sys.argv[1:]]))
+    sys.exit(main(sys.argv[1:]))

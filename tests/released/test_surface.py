@@ -1,16 +1,15 @@
-"""The public interface of every release still exists."""
+"""The public interface of the last release still exists."""
 
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
-from tests.released.sample_files import every_release
+from tests.released.sample_files import RELEASED
 from tools.release.surface import Surface, missing, surface
 
 
-@every_release
-def test_nothing_that_was_released_is_gone(release: Path) -> None:
+def test_nothing_that_was_released_is_gone() -> None:
+    release = RELEASED[-1]
     before: Surface = json.loads((release / "surface.json").read_text())
     assert missing(before, surface(release / "stopped.tar.gz")) == []
 

@@ -1,7 +1,7 @@
 """Rolling upgrades and downgrades between the released code and the current code, under load.
 
 The clients' operations are recorded, and `tools.harness.checkers` checks them together with the servers' logs. How long
-writes stall depends on the machine; `tools/upgrades.py` measures it.
+writes stall depends on the machine; `python -m tools test-upgrades` measures it.
 """
 
 from __future__ import annotations

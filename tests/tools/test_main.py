@@ -1,6 +1,5 @@
-"""`python -m tools`, and the launchers of earlier releases."""
+"""`python -m tools`."""
 
-import json
 import os
 import re
 import sys
@@ -28,14 +27,6 @@ def test_a_command_has_help(name: str, capsys: pytest.CaptureFixture[str]) -> No
 def test_a_mistyped_command_gets_a_suggestion(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["simulat"]) == 2
     assert "Did you mean simulate?" in capsys.readouterr().err
-
-
-def test_the_only_launchers_are_the_released_ones() -> None:
-    surface = json.loads((ROOT / "data/samples/released/034d9c09/surface.json").read_text())
-    released = {name for part in surface.values() for name in part if name.startswith("tools/")}
-    assert {f"tools/{path.name}" for path in ROOT.glob("tools/[!_]*.py")} == released, (
-        "add to tools/__main__.py instead"
-    )
 
 
 def test_the_manual_names_only_commands_that_exist() -> None:

@@ -13,9 +13,7 @@ import io
 import json
 import os
 import re
-import runpy
 import socket
-import sys
 import tarfile
 import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -50,7 +48,6 @@ MODULES: Final = (
 
 _FLAG: Final = re.compile(r"(?<![\w-])--?[a-zA-Z][\w-]*")
 _MARKS: Final[dict[object, str]] = {Parameter.KEYWORD_ONLY: "*", Parameter.VAR_KEYWORD: "**"}
-_TOOLS: Final = Path(__file__).parents[1]
 _EXTENSION_LABELS: Final = {f"zk_{state}_zkstore_extension" for state in ExtensionState}
 """Which of these labels a server reports depends on its installation, not on its release."""
 
@@ -114,8 +111,6 @@ def flags() -> dict[str, list[str] | None]:
     found["serve"] = _flags_in(partial(zkstore, ["serve", "--help-all"]))  # Its --help has only the common flags.
     for question in QUESTIONS:
         found[f"inspect data {question}"] = _flags_in(partial(zkstore, ["inspect", "data", question, "--help"]))
-    for launcher in sorted(_TOOLS.glob("[!_]*.py")):
-        found[f"tools/{launcher.name}"] = _flags_in(partial(_run_launcher, launcher))
     return found
 
 
@@ -123,11 +118,6 @@ def _flags_in(show_help: Callable[[], object]) -> list[str]:
     # Use a wide terminal, so that no flag is broken across lines.
     with patch.dict(os.environ, COLUMNS="1000"):
         return sorted(set(_FLAG.findall(_stdout_of(show_help))))
-
-
-def _run_launcher(launcher: Path) -> None:
-    with patch.object(sys, "argv", [launcher.name, "--help"]), patch.object(sys, "path", list(sys.path)):
-        runpy.run_path(str(launcher), run_name="__main__")
 
 
 def _stdout_of(run: Callable[[], object]) -> str:

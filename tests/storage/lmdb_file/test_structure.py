@@ -297,7 +297,7 @@ def test_a_page_that_cannot_be_read_is_named_with_the_reason(file: Path) -> None
 
 @pytest.mark.thorough
 def test_no_single_flipped_bit_causes_anything_but_a_clear_error(file: Path) -> None:
-    """LMDB must survive whatever this check misses, which `tools/damage_sweep.py` tests."""
+    """LMDB must survive whatever this check misses, which `python -m tools test-corruption` tests."""
     random = Random(5)
     content = file.read_bytes()
     found = 0

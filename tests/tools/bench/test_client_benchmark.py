@@ -11,8 +11,8 @@ from tools.harness.servers.under_test import CHECKOUT
 
 
 def test_a_short_run_measures_every_load_of_every_client() -> None:
-    command = [sys.executable, CHECKOUT / "tools/client_benchmark.py", "--seconds=0.02", "--rounds=1", "--clients=3"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    command = [sys.executable, "-m", "tools", "bench-client", "--seconds=0.02", "--rounds=1", "--clients=3"]
+    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     rows = {cells[0]: cells[1:] for line in done.stdout.splitlines()[2:] for cells in [line[2:-2].split(" | ")]}
     assert tuple(rows) == CLIENTS

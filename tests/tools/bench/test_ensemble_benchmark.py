@@ -25,8 +25,8 @@ def test_every_load_has_a_mode_of_the_generator() -> None:
 
 
 def test_the_ensemble_benchmark_is_the_main_benchmark_with_three_servers() -> None:
-    program = CHECKOUT / "tools/ensemble_benchmark.py"
-    shown = subprocess.run([sys.executable, program, "--help"], capture_output=True, text=True, check=True).stdout
+    command = [sys.executable, "-m", "tools", "benchmark", "--servers", "3", "--help"]
+    shown = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
     assert "of loads,failover,catchup,big" in " ".join(shown.split())
 
 

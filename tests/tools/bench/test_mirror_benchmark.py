@@ -11,15 +11,9 @@ from tools.harness.servers.under_test import CHECKOUT
 
 
 def test_a_short_run_measures_both_kinds_of_copy() -> None:
-    command = [
-        sys.executable,
-        CHECKOUT / "tools/mirror_benchmark.py",
-        "--znodes=20",
-        "--clients=3",
-        "--processes=2",
-        "--writes=3",
-    ]
-    done = subprocess.run([*command, "--minutes=1", "--only=mirror,kazoo"], capture_output=True, text=True, check=False)
+    sizes = ["--znodes=20", "--clients=3", "--processes=2", "--writes=3"]
+    command = [sys.executable, "-m", "tools", "bench-mirror", *sizes, "--minutes=1", "--only=mirror,kazoo"]
+    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     rows = [line[2:-2].split(" | ") for line in done.stdout.splitlines()[2:]]
     assert [(row[0], len(row)) for row in rows] == [("mirror", 7), ("kazoo", 7)]

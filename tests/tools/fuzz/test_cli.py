@@ -27,8 +27,8 @@ CORPUS = Path(__file__).parents[2] / "protocol" / "corpus"
 
 
 def test_two_seconds_of_fuzzing_find_no_failure(tmp_path: Path) -> None:
-    command = [sys.executable, CHECKOUT / "tools/fuzz_wire.py", "--seconds", "2", "--corpus", str(tmp_path)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+    command = [sys.executable, "-m", "tools", "fuzz-requests", "--seconds", "2", "--corpus", str(tmp_path)]
+    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 

@@ -1,24 +1,13 @@
-"""The output and exit codes of `tools/explore.py`."""
+"""The output and exit codes of `python -m tools explore-consensus`."""
 
 from __future__ import annotations
-
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
 from tests.tools.sim.exploration.bugs import Patch, everybody_is_a_quorum, one_acknowledgement_commits
-from tools.harness.servers.under_test import CHECKOUT
 from tools.sim import explore
 from tools.sim.takeover_model.transitions import TakeoverExplorer
 from tools.sim.takeover_model.world import Transition, UnsafeTakeoverError
-
-
-def test_the_command_runs_as_a_file_from_any_directory(tmp_path: Path) -> None:
-    command = [sys.executable, CHECKOUT / "tools/explore.py", "--help"]
-    shown = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
-    assert "--takeovers TAKEOVERS" in shown
 
 
 def test_a_search_that_stops_at_its_bound_is_no_success(capsys: pytest.CaptureFixture[str]) -> None:

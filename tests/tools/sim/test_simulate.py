@@ -82,7 +82,7 @@ def test_a_worker_that_died_is_a_failure(monkeypatch: pytest.MonkeyPatch, capsys
 @pytest.mark.parametrize("jobs", ["1", "2"])
 def test_ctrl_c_ends_all_workers_and_reports_what_was_done(jobs: str) -> None:
     ours, theirs = pty.openpty()
-    command = [sys.executable, "tools/simulate.py", "--minutes", "5", "--bare", "--servers", "3", "--jobs", jobs]
+    command = [sys.executable, "-m", "tools", "simulate", "--minutes", "5", "--bare", "--servers", "3", "--jobs", jobs]
     run = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=theirs, text=True, start_new_session=True)
     os.close(theirs)
     try:

@@ -97,7 +97,7 @@ def measure_fanout(plan: MeasurePlan, work: Path) -> list[ValueRow]:
             row = ValueRow(f"last of {conns:,} watchers is told", "ms", FANOUT)
             progress(row.name)
             for index, server in alternating(servers, plan.rounds):
-                values_of(row, index).append(run_program(server, "fanout.py", str(conns))["last_ms"])
+                values_of(row, index).append(run_program(server, "measure-watches", str(conns))["last_ms"])
             rows.append(row)
     return rows
 

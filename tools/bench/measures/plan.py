@@ -87,7 +87,7 @@ def run_load(
     """Run one load in a separate process, over TLS if the servers have it."""
     settings = ["--size", str(size), "--nodes", str(nodes.count), "--parents", str(nodes.parents)]
     settings += ["--tls"] if subject.tls_addresses else []
-    return load.LoadResult(**run_program(subject, "load.py", mode, str(conns), str(depth), str(seconds), *settings))
+    return load.LoadResult(**run_program(subject, "load", mode, str(conns), str(depth), str(seconds), *settings))
 
 
 def run_round(subject: Subject, mode: str, conns: int, depth: int, seconds: float) -> load.LoadResult:
@@ -99,10 +99,10 @@ def run_round(subject: Subject, mode: str, conns: int, depth: int, seconds: floa
 
 
 def run_program(subject: Subject, program: str, *arguments: str) -> dict[str, Any]:
-    """Run a load generator, and return its JSON output. Raise ServerUnderTestError if it fails."""
+    """Run a load generator of `python -m tools`, and return its JSON output. Raise ServerUnderTestError if it fails."""
     addresses = ",".join(f"{host}:{port}" for host, port in subject.tls_addresses or subject.addresses)
-    command = [sys.executable, str(CHECKOUT / "tools" / program), addresses, *arguments, "--json"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    command = [sys.executable, "-m", "tools", program, addresses, *arguments, "--json"]
+    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
     if done.returncode:
         raise ServerUnderTestError(f"{subject.program.name}: {' '.join(arguments)} failed: {done.stderr.strip()}")
     figures: dict[str, Any] = json.loads(done.stdout)

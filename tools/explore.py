@@ -1,6 +1,0 @@
-"""Model-checks consensus and takeovers."""
-
-from pathlib import Path
-from runpy import run_path
-
-run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "explore-consensus"}, __name__)

@@ -1,6 +1,0 @@
-"""Triggers every failpoint in real servers."""
-
-from pathlib import Path
-from runpy import run_path
-
-run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "test-failpoints"}, __name__)

@@ -1,6 +1,0 @@
-"""Fuzzes the client protocol."""
-
-from pathlib import Path
-from runpy import run_path
-
-run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "fuzz-requests"}, __name__)

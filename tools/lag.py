@@ -1,6 +1,0 @@
-"""Measures replication lag between two running servers."""
-
-from pathlib import Path
-from runpy import run_path
-
-run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "measure-lag"}, __name__)

@@ -1,6 +1,0 @@
-"""Injects faults into a real ensemble."""
-
-from pathlib import Path
-from runpy import run_path
-
-run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "test-ensemble"}, __name__)

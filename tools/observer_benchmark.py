@@ -1,6 +1,0 @@
-"""Benchmarks `zkstore observe` on an Apache ensemble."""
-
-from pathlib import Path
-from runpy import run_path
-
-run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "bench-observer-sync"}, __name__)

@@ -1,6 +1,0 @@
-"""Regenerates the samples with overflowed sequence numbers."""
-
-from pathlib import Path
-from runpy import run_path
-
-run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "record-overflow"}, __name__)

@@ -1,6 +1,0 @@
-"""Records a release's data files and public interface."""
-
-from pathlib import Path
-from runpy import run_path
-
-run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "record-release"}, __name__)

@@ -1,6 +1,0 @@
-"""Tests rolling upgrades and downgrades under load."""
-
-from pathlib import Path
-from runpy import run_path
-
-run_path(str(Path(__file__).resolve().with_name("__main__.py")), {"COMMAND": "test-upgrades"}, __name__)
