@@ -33,7 +33,7 @@ class DeletedRecords(NamedTuple):
         ephemerals: how many ephemerals were deleted, which cannot be put back.
         other_values: the paths that were deleted again with other data, each with the zxid of that delete.
         recreated: the newest records of the deleted znodes that exist again. They show which are containers now.
-        public_parents: the parents that everybody could read when their children were deleted.
+        public_parents: the ancestors that everybody could read at the time of the deletes.
     """
 
     znodes: dict[bytes, bytes]
@@ -165,7 +165,7 @@ class _Replay:
     def _select(self, zxid: int, path: bytes, record: bytes) -> None:
         """Keep a deleted znode's record. If its path is deleted several times, keep the first record with data."""
         first = self._selected.setdefault(path, record)
-        self._public_parents |= openings.public_among([(parent_of(path), self._records[parent_of(path)])])
+        self._note_if_public(parent_of(path))
         if first is not record and (data := records_.data_of(record)):
             if not records_.data_of(first):
                 self._selected[path] = record
@@ -173,6 +173,11 @@ class _Replay:
                 self._other_values[path] = zxid
         while (path := parent_of(path)) != ROOT and path not in self._needed_parents:
             self._needed_parents.add(path)
+            self._note_if_public(parent_of(path))
+
+    def _note_if_public(self, path: bytes) -> None:
+        if path not in self._public_parents:
+            self._public_parents |= openings.public_among([(path, self._records[path])])
 
     def _note_counter(self, path: bytes, record: bytes) -> None:
         counter = records_.children_ever(record) + self._new_children.pop(path, 0)

@@ -1,11 +1,13 @@
 """A restore hides no loss: of sequence numbers, or of a value in a container."""
 
 import json
+from urllib.parse import parse_qsl
 
 import pytest
 
 from tests.client.restoring.records import znode
 from tests.web.in_process import live_web_ui
+from zkstore.admin.commands import transfers
 from zkstore.client import connect
 from zkstore.client.restoring import containers, counters, executor, planner, scheduling, sending
 from zkstore.client.restoring.planner import RecordChange
@@ -13,6 +15,8 @@ from zkstore.control import live_plans
 from zkstore.errors import NoAuthError
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.record import CONTAINER_OWNER, Extras, children_ever, with_extras
+from zkstore.net.http.messages import Request
+from zkstore.net.locality import Locality
 
 pytestmark = pytest.mark.trio
 
@@ -89,6 +93,47 @@ async def test_the_web_ui_advances_a_far_counter_or_accepts_its_loss(tmp_path, a
         assert await live.client.exists("/queue") is None
         assert "error" not in await browser.upload("import", file, **(query | answer))
         assert await live.client.create("/queue/", sequential=True) == f"/queue/{number:010}"
+
+
+async def test_the_advised_advance_reaches_the_counter_of_a_recreated_queue(tmp_path):
+    wanted = {b"/q": znode(counter=50), b"/q/job-0000000048": znode(), b"/q/job-0000000049": znode()}
+    async with live_web_ui(tmp_path / "data") as live:
+        await live.client.create("/q")
+        plan = await live_plans.for_merge(live.client, wanted, lambda _: None)
+        allowance = counters.Allowance(counters.out_of_reach(plan, 10)["/q"])
+        assert not (await executor.execute(live.client, plan, allowance=allowance)).omissions
+        assert await live.client.create("/q/job-", sequential=True) == "/q/job-0000000052"
+
+
+@pytest.mark.parametrize(
+    ("answer", "number"), [("advance_max=20", 20), ("advance_max=5&allow_repeated_numbers=true", 0)]
+)
+async def test_a_restore_over_http_advances_a_far_counter_or_accepts_its_loss(tmp_path, answer, number):
+    async with live_web_ui(tmp_path / "data", admin_command_interval_ms=0) as live:
+        handlers = transfers.handlers(live.view)
+
+        async def call(name, query="", body=b""):
+            async def pieces():
+                yield body
+
+            headers = {"authorization": "ip"}
+            fields = dict(parse_qsl(query))
+            return await handlers[name](
+                Request("POST", "/", fields, headers, pieces(), "127.0.0.1", port=1, locality=Locality.OWNER)
+            )
+
+        async def collect(piece):
+            snapshot.extend(piece)
+
+        await executor.execute(live.client, creating({b"/q": znode(counter=20)}))
+        snapshot = bytearray()
+        await (await call("snapshot")).content(collect)
+        await live.client.delete("/q")
+        assert (await call("restore", "advance_max=many", snapshot)).status == 400
+        assert (await call("restore", "advance_max=5", snapshot)).status == 409
+        assert await live.client.exists("/q") is None
+        assert (await call("restore", answer, snapshot)).status == 200
+        assert await live.client.create("/q/", sequential=True) == f"/q/{number:010}"
 
 
 @pytest.mark.parametrize(

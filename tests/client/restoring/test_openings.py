@@ -81,6 +81,17 @@ async def test_a_znode_whose_parent_was_closed_since_waits_for_a_choice(live, wa
     assert (live.stored_acl("/v2"), live.stored_acl("/v2/old")) == (OPS, acl)
 
 
+async def test_a_parent_that_has_to_come_back_too_waits_for_a_choice(live):
+    await live.client.ensure_path("/v2/db/password")
+    await live.client.delete("/v2/db/password")
+    deletion = ["--subtree", "/v2/db/password", "--deleted", f"{now(live)}..{now(live)}", "--apply"]
+    await live.client.delete("/v2/db")
+    await live.client.set_acl("/v2", OPS)
+    assert await run(live, undo.main, *deletion) == 1
+    assert await run(live, undo.main, *deletion, "--keep-acls") == 0
+    assert live.stored_acl("/v2/db/password") == OPS
+
+
 async def test_old_values_come_back_under_the_acls_of_today(live, capsys):
     await live.client.ensure_path("/shop/gone/below")
     await live.client.set("/shop", b"good")
