@@ -1,10 +1,16 @@
-# The stages of the release gate, in their order. A function `stage_NAME` is a stage, and the comment above it is its line
-# in `.ci/release --list`. Together they may take two hours on two cores; what does not fit belongs in rotation.sh.
-# `$commit` is the commit that is tested, and a stage draws its seeds from `$first_seed` on.
+# The stages of the release gate, in their order. A function `stage_NAME` is one kind of check, and the comment above it
+# is its line in `.ci/release --list`. Those that the lists below do not set apart must fit into an hour on two cores.
+# `$commit` is the commit that is tested. A stage draws its seeds from `$first_seed` on, and does more if `$is_long`.
 source .ci/install.sh
 
-# These stages read the README or the manual, so they run again after a change to prose alone.
-reading_prose="change slow prose systemd migration chart debian"
+# A release needs one pass of each of these, on any commit since the last release.
+once_per_release="browsers python-alone chart newest debian"
+
+# These take hours, or need other systems.
+only_long="operator migration faults endurance mutants clickhouse"
+
+# These read the README or the manual, so they run again after a change to prose alone.
+reading_prose="change slow manual systemd operator migration chart debian"
 
 # The stages of one commit share an installation.
 prepare() {
@@ -26,11 +32,58 @@ install_container_tools() {
         install_from_debian debootstrap podman runc
 }
 
-# Usage: cut_power SEED IMAGES
-cut_power() { tool test-power-cuts --seed "$1" --images "$2" --jobs "$(nproc)" --output build/failures; }
+# Usage: size USUAL LONG
+size() { if $is_long; then echo "$2"; else echo "$1"; fi; }
+
+# --- the hour ---
 
 # the gate for each change
 stage_change() { bash .ci/run; }
+
+# the package's tests that are too slow for each change
+stage_slow() {
+    prepare
+    test_part slow
+    if $is_long; then
+        install_from_pypi -e '.[release]'
+        test_part long-client
+        test_part long-rest
+    fi
+}
+
+# the manual's examples, and other tests that read it
+stage_manual() { prepare; test_part prose; test_part prose-with-servers; }
+
+# the tests with real ensembles and others' programs that no other stage has
+stage_servers() {
+    prepare
+    test_part servers
+    if $is_long; then test_part long-servers; fi
+}
+
+# the tests of tools/
+stage_tools() {
+    prepare
+    install_from_conda helm 'kubernetes-helm<5'
+    test_part tools
+    test_part tools-with-servers
+    if $is_long; then
+        test_part long-tools
+        ZKSTORE_COMPILED=false .venv/bin/python -m pytest -m 'long and python_alone'
+    fi
+}
+
+# the simulator's seeds that have once failed, and 1,000 more in which every invariant must apply
+stage_seeds() {
+    prepare
+    grep '^[0-9]' .ci/failed-seeds.txt | while read -r seed flags; do simulate $seed 1 $flags </dev/null; done
+    simulate $((first_seed + 7000)) 1000 --mixed --applied-min 3
+    if $is_long; then
+        simulate $first_seed 1000
+        simulate $((first_seed + 2000)) 1000 --lasting
+        for plans in --disks --slips --recipes --bare; do simulate $((first_seed + 3000)) 250 $plans; done
+    fi
+}
 
 # each scenario of consensus and leases, searched to its end, and each planted bug
 stage_searches() {
@@ -39,65 +92,68 @@ stage_searches() {
     ZKSTORE_COMPILED=false .venv/bin/python -m pytest tests/tools/sim/exploration
 }
 
-# the simulator's seeds that have once failed, and 1,000 fresh ones in which every invariant must apply
-stage_seeds() {
+# a power cut at each sync of every load
+stage_power-cuts() {
     prepare
-    grep '^[0-9]' .ci/failed-seeds.txt | while read -r seed flags; do simulate $seed 1 $flags </dev/null; done
-    simulate $((first_seed + 7000)) 1000 --mixed --applied-min 3
+    tool test-power-cuts --seed $first_seed --images 2000 --jobs "$(nproc)" --output build/failures
 }
 
-# the package's tests that are too slow for each change
-stage_slow() { prepare; test_part slow; }
-
-# the tests that read the README or the manual, and that no other stage has
-stage_prose() { prepare; test_part prose; test_part prose-with-servers; }
-
-# the tests with real ensembles and others' programs that no other stage has
-stage_servers() { prepare; test_part servers; }
-
-# the tests of tools/
-stage_tools() {
+# a crash and an error at each failpoint
+stage_failpoints() {
     prepare
-    install_from_conda helm 'kubernetes-helm<5'
-    test_part tools
-    test_part tools-with-servers
+    for action in $(size "crash fail" "crash fail delay"); do
+        tool test-failpoints --action $action --output build/failures
+    done
 }
 
-# ensembles with servers of the first and the last release, and ordinary programs beside the last release
+# damaged files at a start, and under a running server
+stage_damage() {
+    prepare
+    tool test-corruption --seed $first_seed --parallel "$(nproc)"
+    tool test-scrub --seed $first_seed
+}
+
+# real servers under faults of all kinds
+stage_nemesis() { prepare; tool test-ensemble --seed $first_seed --seconds $(size 90 600) --output build/failures; }
+
+# every command beside running programs, on three servers with Curator, and drawn runs on one server
+stage_in-use() {
+    prepare
+    export TESTS_IN_USE_SEEDS=$first_seed:$((first_seed + $(size 100 600)))
+    test_part in-use-ensembles
+    test_part in-use
+}
+
+# ensembles that roll from the last release and back, and ordinary programs beside that release
 stage_releases() { prepare; test_part releases; }
 
 # the test suites of kazoo and tooz, and Curator's recipes
 stage_suites() { prepare; test_part suites; }
 
-# every command beside running programs, on three servers with Curator, and 100 fresh seeds on one server
-stage_in-use() {
+# the manual's steps for a service, on hosts with systemd
+stage_systemd() {
     prepare
-    export TESTS_IN_USE_SEEDS=$first_seed:$((first_seed + 100))
-    test_part in-use-ensembles
-    test_part in-use
+    test_part systemd
+    if $is_long; then test_part systemd-changes; fi
 }
+
+# the types for macOS, and the other kind of hosts file
+stage_portability() {
+    prepare
+    .venv/bin/python -m mypy --cache-dir=.venv/mypy-darwin --platform darwin -p zkstore
+    # On some machines `localhost` leads to ::1 as well, on others to 127.0.0.1 alone. The tests that resolve it run once
+    # more, with the kind of hosts file that this machine does not have, in a mount namespace of their own.
+    local hosts=.venv/hosts
+    grep -vE '^\s*::1\s' /etc/hosts > $hosts || true
+    grep -qE '^\s*::1\s(.*\s)?localhost(\s|$)' /etc/hosts || echo '::1 localhost ip6-localhost ip6-loopback' >> $hosts
+    unshare --mount sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' $hosts \
+        .venv/bin/python -m pytest -n0 --again=other-hosts -m 'not thorough and not heavy'
+}
+
+# --- once for each release ---
 
 # the web UI in Chromium
 stage_browsers() { prepare; test_part browsers; }
-
-# the manual's steps for a service, on hosts with systemd
-stage_systemd() { prepare; test_part systemd; }
-
-# an operator's steps, drawn at random, on hosts with systemd
-stage_operator() { prepare; TESTS_DEPLOY_SEED=$first_seed test_part operator -n0; }
-
-# two drawn migrations from ZooKeeper, back and forth, on hosts with systemd
-stage_migration() { prepare; TESTS_MIGRATION_SEEDS=$first_seed:$((first_seed + 2)) test_part migration -n0; }
-
-# the Helm chart on a real Kubernetes API server
-stage_chart() {
-    prepare
-    install_from_conda helm 'kubernetes-helm<5'
-    install_from_conda kubectl kubernetes-client
-    install_from_conda kube-apiserver kubernetes-server
-    install_from_conda etcd etcd
-    test_part chart
-}
 
 # the request path without the C extension, with other random inputs
 stage_python-alone() {
@@ -114,48 +170,61 @@ stage_python-alone() {
     done
 }
 
-# the types for macOS, and the other kind of hosts file
-stage_portability() {
+# the Helm chart on a real Kubernetes API server
+stage_chart() {
     prepare
-    .venv/bin/python -m mypy --cache-dir=.venv/mypy-darwin --platform darwin -p zkstore
-    # On some machines `localhost` leads to ::1 as well, on others to 127.0.0.1 alone. The tests that resolve it run once
-    # more, with the kind of hosts file that this machine does not have, in a mount namespace of their own.
-    local hosts=.venv/hosts
-    grep -vE '^\s*::1\s' /etc/hosts > $hosts || true
-    grep -qE '^\s*::1\s(.*\s)?localhost(\s|$)' /etc/hosts || echo '::1 localhost ip6-localhost ip6-loopback' >> $hosts
-    unshare --mount sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' $hosts \
-        .venv/bin/python -m pytest -n0 --again=other-hosts -m 'not thorough and not heavy'
+    install_from_conda helm 'kubernetes-helm<5'
+    install_from_conda kubectl kubernetes-client
+    install_from_conda kube-apiserver kubernetes-server
+    install_from_conda etcd etcd
+    test_part chart
 }
 
 # the C extension with the newest gcc and Python
 stage_newest() { bash .ci/newest; }
 
 # the README's commands and the container image on Debian 13
-stage_debian() { prepare; install_container_tools; test_part debian -n0; }
-
-# a power cut at each sync of every load, and at least 2,000 disk images
-stage_power-cuts() { prepare; cut_power $first_seed 2000; }
-
-# a crash at each failpoint
-stage_crashes() { prepare; tool test-failpoints --action crash --output build/failures; }
-
-# an error at each failpoint
-stage_failpoints() { prepare; tool test-failpoints --action fail --output build/failures; }
-
-# damaged files at a start, and under a running server
-stage_damage() {
+stage_debian() {
     prepare
-    tool test-corruption --seed $first_seed --parallel "$(nproc)"
-    tool test-scrub --seed $first_seed
+    install_container_tools
+    test_part debian -n0
+    if $is_long; then test_part debian-all -n0; fi
 }
 
-# real servers under faults that a fresh seed draws from all kinds
-stage_nemesis() { prepare; tool test-ensemble --seed $first_seed --seconds 90 --output build/failures; }
+# --- only with --long ---
 
-# eight faults beside Apache ZooKeeper and the last release
-stage_faults() {
+# an operator's steps, drawn at random, on hosts with systemd
+stage_operator() { prepare; TESTS_DEPLOY_SEED=$first_seed test_part operator -n0; }
+
+# drawn migrations from ZooKeeper and back, on hosts with systemd, with each of the operator's mistakes
+stage_migration() {
     prepare
-    local faults=leader-killed,leader-frozen,leader-partitioned,leader-disk-slow
-    faults+=,follower-frozen,follower-unplugged,follower-cut-from-leader,rolling-restart
-    tool compare-faults --only $faults --json "build/release/$commit/faults.json"
+    local stories
+    stories=$(.venv/bin/python -c 'from tests.migration.mistakes import STORIES; print(len(STORIES))')
+    TESTS_MIGRATION_SEEDS=$first_seed:$((first_seed + $(size 2 $stories))) test_part migration -n0
+}
+
+# the table of faults beside Apache ZooKeeper and the last release
+stage_faults() { prepare; tool compare-faults --json "build/release/$commit/faults.json"; }
+
+# 20 minutes of writes, in which latency, memory and disk use stay flat, and an ensemble's memory over a month's work
+stage_endurance() {
+    prepare
+    tool test-endurance --minutes 20
+    tool test-endurance --churn --minutes 120
+}
+
+# each sync removed, each guard changed, and 100 other conditions: a test must fail, or tools/mutation/survivors/ say why
+stage_mutants() {
+    prepare
+    tool find-known-bugs --syncs --guards --jobs "$(nproc)"
+    tool find-known-bugs --draw 100 --first-seed $first_seed --jobs "$(nproc)"
+}
+
+# real ClickHouse as a client
+stage_clickhouse() {
+    prepare
+    command -v clickhouse-server >/dev/null || install_from_debian clickhouse-server
+    install_from_pypi --no-deps chdb-core
+    test_part clickhouse
 }

@@ -31,8 +31,6 @@ class Part(NamedTuple):
     marker: str | None = None
 
 
-_MIDDLE_RELEASES: Final = "|".join(RELEASES[1:-1])
-
 PARTS: Final = {
     "ensembles": Part(
         ["heavy"],
@@ -52,11 +50,7 @@ PARTS: Final = {
     "in-use-ensembles": Part(["heavy"], ["in_use/"]),
     "suites": Part(["heavy"], ["interop/test_kazoo_suite.py", "interop/test_tooz_suite.py", "interop/test_curator.py"]),
     "browsers": Part(["heavy"], ["web/in_browser/"]),
-    "releases": Part(
-        ["heavy"],
-        [f"released/test_(up|down)grade.py::(?!.*({_MIDDLE_RELEASES}))", "released/(?!test_(up|down)grade.py)"],
-    ),
-    "releases-more": Part(["heavy", "long"], ["released/"]),
+    "releases": Part(["heavy", "long"], ["released/"]),
     "debian-all": Part(["long"], [r"test_debian.py::.*\[all\]"]),
     "debian": Part(["long"], ["test_debian.py", "tools/image/test_image.py"]),
     "chart": Part(["long"], ["tools/image/test_chart_in_cluster.py"]),
@@ -64,8 +58,7 @@ PARTS: Final = {
     "clickhouse": Part(["long"], ["interop/test_clickhouse.py"]),
     "long-client": Part(["long"], ["client/"]),
     "long-servers": Part(["long"], ["interop/", "access/"]),
-    "long-crashes": Part(["long"], ["tools/crash/"]),
-    "long-simulator": Part(["long"], ["tools/sim/"]),
+    "long-tools": Part(["long"], ["tools/(crash|sim)/"]),
     "prose": Part(
         ["light"],
         [

@@ -17,9 +17,7 @@ from tests.plugins.small_suite import ROOT, output_of
 from tests.trials import require
 from tests.waiting import DEADLINE_S, wait_until
 
-RUN, GATE, ROTATION = (
-    re.sub(r"(?m)^\s*#.*", "", (ROOT / ".ci" / name).read_text()) for name in ("run", "stages.sh", "rotation.sh")
-)
+RUN, GATE = (re.sub(r"(?m)^\s*#.*", "", (ROOT / ".ci" / name).read_text()) for name in ("run", "stages.sh"))
 READS_PROSE = re.compile(r"""\bmanual\.(page|source|__file__)|\.md["']""")
 
 SKIPPING = """
@@ -45,12 +43,11 @@ STAGES = """
 stage_one() { echo one >> build/ran; }
 stage_two-b() { echo two >> build/ran; $PLANTED; echo rest of two >> build/ran; }
 stage_three() { echo three >> build/ran; }
+stage_four() { echo four >> build/ran; $PLANTED; }
+stage_five() { echo "five $is_long" >> build/ran; echo $first_seed >> build/seeds; $PLANTED; }
+once_per_release="four"
+only_long="five"
 reading_prose="three"
-"""
-
-ROTATING_STAGES = """
-stage_four() { echo four >> build/ran; echo $first_seed >> build/seeds; $PLANTED; }
-stage_five() { echo five >> build/ran; }
 """
 
 
@@ -67,13 +64,13 @@ def test_every_test_is_in_a_part_that_collects_its_file(markers: list[str]) -> N
 
 
 def test_each_part_is_in_a_stage_and_the_gates_run_none_twice() -> None:
-    assert set(parts_in(RUN + GATE + ROTATION)) == set(gates.PARTS)
+    assert set(parts_in(RUN + GATE)) == set(gates.PARTS)
     assert len(set(parts_in(RUN + GATE))) == len(parts_in(RUN + GATE))
 
 
 def test_the_tests_that_a_part_skips_get_a_second_run() -> None:
     assert sorted(re.findall(r"--again=([\w-]+)", GATE)) == sorted(selection.AGAIN)
-    assert re.search("ZKSTORE_COMPILED=false .* -m 'long and python_alone'", ROTATION)
+    assert re.search("ZKSTORE_COMPILED=false .* -m 'long and python_alone'", GATE)
 
 
 def files_that_read_prose() -> dict[str, str]:
@@ -93,7 +90,8 @@ def files_that_read_prose() -> dict[str, str]:
 def test_a_test_that_reads_prose_is_in_a_stage_that_runs_again_when_prose_changes() -> None:
     reading_prose = re.findall('reading_prose="(.*)"', GATE)[0].split()
     other_stages = [stage for stage in GATE.split("\nstage_") if stage.partition("(")[0] not in reading_prose]
-    other_parts = parts_in("".join(other_stages))
+    # With --long, every stage runs again.
+    other_parts = [part for part in parts_in("".join(other_stages)) if not part.startswith("long-")]
     readers = files_that_read_prose()
     assert {"tests/test_manual.py", "tests/migration/test_story.py"} <= readers.keys()
     misplaced = set()
@@ -109,19 +107,16 @@ def test_a_test_that_reads_prose_is_in_a_stage_that_runs_again_when_prose_change
     assert not misplaced, "add these files to the part prose or prose-with-servers"
 
 
-def test_the_names_of_released_stages_still_work() -> None:
-    released = (
-        "change servers tools releases suites browsers systemd operator chart python-alone portability newest debian"
-        " power-cuts crashes failpoints damage endurance churn faults-1 faults-2 faults-3"
-        " seeds-1 seeds-2 seeds-lasting seeds-disks seeds-recipes"
-    )
-    assert [name for name in released.split() if f"\nstage_{name}()" not in GATE + ROTATION] == []
+def test_the_lists_of_stages_name_only_stages() -> None:
+    named = " ".join(re.findall('(?m)^(?:once_per_release|only_long|reading_prose)="(.*)"', GATE)).split()
+    assert named
+    assert [name for name in named if f"\nstage_{name}()" not in GATE] == []
 
 
 def test_the_release_gate_knows_every_stage_and_describes_it() -> None:
     listed = subprocess.check_output(["bash", ROOT / ".ci/release", "--list"], text=True).splitlines()
     defined = subprocess.check_output(
-        ["bash", "-c", "source .ci/stages.sh; source .ci/rotation.sh; compgen -A function stage_"], cwd=ROOT, text=True
+        ["bash", "-c", "source .ci/stages.sh; compgen -A function stage_"], cwd=ROOT, text=True
     )
     assert sorted(f"stage_{line.split()[0]}" for line in listed) == sorted(defined.split())
     assert all(len(line.split()) > 2 for line in listed)
@@ -158,7 +153,6 @@ class Clone:
         (folder / ".ci").mkdir(parents=True)
         shutil.copy(ROOT / ".ci/release", folder / ".ci")
         (folder / ".ci/stages.sh").write_text(STAGES)
-        (folder / ".ci/rotation.sh").write_text(ROTATING_STAGES)
         (folder / ".gitignore").write_text("build/\n")
         self.git("init", "-q")
         self.commit()
@@ -180,6 +174,7 @@ class Clone:
     def end_of(self, gate: subprocess.Popen[str]) -> tuple[int, str]:
         """Return the exit code, and the last line without the commit that it must name."""
         commit, _, line = gate.communicate(timeout=DEADLINE_S)[0].splitlines()[-1].partition(": the release gate ")
+        line = re.sub(r"(?<=passed) in \d+ minutes", "", line)
         assert commit == self.git("rev-parse", "HEAD")[:8]
         return gate.returncode, line
 
@@ -223,42 +218,63 @@ def test_after_a_change_to_prose_alone_only_the_stages_that_read_it_run_again(cl
     assert clone.release("three") == (2, "is incomplete. Passed: three. Failed: none. Not run: one two-b.")
 
 
-def test_the_rotation_begins_with_the_stage_that_has_waited_longest(clone: Clone) -> None:
-    clone.release("four")
-    clone.commit()
-    assert clone.release("--rotation")[1].startswith("is incomplete. Passed: four five. Failed: none.")
-    assert clone.ran() == ["four", "five", "four"]
+def test_the_committed_table_carries_the_results_into_another_clone(clone: Clone, tmp_path: Path) -> None:
+    clone.release()
+    passed_at = clone.git("rev-parse", "HEAD")[:8]
+    assert f"| two-b | {passed_at} |" in (clone.folder / ".ci/results.md").read_text()
+    clone.commit(".ci/results.md")
+    clone.git("clone", "-q", ".", str(tmp_path / "other"))
+    clone.folder = tmp_path / "other"
+    assert clone.release() == (0, "passed. Passed: one two-b three. Failed: none. Not run: none.")
+    assert clone.ran() == []
 
 
-def test_the_last_lines_name_the_rotation_that_has_not_passed_since_the_last_release(clone: Clone) -> None:
-    def passed_and_waiting(*stages: str, planted: str = "true") -> list[str]:
+def test_the_seeds_are_fixed_and_a_long_run_takes_all_stages_with_fresh_ones(clone: Clone) -> None:
+    for _ in range(2):
+        clone.release("five")
+        assert clone.release("--long") == (
+            0,
+            "--long passed. Passed: one two-b three four five. Failed: none. Not run: none.",
+        )
+        clone.commit()
+    fixed, fresh, fixed_again, fresh_again = (clone.folder / "build/seeds").read_text().split()
+    assert fixed == fixed_again
+    assert len({fixed, fresh, fresh_again}) == 3
+    assert clone.ran()[:7] == ["five false", "one", "two", "rest of two", "three", "four", "five true"]
+
+
+def test_a_long_failure_blocks_no_release_and_keeps_its_seeds_until_they_pass(clone: Clone) -> None:
+    assert clone.release("--long", "five", planted="false")[0] == 1
+    assert clone.release()[0] == 0
+    for _ in range(2):
+        clone.commit()
+        clone.release("--long", "five")
+    failed, repeated, fresh = (clone.folder / "build/seeds").read_text().split()
+    assert failed == repeated != fresh
+
+
+def test_a_stage_outside_the_hour_is_due_until_it_has_passed_since_the_last_release(clone: Clone) -> None:
+    def due(*stages: str, planted: str = "true") -> str:
         output, _ = clone.start(*stages, planted=planted).communicate(timeout=DEADLINE_S)
-        return [line.partition("since the last release: ")[2] for line in output.splitlines()[-3:-1]]
+        return output.splitlines()[-2].partition("a release still needs a pass of: ")[2]
 
-    assert passed_and_waiting() == ["none.", "four five."]
-    clone.release("five")
+    assert due() == "four."
+    assert due("four") == "none."
     samples = f"data/samples/released/{clone.git('rev-parse', '--short', 'HEAD')}"
     (clone.folder / samples).mkdir(parents=True)
     clone.commit(f"{samples}/surface.json")
+    assert due() == "four."
     clone.release("four")
-    passed_on = clone.git("rev-parse", "HEAD")[:8]
     clone.commit()
-    assert passed_and_waiting() == [f"four@{passed_on}.", "five."]
-    assert passed_and_waiting("four", planted="false") == ["none.", "four five."]
+    assert due() == "none."
+    assert due("four", planted="false") == "four."
 
 
-def test_a_failure_in_the_rotation_blocks_later_commits_until_the_same_seeds_pass(clone: Clone) -> None:
+def test_a_failure_outside_the_hour_blocks_later_commits_until_that_stage_passes(clone: Clone) -> None:
     clone.release("four", planted="false")
     clone.commit()
-    assert clone.release("one", "two-b", "three") == (
-        1,
-        "failed. Passed: one two-b three. Failed: four. Not run: none.",
-    )
-    assert clone.release() == (0, "passed. Passed: one two-b three four. Failed: none. Not run: none.")
-    clone.commit()
-    clone.release("four")
-    failed, repeated, fresh = (clone.folder / "build/seeds").read_text().split()
-    assert failed == repeated != fresh
+    assert clone.release() == (1, "failed. Passed: one two-b three. Failed: four. Not run: none.")
+    assert clone.release("four") == (0, "passed. Passed: one two-b three four. Failed: none. Not run: none.")
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
