@@ -6,7 +6,6 @@ A version of the kind FOUND is not a change. It is the state in which the znode 
 
 from __future__ import annotations
 
-import argparse
 import difflib
 from collections.abc import Iterator, Mapping
 from functools import partial
@@ -19,8 +18,8 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview, time_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
+from zkstore.cli.inspect.context import Context
 from zkstore.cli.inspect.deleted import restore_command, server_of
-from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.cli.inspect.summary import forgotten_text
 from zkstore.common.durations import duration_text
 from zkstore.consensus.membership import parse
@@ -55,20 +54,22 @@ def add_arguments(parser: Parser, name: str) -> None:
         parser.add_flag("--children", text="also show children that were created or deleted")
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def run(context: Context) -> int:
     """Print all versions of the znode (`history`), or the last change to its data, its ACL and so on (`blame`)."""
+    source, options = context.source, context.options
     path = path_of(options.znode)
     up_to_zxid = source.resolve_or_newest(options.at)
     begin = znode_versions.history_start(source, up_to_zxid)
     # `reach` has the ranges of zxids at which the tree can be seen. Look for one that ends before this history begins.
     if ends := [last_zxid for first_zxid, last_zxid in source.info.reach if first_zxid < last_zxid < begin]:
         source.report.warn(f"this history begins after a gap; --at {zxids.text(ends[-1])} shows the one before")
-    if name == "blame":
-        return _blame(source, path, up_to_zxid, screen)
-    return _history(source, path, up_to_zxid, options, screen)
+    if context.command == "blame":
+        return _blame(source, path, up_to_zxid, context.screen)
+    return _history(context, path, up_to_zxid)
 
 
-def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Namespace, screen: Screen) -> int:
+def _history(context: Context, path: bytes, up_to_zxid: int) -> int:
+    source, options, screen = context.source, context.options, context.screen
     after = _cursor(options.after)
     limit = screen.limit(options.limit)
     count = 0
@@ -82,7 +83,7 @@ def _history(source: Source, path: bytes, up_to_zxid: int, options: argparse.Nam
         if after is not None and position <= after:
             continue
         if count == limit:
-            print_next_page_hint(options, f"{zxids.text(last.zxid)}.{last.number}", screen)
+            context.print_next_page_hint(f"{zxids.text(last.zxid)}.{last.number}")
             return 0
         count += 1
         last = position

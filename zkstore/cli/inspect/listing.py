@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import argparse
 from collections.abc import Iterator
 
 from zkstore.cli.common.parsing import Parser, non_negative
 from zkstore.cli.common.screen import Screen, data_value, path_text, preview, table, time_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, record_of, view_of
-from zkstore.cli.inspect.program import print_next_page_hint
+from zkstore.cli.inspect.context import Context
 from zkstore.model import record as records_
 from zkstore.model.paths import ROOT, join
-from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.view import View
 
 _ROWS_PER_BATCH: int = 500
@@ -28,16 +26,17 @@ def add_arguments(parser: Parser, name: str) -> None:
     parser.add_flag("-l", "--long", text="show sizes, times and the beginning of the data")
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def run(context: Context) -> int:
     """Print one line per znode."""
-    if name == "tree":
-        return _tree(source, options, screen)
-    return _ls(source, options, screen)
+    if context.command == "tree":
+        return _tree(context)
+    return _ls(context)
 
 
-def _ls(source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def _ls(context: Context) -> int:
+    options, screen = context.options, context.screen
     path = path_of(options.znode)
-    view = view_of(source, options)
+    view = view_of(context.source, options)
     record_of(view, path)  # Raises if the znode does not exist.
     limit = screen.limit(options.limit)
     count = 0
@@ -46,7 +45,7 @@ def _ls(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     for child, record in view.children(path, cursor_of(options)):
         if count == limit:
             _print(rows, screen, is_long=options.long)
-            print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
+            context.print_next_page_hint(last.decode("utf-8", "surrogateescape"))
             return 0
         count += 1
         last = child
@@ -82,9 +81,10 @@ def _print(rows: list[tuple[str, ...]], screen: Screen, *, is_long: bool) -> Non
 # --- tree ---------------------------------------------------------------------------------------------
 
 
-def _tree(source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def _tree(context: Context) -> int:
+    options, screen = context.options, context.screen
     path = path_of(options.znode)
-    view = view_of(source, options)
+    view = view_of(context.source, options)
     after = None if options.after is None else path_of(options.after)
     limit = screen.limit(options.limit)
     count = 0
@@ -92,7 +92,7 @@ def _tree(source: Source, options: argparse.Namespace, screen: Screen) -> int:
     branches = _branches(view, path, record_of(view, path), options.depth, after)
     for each_path, record, lines in branches:
         if count == limit:
-            print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
+            context.print_next_page_hint(last.decode("utf-8", "surrogateescape"))
             return 0
         count += 1
         last = each_path

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import argparse
-
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.screen import Screen, data_value, path_text, preview
+from zkstore.cli.common.screen import data_value, path_text, preview
 from zkstore.cli.inspect.arguments import cursor_of, path_of, read_progress, record_of, view_of
-from zkstore.cli.inspect.program import print_next_page_hint
+from zkstore.cli.inspect.context import Context
 from zkstore.model import record as records_
 from zkstore.offline.inspection import searching
-from zkstore.offline.inspection.source import Source
 
 
 def add_arguments(parser: Parser, name: str) -> None:
@@ -30,13 +27,14 @@ def add_arguments(parser: Parser, name: str) -> None:
     parser.add_flag("-c", "--count", text="print only the number of matches")
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def run(context: Context) -> int:
     """Print one line per matching znode. Return 1 if there is no match."""
+    options, screen = context.options, context.screen
     below = path_of(options.znode)
-    view = view_of(source, options)
+    view = view_of(context.source, options)
     record_of(view, below)  # Raises if the znode does not exist.
     progress = read_progress(view, screen, below)
-    if name == "find":
+    if context.command == "find":
         matches = searching.path_matcher(options.pattern, is_regex=options.regex, ignores_case=options.ignore_case)
         znodes = searching.find(view, below, cursor_of(options), matches, progress)
     else:
@@ -55,14 +53,14 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     last = b""
     for path, record in znodes:
         if count == limit:
-            print_next_page_hint(options, last.decode("utf-8", "surrogateescape"), screen)
+            context.print_next_page_hint(last.decode("utf-8", "surrogateescape"))
             return 0
         count += 1
         last = path
         data = records_.data_of(record)
         if screen.is_json:
             screen.value({"path": path_text(path), **data_value(data)})
-        elif name == "find":
+        elif context.command == "find":
             screen.line(path_text(path))
         else:
             screen.line(f"{screen.colour(path_text(path), 'blue')}: {preview(data, 80)}")

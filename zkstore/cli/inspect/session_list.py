@@ -5,17 +5,16 @@ from __future__ import annotations
 import argparse
 
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.screen import Screen, origin_text, origin_value, path_text, time_text
+from zkstore.cli.common.screen import origin_text, origin_value, path_text, time_text
 from zkstore.cli.inspect.arguments import read_progress, view_of
+from zkstore.cli.inspect.context import Context
 from zkstore.cli.inspect.history import life_value
-from zkstore.cli.inspect.program import print_next_page_hint
 from zkstore.common.durations import duration_text
 from zkstore.errors import StorageError
 from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.sessions import without_tombstones
 from zkstore.model.txns import paths_of
 from zkstore.offline.inspection.origins import OriginNotes
-from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.time_parsing import require_zxid
 from zkstore.offline.inspection.tree_usage import ephemerals_by_session
 from zkstore.offline.inspection.txn_listing import list_txns
@@ -29,10 +28,11 @@ def add_arguments(parser: Parser, name: str) -> None:
     parser.add_flag("--ended", text="list the sessions that closed or expired instead")
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def run(context: Context) -> int:
     """Print one line per session."""
+    source, options, screen = context.source, context.options, context.screen
     if options.ended:
-        return _ended(source, options, screen)
+        return _ended(context)
     view = view_of(source, options)
     owned = ephemerals_by_session(view, read_progress(view, screen))
     # A tombstone is a record that marks another session as closing. It belongs to no client.
@@ -67,12 +67,13 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
         else:
             screen.line("there are no sessions")
     if limit is not None and len(wanted) > limit:
-        print_next_page_hint(options, hex_text(wanted[limit - 1]), screen)
+        context.print_next_page_hint(hex_text(wanted[limit - 1]))
     return 0
 
 
-def _ended(source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def _ended(context: Context) -> int:
     """Print the sessions in the order in which they ended."""
+    source, options, screen = context.source, context.options, context.screen
     up_to_zxid = source.resolve_or_newest(options.at)
     last_zxid = 0 if options.after is None else require_zxid(options.after)
     origins = OriginNotes()
@@ -86,7 +87,7 @@ def _ended(source: Source, options: argparse.Namespace, screen: Screen) -> int:
         if life is None or zxid <= last_zxid:
             continue
         if count == limit:
-            print_next_page_hint(options, hex_text(last_zxid), screen)
+            context.print_next_page_hint(hex_text(last_zxid))
             break
         count += 1
         last_zxid = zxid

@@ -8,9 +8,9 @@ from typing import Final
 from zkstore.cli.common.parsing import Parser, non_negative
 from zkstore.cli.common.screen import Screen, bar, path_text, size_text
 from zkstore.cli.inspect.arguments import PATH_HELP, path_of, read_progress, record_of, view_of
+from zkstore.cli.inspect.context import Context
 from zkstore.offline.inspection import tree_usage
 from zkstore.offline.inspection.folding import FoldedTotals
-from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.tree_usage import Rank
 
 _BAR_WIDTH: Final = 20
@@ -49,13 +49,14 @@ def _rank(word: str) -> Rank:
         raise argparse.ArgumentTypeError(f"{word!r} is none of {known}") from error
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def run(context: Context) -> int:
     """Print a line for each subtree or znode."""
+    options, screen = context.options, context.screen
     below = path_of(options.znode)
-    view = view_of(source, options)
+    view = view_of(context.source, options)
     record_of(view, below)  # Raises if the znode does not exist.
     progress = read_progress(view, screen, below)
-    if name == "top":
+    if context.command == "top":
         count = _TOP if options.limit is None else options.limit
         if count == 0 or count > _TOP_MAX:  # --limit 0 asks for all.
             count = _TOP_MAX

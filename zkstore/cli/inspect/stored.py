@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import argparse
 from collections import deque
 from collections.abc import Iterator
 from typing import Any, Final
 
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.screen import Screen, size_text
+from zkstore.cli.common.screen import size_text
 from zkstore.cli.common.terminal import counted
-from zkstore.cli.inspect.program import print_next_page_hint
+from zkstore.cli.inspect.context import Context
 from zkstore.errors import StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.escaping import escape_line
@@ -31,12 +30,13 @@ def add_arguments(parser: Parser, name: str) -> None:
     """These commands have no options of their own."""
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def run(context: Context) -> int:
     """Print a line for each segment or snapshot, oldest first, and their totals.
 
     On a terminal, only the newest ones are listed by default.
     """
-    rows_of, line = (_segments, _SEGMENT_LINE) if name == "segments" else (_snapshots, _SNAPSHOT_LINE)
+    source, options, screen = context.source, context.options, context.screen
+    rows_of, line = (_segments, _SEGMENT_LINE) if context.command == "segments" else (_snapshots, _SNAPSHOT_LINE)
     after_zxid = -1 if options.after is None else require_zxid(options.after)
     limit = screen.limit(options.limit)
     count = 0
@@ -50,7 +50,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     for row in rows_of(source, after_zxid, source.resolve_or_newest(options.at)):
         # The cursor is a zxid, so a page must not end between two rows with the same one.
         if not wants_newest and limit is not None and count >= limit and row["zxid"] != cursor:
-            print_next_page_hint(options, cursor, screen)
+            context.print_next_page_hint(cursor)
             return 0
         if screen.is_json:
             screen.value(row)
@@ -72,10 +72,10 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
             screen.line(f"({count - len(newest):,} older ones; --limit 0 shows all)")
         screen.line("\n".join(newest))
     if not count:
-        screen.note(f"there are no {name} here")
+        screen.note(f"there are no {context.command} here")
     elif txns and not screen.is_json:
         screen.line(f"{counted(count, 'segment')} with {counted(txns, 'txn')}, {size_text(size_bytes)}")
-    if name == "snapshots" and not (isinstance(source, ApacheSource) or (screen.is_json and count)):
+    if context.command == "snapshots" and not (isinstance(source, ApacheSource) or (screen.is_json and count)):
         screen.note(_WHEN_WRITTEN)
     return 0
 

@@ -13,6 +13,7 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, path_text, size_text, table, time_text
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import read_progress, view_of
+from zkstore.cli.inspect.context import Context
 from zkstore.common.durations import duration_text
 from zkstore.errors import StorageError
 from zkstore.model import zxid as zxids
@@ -40,8 +41,9 @@ def add_arguments(parser: Parser, name: str) -> None:
     parser.add_flag("--full", text="count exactly, even if that means reading everything")
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def run(context: Context) -> int:
     """Print the summary as a table, or as one JSON object."""
+    source, options, screen = context.source, context.options, context.screen
     info = source.info
     view = _view(source, options)
     counts = None

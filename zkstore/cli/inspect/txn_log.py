@@ -14,7 +14,7 @@ from zkstore.cli.common.acl_format import shown_acl
 from zkstore.cli.common.parsing import positive
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview
 from zkstore.cli.inspect.arguments import path_of
-from zkstore.cli.inspect.program import print_next_page_hint
+from zkstore.cli.inspect.context import Context
 from zkstore.errors import RequestError, StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.escaping import escape_line
@@ -67,8 +67,9 @@ def selected(
     return txns, origins
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def run(context: Context) -> int:
     """Print one line per txn, oldest first."""
+    source, options, screen = context.source, context.options, context.screen
     limit = screen.limit(options.limit)
     count = 0
     last = 0
@@ -77,7 +78,7 @@ def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) 
     entries = ((zxid, txn, origins.at(txn.session_id, zxid), source.as_logged(zxid, txn)) for zxid, txn in txns)
     for zxid, txn, origin, logged in deque(entries, min(options.tail, sys.maxsize)) if options.tail else entries:
         if count == limit:
-            print_next_page_hint(options, zxids.text(last), screen)
+            context.print_next_page_hint(zxids.text(last))
             return 0
         count += 1
         last = zxid

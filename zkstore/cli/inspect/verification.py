@@ -6,12 +6,11 @@ import argparse
 from typing import Final
 
 from zkstore.cli.common.apache_verdict import startup_fields, startup_text
-from zkstore.cli.common.screen import Screen
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result
+from zkstore.cli.inspect.context import Context
 from zkstore.offline.any_source import check
 from zkstore.offline.inspection.checking import CheckResult
-from zkstore.offline.inspection.source import Source
 
 _UNPROVED_END: Final = "no damage was found, but the log's end is unproved, because log-end does not record it"
 _LARGE_ZNODES_HINT: Final = "`zkstore inspect PATH` warns of znodes that are too large for clients"
@@ -21,8 +20,9 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
     """`verify` has no options of its own."""
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> Result:
+def run(context: Context) -> Result:
     """Check everything, and say how much data was checked."""
+    source, options, screen = context.source, context.options, context.screen
     checked = check(source, screen.meter())
     if screen.is_json:
         fields = checked._asdict()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import argparse
 import html
 import os
 import stat
@@ -17,13 +16,12 @@ import trio
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.common.screen import Screen
+from zkstore.cli.inspect.context import Context
 from zkstore.errors import StorageError
 from zkstore.net.http.routes import Routes
 from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import listen
 from zkstore.offline.apache.source import ApacheSource
-from zkstore.offline.inspection.source import Source
 from zkstore.server.access import owner_token
 from zkstore.web import factory
 
@@ -36,10 +34,11 @@ def add_arguments(parser: Parser, _: str) -> None:
     parser.add_flag("--no-browser", text="only print the address; do not open a browser")
 
 
-def run(_: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def run(context: Context) -> int:
     """Serve the web UI until Ctrl-C."""
+    source, options, screen = context.source, context.options, context.screen
     place = "" if options.at is None else f"#/overview?at={source.resolve(options.at):#x}"
-    opened = factory.for_files(source.info.path, options.log_directory, options.reopen)
+    opened = factory.for_files(source.info.path, options.log_directory, context.reopen)
     if isinstance(source, ApacheSource):  # Some findings in Apache's files appear only once a tree is built.
         source.view()
     report = source.report  # It may get more findings later, when the user opens an earlier tree.

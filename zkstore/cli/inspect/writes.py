@@ -5,12 +5,12 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from zkstore.cli.common.screen import Screen, bar, size_text, time_text
+from zkstore.cli.common.screen import bar, size_text, time_text
 from zkstore.cli.inspect import txn_log
 from zkstore.cli.inspect.arguments import path_of
+from zkstore.cli.inspect.context import Context
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
-from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.write_counts import GROUPS, PERIODS_MS, Key, count_writes
 
 _BAR_WIDTH: Final = 20
@@ -30,8 +30,9 @@ def add_arguments(parser: argparse.ArgumentParser, name: str) -> None:
     )
 
 
-def run(name: str, source: Source, options: argparse.Namespace, screen: Screen) -> int:
+def run(context: Context) -> int:
     """Print a line for each group of writes, largest first. Groups that are periods of time are sorted by time."""
+    source, options, screen = context.source, context.options, context.screen
     by = options.by
     txns, origins = txn_log.selected(source, options, screen)
     totals = count_writes(txns, by, origins, None if options.path is None else path_of(options.path))
