@@ -17,6 +17,7 @@ from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageErro
 from zkstore.model.tree import Tree
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.lmdb_file import undo_record
+from zkstore.storage.lmdb_rewrite import rewrite_checkpoint
 from zkstore.storage.paced_io import Urgency
 from zkstore.storage.tree_image import ImageMark
 
@@ -122,6 +123,17 @@ def test_an_undo_record_that_does_not_match_the_file_is_ignored(tmp_path: Path) 
     (tmp_path / undo_record.NAME).write_bytes(note)
     checkpoint.roll_back()
     assert loaded(checkpoint).records == tree.records
+
+
+def test_a_rewrite_rolls_back_first_and_leaves_no_undo_record_beside_the_new_file(tmp_path: Path) -> None:
+    checkpoint, tree, _ = two_checkpoints(tmp_path)
+    failpoints.arm("checkpoint.finish.before_sync=fail(ENOSPC)")
+    with pytest.raises(DiskFullError):
+        write(checkpoint, tree, third(tree))
+    failpoints.arm("")
+    assert (tmp_path / undo_record.NAME).exists()
+    rewrite_checkpoint(checkpoint, lambda: None)
+    assert not (tmp_path / undo_record.NAME).exists()
 
 
 def test_an_undo_record_beside_a_damaged_file_leaves_the_damage_to_the_loader(tmp_path: Path) -> None:
