@@ -71,7 +71,7 @@ def test_an_unreadable_directory_does_not_suggest_another_command(
     def refused(*_: object, **__: object) -> None:
         raise DirectoryUnusableError("cannot be read", where=directory) from PermissionError()
 
-    monkeypatch.setattr(verify, "verify", refused)
+    monkeypatch.setattr(verify, "verify_identified", refused)
     monkeypatch.setattr(os, "access", lambda *_: False)  # tests may run as root, who may read everything
     assert verify.main([str(directory)]) == 1
     assert capsys.readouterr().err == f"zkstore verify: {directory}: cannot be read\n"

@@ -157,7 +157,7 @@ def _is_file_forgotten(options: argparse.Namespace) -> bool:
         return False
     # A name with a time, such as `monday-14:00`, has the form of an address too. But no server has so low a port.
     is_address = bool(_ADDRESSES.fullmatch(str(file))) and len(file.name.rpartition(":")[2]) > len("00")
-    return is_address or (file.is_dir() and any_source.is_own(file))
+    return is_address or (file.is_dir() and any_source.identify(file).is_own)
 
 
 def _back_up(options: argparse.Namespace, report: Report) -> Result:

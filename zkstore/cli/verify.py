@@ -22,10 +22,10 @@ from zkstore.model.paths import text_of
 from zkstore.offline import any_source
 from zkstore.offline.apache.source import ApacheSource
 from zkstore.offline.backup.restore import RepairResult, repair
-from zkstore.offline.inspection import backup_file
-from zkstore.offline.inspection.checking import CheckResult, verify
+from zkstore.offline.inspection.checking import CheckResult, verify_identified
 from zkstore.offline.inspection.report import Report
-from zkstore.offline.inspection.source_kind import SourceKind, recognise
+from zkstore.offline.inspection.source_info import SourceInfo
+from zkstore.offline.inspection.source_kind import Identity, SourceKind
 from zkstore.storage.directory import locate
 from zkstore.storage.segment_chain import MEMBER_ADVICE
 
@@ -56,35 +56,35 @@ def main(arguments: list[str]) -> int:
     options = parser.parse(arguments)
     if options.skip_damage and options.repair_to is None:
         parser.error("--skip-damage is an option of --repair-to")
-    if (options.skip_damage or options.jute_maxbuffer) and any_source.is_own(options.directory, options.log_directory):
+    named = any_source.identify(options.directory, options.log_directory)
+    if (options.skip_damage or options.jute_maxbuffer) and named.is_own:
         parser.error("--skip-damage and --jute-maxbuffer are for Apache ZooKeeper's files, and these are zkstore's")
-    return conclude("verify", partial(_verify if options.repair_to is None else _repair, options))
+    return conclude("verify", partial(_verify if options.repair_to is None else _repair, named, options))
 
 
-def _verify(options: argparse.Namespace, report: Report) -> Result:
+def _verify(named: Identity, options: argparse.Namespace, report: Report) -> Result:
     progress = progress_to_stderr("zkstore verify", VERIFY_STEPS)
     advice = ""
     apache = {}
     words = source_words(options.directory, options)
-    # `is_own` means zkstore's own files, as opposed to Apache's files or an archive.
-    if is_own := any_source.is_own(options.directory, options.log_directory):
+    if named.is_own:
         try:
-            checked = verify(options.directory, log_directory=options.log_directory, progress=progress)
+            checked = verify_identified(named, progress)
         except StorageError as error:
             if isinstance(error.__cause__, OSError) and os.access(options.directory, os.R_OK | os.X_OK):
                 error.add_note(f"`zkstore inspect {words} verify` checks it while its server runs")
             raise
     else:
-        with any_source.open_any(options.directory, options.log_directory, progress) as (source, _):
+        with any_source.open_named(named, progress) as (source, _):
             checked = any_source.check(source, progress, options.jute_maxbuffer)
             advice = startup_text(source, options)
             apache = startup_fields(source, options)
 
     report.include(checked.report)
     walked = _walked_text(checked)
-    if checked.findings and is_own:
+    if checked.findings and named.is_own:
         command = f"zkstore verify {words} --repair-to NEWDIR"
-        advice = _advice(options, f"to save the intact data into a new directory: {command}")
+        advice = _damage_advice(named, f"to save the intact data into a new directory: {command}")
     value = {name: getattr(checked, name) for name in ("segments", "txns", "images", "awaiting")} | apache
     value["last_write_ms"] = None if checked.last_write is None else checked.last_write.time_ms
     value["is_end_unproved"] = checked.is_end_unproved
@@ -94,39 +94,44 @@ def _verify(options: argparse.Namespace, report: Report) -> Result:
     return Result(advice, value if options.json else None, claim, done=f"checked {walked}", lists_findings=True)
 
 
-def _advice(options: argparse.Namespace, for_standalone: str) -> str:
-    """Return advice on what to do next.
+def _damage_advice(named: Identity, repairing: str) -> str:
+    """Return what to do about damage in zkstore's own files. `repairing` says how to repair them."""
+    info = None
+    with suppress(StorageError), any_source.open_named(named) as (source, _):
+        info = source.info
+    if _is_copy(named):  # No server runs on it, so none needs a cure.
+        another = "use another copy of it, or an older backup or snapshot"
+        return another if info is None else f"{another}; or, {repairing}"
+    return _server_advice(info, repairing)
+
+
+def _server_advice(info: SourceInfo | None, for_standalone: str) -> str:
+    """Return advice on what to do next. `info` is None if the source cannot be opened.
 
     Return the text `for_standalone` only if following it cannot split a member from its ensemble. Otherwise, return the
     advice for a member.
     """
-    if options.repair_to is None and _is_copy(options):  # No server runs on it, so none needs a cure.
-        another = "use another copy of it, or an older backup or snapshot"
-        with suppress(StorageError), any_source.open_any(options.directory):
-            return f"{another}; or, {for_standalone}"
-        return another
     first = ""
-    with suppress(StorageError), any_source.open_any(options.directory, options.log_directory) as (source, _):
-        info = source.info
-        if info.kind == "data directory" and info.log_path is None:
-            first = "If the server has a dataLogDir, name it with --log-directory before you change anything.\n"
+    if info is not None and info.kind == "data directory":
         # Epochs show that the log's metadata could be read. Only then does a missing ensemble id prove that the server
         # is standalone.
-        if info.kind == "data directory" and info.epochs is not None and not info.ensemble_id:
+        if info.epochs is not None and not info.ensemble_id:
             return for_standalone
+        if info.log_path is None:
+            first = "If the server has a dataLogDir, name it with --log-directory before you change anything.\n"
     otherwise = "For a standalone server, or if no member has the data, see `zkstore manual durability`."
     return f"{first}{MEMBER_ADVICE}.\n{otherwise}"
 
 
-def _is_copy(options: argparse.Namespace) -> bool:
+def _is_copy(identity: Identity) -> bool:
     """Return whether zkstore's own source is a backup or a snapshot, and not what a server starts from."""
-    kind, root = recognise(options.directory, backup_file.MAGIC, options.log_directory)
-    return kind is not SourceKind.DIRECTORY and root.absolute() != locate(root.absolute().parent).tree
+    root = identity.root.absolute()
+    return identity.kind is not SourceKind.DIRECTORY and root != locate(root.parent).tree
 
 
-def _repair(options: argparse.Namespace, report: Report) -> Result:
+def _repair(named: Identity, options: argparse.Namespace, report: Report) -> Result:
     progress = progress_to_stderr("zkstore verify")
-    with any_source.open_any(options.directory, options.log_directory, progress) as (source, _):
+    with any_source.open_named(named, progress) as (source, _):
         if isinstance(source, ApacheSource):
             report.include(source.report)
             return apache_repair_result(source, options, progress)
@@ -145,10 +150,11 @@ def _repair(options: argparse.Namespace, report: Report) -> Result:
         )
     value = _repaired_value(done) if options.json else None
     made = f"{options.repair_to} was made" if report.failures else f"{options.repair_to} has every write"
-    return Result(_repaired_text(done, options), value, "nothing was left out", done=made, lists_findings=True)
+    text = _repaired_text(done, source.info, options)
+    return Result(text, value, "nothing was left out", done=made, lists_findings=True)
 
 
-def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
+def _repaired_text(done: RepairResult, info: SourceInfo, options: argparse.Namespace) -> str:
     """Describe the new directory (`done.landed`), and the txns that the repair has left out."""
     saved = done.landed
     left = done.left_out
@@ -171,7 +177,7 @@ def _repaired_text(done: RepairResult, options: argparse.Namespace) -> str:
             lines.append(f"  and {left.paths_more:,} more; see them with: {command}")
     lines.append(f"the history and any limits on clients are not copied; keep {options.directory} to look at them")
     lines.append(
-        _advice(options, f"to use it, make {options.repair_to} the server's data directory, without a dataLogDir")
+        _server_advice(info, f"to use it, make {options.repair_to} the server's data directory, without a dataLogDir")
     )
     return "\n".join(lines)
 

@@ -7,17 +7,17 @@ from pathlib import Path
 from typing import Final
 
 from zkstore.errors import ConfigError, StorageError
-from zkstore.offline.apache import layout, snappy, snapshot_reader
+from zkstore.offline.apache import layout, snappy
 from zkstore.offline.backup import compressed_files
 from zkstore.offline.inspection import source_kind
 from zkstore.offline.inspection.backup_file import MAGIC
 from zkstore.server.config import settings, sources
 from zkstore.server.config.value_parsers import directory
+from zkstore.storage import apache_magic
 from zkstore.storage.durable_files import reject_dangling_link, to_storage_error
 
 _SUFFIXES: Final = frozenset({".cfg", ".conf", ".properties", ".toml"})
 _HEAD_BYTES: Final = 4096
-_SNAPSHOT_MAGIC: Final = snapshot_reader.MAGIC.to_bytes(4, "big")
 _BEFORE_TEXT: Final = b"\xef\xbb\xbf\xff\xfe \t\r\n"
 """Whitespace and byte-order marks."""
 
@@ -50,7 +50,7 @@ def detect(path: Path) -> tuple[ImportKind, Path, Path | None]:
             head = content.peek()[:_HEAD_BYTES]
     except OSError as error:
         raise to_storage_error(error, path) from error
-    if head.startswith((_SNAPSHOT_MAGIC, snappy.MAGIC)) and layout.is_lone_snapshot(path):
+    if head.startswith((apache_magic.SNAPSHOT, snappy.MAGIC)) and layout.is_lone_snapshot(path):
         return ImportKind.SNAPSHOT, path, None
     _reject_other_formats(path, head)
 

@@ -1,4 +1,8 @@
-"""Opens zkstore's files, Apache's files, or an archive of either. The content decides which kind a source is."""
+"""Opens zkstore's files, Apache's files, or an archive of either. The content decides which kind a source is.
+
+`identify` says what the named path is. Unless that is zkstore's own data, `_look_inside` unpacks and searches it, and
+finds zkstore's files, Apache's files, or the reason why there are none. Only then is anything opened.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ import re
 import sys
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -18,9 +22,9 @@ from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.offline.apache import layout, snapshot_reader, startup
 from zkstore.offline.apache.source import ApacheSource
 from zkstore.offline.archives import Unpacker, head_of, is_archive
-from zkstore.offline.inspection import backup_file, checking
-from zkstore.offline.inspection.source import Source, open_source
-from zkstore.offline.inspection.source_kind import recognise
+from zkstore.offline.inspection import backup_file, checking, source_kind
+from zkstore.offline.inspection.source import Source, open_identified, open_source
+from zkstore.offline.inspection.source_kind import Identity
 from zkstore.storage.directory import locate
 from zkstore.storage.durable_files import reject_dangling_link
 
@@ -38,22 +42,57 @@ class Opened(NamedTuple):
     reopen: Callable[[], Source]
 
 
-@contextmanager
-def open_any(path: Path, log_directory: Path | None = None, progress: Progress = lambda _: None) -> Iterator[Opened]:
+def identify(path: Path, log_directory: Path | None = None) -> Identity:
+    """Return what `path` is, without unpacking or searching it."""
+    named = source_kind.identify(path, log_directory)
+    # The name "data.mdb" or "format" is enough for `source_kind`, but Apache's content counts for more.
+    return named._replace(is_own=False) if named.is_own and path.is_file() and layout.kind_of(path) else named
+
+
+def open_any(
+    path: Path, log_directory: Path | None = None, progress: Progress = lambda _: None
+) -> AbstractContextManager[Opened]:
     """Open a source of any kind. For anything else, raise a StorageError that says what it is."""
+    return open_named(identify(path, log_directory), progress)
+
+
+@contextmanager
+def open_named(named: Identity, progress: Progress = lambda _: None) -> Iterator[Opened]:
+    """Like `open_any`, for a caller that has called `identify`."""
     snapshots: list[Path] = []
-    with closing(Unpacker(progress)) as unpacker, _explaining_memory(path, snapshots):
+    with closing(Unpacker(progress)) as unpacker, _explaining_memory(named.path, snapshots):
         try:
-            reopen = _opener(path, log_directory, unpacker, progress, snapshots)
+            found = named if named.is_own else _look_inside(named, unpacker)
+            if isinstance(found, Identity):
+                opened = _open_own(found)
+            else:
+                snapshots += found.snapshots
+                opened = _open_apaches(named.path, found, unpacker, progress)
         except OSError as error:
+            where = error.filename or named.path
             raise StorageError(
-                f"cannot be read: {error.strerror}", where=error.filename or path, advice="Check its owner and mode"
+                f"cannot be read: {error.strerror}", where=where, advice="Check its owner and mode"
             ) from error
-        with reopen() as source:
-            if not is_own(path, log_directory):
-                source.info.path = path
+        with opened.source as source:
+            if not source.identity.is_own:
+                source.info.path = named.path
             source.report.include(unpacker.report)
-            yield Opened(source, reopen)
+            yield opened
+
+
+def _open_own(identity: Identity) -> Opened:
+    # By the time of a later call, a running server or an operator may have changed what is at the path.
+    reopen = partial(open_source, identity.path, log_directory=identity.log_directory)
+    return Opened(open_identified(identity), reopen)
+
+
+def _open_apaches(path: Path, found: layout.ApacheFiles, unpacker: Unpacker, progress: Progress) -> Opened:
+    try:
+        source = ApacheSource(path, found._replace(logs=list(map(unpacker.plain, found.logs))), progress)
+    except StorageError as error:
+        _note_startup_problems(error, found)
+        raise
+    return Opened(source, lambda: source)
 
 
 @contextmanager
@@ -77,23 +116,14 @@ def _explaining_memory(path: Path, snapshots: list[Path]) -> Iterator[None]:
         ) from None
 
 
-def is_own(path: Path, log_directory: Path | None = None) -> bool:
-    """Return whether this is zkstore's own data, which `open_source` can open without unpacking."""
-    try:
-        recognise(path, backup_file.MAGIC, log_directory)
-    except DirectoryUnusableError:
-        return False
-    return not (path.is_file() and layout.kind_of(path))
-
-
 def looks_like_data(path: Path) -> bool:
     """Return whether `path` seems to be a source, judging only by names and first bytes."""
     with suppress(OSError, StorageError):
         if path.is_dir():
-            return is_own(path) or any(map(layout.kind_of, layout.files_in(path, looks_below=True)))
+            return identify(path).is_own or any(map(layout.kind_of, layout.files_in(path, looks_below=True)))
         if path.is_file():
             is_image = head_of(path).startswith(_LMDB_MAGIC, _LMDB_MAGIC_AT)
-            return is_image or is_own(path) or is_archive(path) or bool(layout.kind_of(path))
+            return is_image or identify(path).is_own or is_archive(path) or bool(layout.kind_of(path))
     return False
 
 
@@ -107,71 +137,70 @@ def check(source: Source, progress: Progress, maxbuffer_bytes: int | None = None
     return checking.check(source, progress)
 
 
-def _opener(
-    path: Path, log_directory: Path | None, unpacker: Unpacker, progress: Progress, snapshots: list[Path]
-) -> Callable[[], Source]:
-    """Return a function that opens the source, and add any Apache snapshots that are found to `snapshots`."""
-    as_named = partial(open_source, path, log_directory=log_directory)  # Its errors also explain a wrong path.
-    if is_own(path, log_directory) or not os.access(path, os.R_OK):
-        return as_named
+def _look_inside(named: Identity, unpacker: Unpacker) -> Identity | layout.ApacheFiles:
+    """Unpack and search a path that is not zkstore's own data as it stands. Raises OSError and StorageError."""
+    path, log_directory = named.path, named.log_directory
+    if not os.access(path, os.R_OK):
+        return named
 
     files = _files(path, unpacker)
-    if path.is_file() and (own := _own_opener(path, files, log_directory, unpacker)):
+    if path.is_file() and (own := _find_own(path, files, log_directory, unpacker)):
         return own
 
     log_files = None if log_directory is None else _files(log_directory, unpacker)
     found = layout.classify(path, files, log_files, log_directory)
-    snapshots += found.snapshots
-    try:
-        if found.snapshots or found.logs:
-            logs = list(map(unpacker.plain, found.logs))
-            source = ApacheSource(path, found._replace(logs=logs), progress)
-            return lambda: source
-        _reject_unusable_files(path, found, unpacker)
-    except StorageError as error:
-        # If this is a data directory of Apache's whose files can all be opened, add why Apache would not start on it.
-        if found.homes and not found.unopened:
-            for problem in startup.predict(found.homes, {}).problems:
-                # A repair cannot open these files either.
-                error.add_note(problem.text if problem.needs_repair else f"{problem.text}. Cure: {problem.cure}")
-        raise
-
-    _reject_foreign_files(path, files)
-    return as_named
+    if found.snapshots or found.logs:
+        return found
+    if reason := _damage_reason(path, found, unpacker):
+        _note_startup_problems(reason, found)
+        return named.as_unusable(reason)
+    if reason := _foreign_reason(path, files):
+        return named.as_unusable(reason)
+    return named
 
 
-def _reject_unusable_files(path: Path, found: layout.ApacheFiles, unpacker: Unpacker) -> None:
-    """Raise DirectoryUnusableError if a damaged archive, or a directory of Apache's, gave no snapshot and no log."""
+def _note_startup_problems(error: StorageError, found: layout.ApacheFiles) -> None:
+    """If this is a data directory of Apache's whose files can all be opened, add why Apache would not start on it."""
+    if found.homes and not found.unopened:
+        for problem in startup.predict(found.homes, {}).problems:
+            # A repair cannot open these files either.
+            error.add_note(problem.text if problem.needs_repair else f"{problem.text}. Cure: {problem.cure}")
+
+
+def _damage_reason(path: Path, found: layout.ApacheFiles, unpacker: Unpacker) -> StorageError | None:
+    """Return why a damaged archive, or a directory of Apache's, gave no snapshot and no log. None if it is neither."""
     is_apache_directory = found.homes is not None
     if is_apache_directory and found.unopened:
-        raise DirectoryUnusableError(found.unread[found.unopened[0]], advice="Check its owner and mode")
+        return DirectoryUnusableError(found.unread[found.unopened[0]], advice="Check its owner and mode")
 
     messages = [finding.message for finding in unpacker.report.findings]
     if is_apache_directory:
         messages += found.unread.values()
     if messages:
-        raise DirectoryUnusableError(messages[0], advice="Take another copy of it: nothing can be saved from this one")
+        return DirectoryUnusableError(messages[0], advice="Take another copy of it: nothing can be saved from this one")
 
     if is_apache_directory:
-        raise DirectoryUnusableError("there is no snapshot and no log, so Apache would start empty", where=path)
+        return DirectoryUnusableError("there is no snapshot and no log, so Apache would start empty", where=path)
+    return None
 
 
-def _reject_foreign_files(path: Path, files: list[Path]) -> None:
-    """Raise DirectoryUnusableError for ClickHouse Keeper's files, and for an archive in which no data was found."""
+def _foreign_reason(path: Path, files: list[Path]) -> StorageError | None:
+    """Return the error for ClickHouse Keeper's files, or for an archive in which no data was found, or else None."""
     if any(_KEEPER_NAME.match(file.name) for file in [path, *files]):
-        raise DirectoryUnusableError(
+        return DirectoryUnusableError(
             "these are ClickHouse Keeper's files, which zkstore cannot read",
             where=path,
             advice="Copy the tree from a running Keeper instead; see `zkstore manual clickhouse`",
         )
-    if is_archive(path):
-        if inner := next(filter(is_archive, files), None):
-            raise DirectoryUnusableError(
-                f"this archive holds another one, {inner.name}",
-                where=path,
-                advice="Unpack it first, and name the inner archive",
-            )
-        raise DirectoryUnusableError("this archive holds no data directory, snapshot, log or backup", where=path)
+    if not is_archive(path):
+        return None
+    if inner := next(filter(is_archive, files), None):
+        return DirectoryUnusableError(
+            f"this archive holds another one, {inner.name}",
+            where=path,
+            advice="Unpack it first, and name the inner archive",
+        )
+    return DirectoryUnusableError("this archive holds no data directory, snapshot, log or backup", where=path)
 
 
 def _files(path: Path, unpacker: Unpacker) -> list[Path]:
@@ -186,9 +215,7 @@ def _files(path: Path, unpacker: Unpacker) -> list[Path]:
     return layout.files_in(path, looks_below=True)
 
 
-def _own_opener(
-    path: Path, files: list[Path], log_directory: Path | None, unpacker: Unpacker
-) -> Callable[[], Source] | None:
+def _find_own(path: Path, files: list[Path], log_directory: Path | None, unpacker: Unpacker) -> Identity | None:
     """Find zkstore's data directory, backup or tree image among unpacked or renamed files."""
     images = [file for file in files if head_of(file).startswith(_LMDB_MAGIC, _LMDB_MAGIC_AT)]
     # The tree and the log are each an LMDB folder. Only the log's folder has a file named "generation".
@@ -210,7 +237,7 @@ def _own_opener(
         place = folder
     elif log_directory is None and len(logs) == 1 and logs != places:
         (log_directory,) = logs
-    return partial(open_source, place, log_directory=log_directory)
+    return source_kind.identify(place, log_directory)._replace(is_own=False)
 
 
 def _outermost_data_directories(homes: list[Path]) -> list[Path]:

@@ -33,9 +33,10 @@ from zkstore.cli import diff, export, restore, verify
 from zkstore.history.trees import TreeHistory
 from zkstore.model import record as records_
 from zkstore.offline import archives
-from zkstore.offline.any_source import open_any
+from zkstore.offline.any_source import identify, open_any
 from zkstore.offline.apache import layout
 from zkstore.offline.apache.log_index import LogIndex
+from zkstore.offline.inspection.source_kind import SourceKind
 from zkstore.testing.servers import Server
 
 SAMPLES = CHECKOUT / "data/samples/apache-3.8.0"
@@ -77,6 +78,24 @@ def written(file: Path, content: bytes) -> Path:
 
 
 # --- opening ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("name", "kind", "is_own"),
+    [
+        ("history.zkb", SourceKind.BACKUP, True),
+        ("stopped.tar.gz", SourceKind.DIRECTORY, False),
+        ("apache.tar.gz", SourceKind.APACHE, False),
+    ],
+)
+def test_a_source_keeps_what_it_was_found_to_be(name: str, kind: SourceKind, is_own: bool) -> None:
+    with open_any(SAMPLES.with_name("overflowed") / name) as (source, _):
+        assert (source.identity.kind, source.identity.is_own) == (kind, is_own)
+
+
+def test_an_unusable_path_is_identified_with_its_reason(tmp_path: Path) -> None:
+    identity = identify(tmp_path)
+    assert identity.kind is SourceKind.UNUSABLE and "this directory is empty" in str(identity.reason)
 
 
 @pytest.mark.parametrize("name", ["plain", "gz", "snappy", "ensemble"])

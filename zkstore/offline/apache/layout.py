@@ -22,6 +22,7 @@ from zkstore.offline.apache import snappy
 from zkstore.offline.apache.log_index import holds_txns, zxid_in_name
 from zkstore.offline.apache.snapshot_reader import SnapshotDigest
 from zkstore.offline.apache.streams import pieces
+from zkstore.storage import apache_magic
 from zkstore.storage.durable_files import reject_dangling_link
 from zkstore.storage.log_metadata import Epochs
 
@@ -29,7 +30,7 @@ VERSION_DIRECTORY: Final = "version-2"
 EPOCH_FILES: Final = ("acceptedEpoch", "currentEpoch")
 CHANGED: Final = "the files changed while they were read"
 
-_KINDS: Final = {b"ZKSN": "snapshot", b"ZKLG": "log"}
+_KINDS: Final = {apache_magic.SNAPSHOT: "snapshot", apache_magic.LOG: "log"}
 _LONG: Final = re.compile(rb"[+-]?[0-9]{1,18}")  # a decimal number that fits a Java long
 
 

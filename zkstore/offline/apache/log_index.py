@@ -29,9 +29,10 @@ from zkstore.errors import DamageError
 from zkstore.model.zxid import counter_of, epoch_of
 from zkstore.offline.apache.snapshot_reader import FORMAT_VERSION, check_version, may_be_newer
 from zkstore.offline.inspection.report import Kind, Report
+from zkstore.storage import apache_magic
 from zkstore.storage.durable_files import to_storage_error
 
-MAGIC: Final = 0x5A4B4C47
+MAGIC: Final = int.from_bytes(apache_magic.LOG)
 FILE_HEADER_BYTES: Final = 16
 LAST_ZXID: Final = (1 << 63) - 1
 REPEATED: Final = "the server has logged some txns more than once, as after a lost connection; each counts once"

@@ -25,10 +25,11 @@ from zkstore.model.acl import Acl
 from zkstore.model.integers import INT32_MAX
 from zkstore.offline.apache.streams import StreamWindow, pieces
 from zkstore.offline.backup.compressed_files import read_so_far
+from zkstore.storage import apache_magic
 from zkstore.storage.durable_files import unreadable
 from zkstore.storage.tree_image import gc_paused
 
-MAGIC: Final = 0x5A4B534E
+MAGIC: Final = int.from_bytes(apache_magic.SNAPSHOT)
 FORMAT_VERSION: Final = 2
 SEAL_END: Final = b"\0\0\0\1/"
 JUTE_MAXBUFFER: Final = 0xFFFFF

@@ -36,6 +36,7 @@ from zkstore.offline.inspection.overlay import GUARD
 from zkstore.offline.inspection.report import Kind, Report
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.source_info import SourceInfo, ZxidRange
+from zkstore.offline.inspection.source_kind import Identity, SourceKind
 from zkstore.offline.inspection.view import View
 from zkstore.storage.durable_files import to_storage_error
 from zkstore.storage.segment_chain import SegmentEnd
@@ -123,7 +124,8 @@ class ApacheSource(Source):
         info.start = SegmentEnd(start_zxid, 0)
         info.end = SegmentEnd(max(self._bases[-1].zxid, index.last_zxid()), 0)
         self._txn_log = TranslatedLog(index, info.start.zxid, self._first_owners) if index.blocks else None
-        super().__init__(info, [], self._txn_log, lambda: None)
+        identity = Identity(SourceKind.APACHE, path, files.log_directory, root=path)
+        super().__init__(identity, info, [], self._txn_log, lambda: None)
         self._describe_files(files)
         self._describe_history()
 

@@ -15,6 +15,7 @@ from typing import BinaryIO, Final
 from zkstore.errors import DamageError
 from zkstore.model.integers import unpack_int32
 from zkstore.offline.apache import snappy
+from zkstore.storage import apache_magic
 
 PIECE_BYTES: Final = 1 << 20
 
@@ -37,7 +38,7 @@ def pieces(file: BinaryIO, where: Path) -> Iterator[bytes]:
     """
     begin = file.read(len(snappy.MAGIC))
     file.seek(0)
-    suffix = "" if begin.startswith((b"ZKSN", b"ZKLG", snappy.MAGIC)) else where.suffix
+    suffix = "" if begin.startswith((apache_magic.SNAPSHOT, apache_magic.LOG, snappy.MAGIC)) else where.suffix
     if suffix == ".gz" or begin.startswith(_GZIP_MAGIC):
         return _gunzipped(file, where)
     if suffix == ".snappy" or begin == snappy.MAGIC:

@@ -26,12 +26,11 @@ from zkstore.errors import DamageError, FormatTooNewError, MovedOnError, Storage
 from zkstore.model import record as records_
 from zkstore.model.integers import hex_text
 from zkstore.model.paths import ROOT, parent_of, text_of
-from zkstore.offline.inspection import backup_file
 from zkstore.offline.inspection.last_write import LastWrite, last_write
 from zkstore.offline.inspection.report import Finding, Kind, Report
-from zkstore.offline.inspection.source import Source, open_source
+from zkstore.offline.inspection.source import Source, open_identified
 from zkstore.offline.inspection.source_info import ImageInfo
-from zkstore.offline.inspection.source_kind import SourceKind, recognise
+from zkstore.offline.inspection.source_kind import Identity, SourceKind, identify
 from zkstore.offline.inspection.tree_usage import ProgressCounter
 from zkstore.offline.inspection.view import View
 from zkstore.protocol import segment as segments_
@@ -81,16 +80,22 @@ def verify(
     For a data directory, this also has LMDB walk the files in a child process. Raises DirectoryInUseError,
     DirectoryUnusableError and FormatTooNewError.
     """
-    kind, root = recognise(root, backup_file.MAGIC, log_directory)
-    if kind is not SourceKind.DIRECTORY:
-        return _check_opened(root, None, progress)
-    layout = directory.locate(root, log_directory)
+    return verify_identified(identify(root, log_directory), progress)
+
+
+def verify_identified(identity: Identity, progress: Callable[[str], None]) -> CheckResult:
+    """Like `verify`, for a caller that has identified the source."""
+    if identity.reason is not None:
+        raise identity.reason
+    if identity.kind is not SourceKind.DIRECTORY:
+        return _check_opened(identity, progress)
+    layout = directory.locate(identity.root, identity.log_directory)
     if not all(os.access(owned, os.W_OK) for owned in layout.roots if owned.exists()):  # No lock can be taken there.
-        return _check_opened(root, log_directory, progress)
+        return _check_opened(identity, progress)
     with ExitStack() as stack:
         for owned in filter(Path.exists, layout.roots):
             stack.callback(DirectoryLock(owned).release)
-        checked = _check_opened(root, log_directory, progress)
+        checked = _check_opened(identity, progress)
         for path in (layout.tree, layout.log):
             try:
                 lmdb_probe.check_in_subprocess(path)
@@ -99,15 +104,15 @@ def verify(
     return checked
 
 
-def _check_opened(root: Path, log_directory: Path | None, progress: Callable[[str], None]) -> CheckResult:
+def _check_opened(identity: Identity, progress: Callable[[str], None]) -> CheckResult:
     try:
-        with open_source(root, log_directory=log_directory) as source:
+        with open_identified(identity) as source:
             return check(source, progress)
     except FormatTooNewError:
         raise
     except StorageError as error:
-        report = Report(root)
-        report.add(Kind.DAMAGED, error, root)
+        report = Report(identity.root)
+        report.add(Kind.DAMAGED, error, identity.root)
         return CheckResult(files=0, images=0, znodes=0, segments=0, txns=0, awaiting=0, report=report)
 
 

@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 from types import TracebackType
-from typing import Any
+from typing import Any, Final
 
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model import zxid as zxids
@@ -28,7 +28,7 @@ from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.protocols import SegmentLog
 from zkstore.offline.inspection.roll_forward import ReplayResult, roll_forward
 from zkstore.offline.inspection.source_info import SourceInfo
-from zkstore.offline.inspection.source_kind import SourceKind, recognise
+from zkstore.offline.inspection.source_kind import Identity, SourceKind, identify
 from zkstore.offline.inspection.stored_image import StoredImage
 from zkstore.offline.inspection.time_parsing import time_text
 from zkstore.offline.inspection.view import Opener, View, replaced_error
@@ -66,35 +66,60 @@ def _next_span(segments: list[Segment]) -> int:
 
 def open_source(path: Path, *, log_directory: Path | None = None) -> Source:
     """Open a data directory, a snapshot or a backup. For anything else, raise a StorageError that says what it is."""
+    return open_identified(identify(path, log_directory))
+
+
+def open_identified(identity: Identity) -> Source:
+    """Open zkstore's files, or raise the reason why they are unusable. Raises StorageError."""
+    if identity.reason is not None:
+        raise identity.reason
     try:
-        return _open(path, log_directory)
+        return _OPENERS[identity.kind](identity)
     except OSError as error:
         advice = "Run this as the server's user, or as root" if isinstance(error, PermissionError) else None
-        raise StorageError(f"cannot be read: {error.strerror}", where=error.filename or path, advice=advice) from None
+        where = error.filename or identity.path
+        raise StorageError(f"cannot be read: {error.strerror}", where=where, advice=advice) from None
 
 
-def _open(path: Path, log_directory: Path | None) -> Source:
-    kind, place = recognise(path, backup_file.MAGIC, log_directory)
-    if kind is SourceKind.IMAGE:
-        return Source(*directory_info.open_image(place))
-    if kind is SourceKind.BACKUP:
-        info, images, log = backup_file.open_backup(place)
-        return Source(info, images, log, (lambda: None) if log is None else log.close)
-    return Source(*directory_info.open_directory(place, log_directory))
+def _open_directory(identity: Identity) -> Source:
+    return Source(identity, *directory_info.open_directory(identity.root, identity.log_directory))
+
+
+def _open_image(identity: Identity) -> Source:
+    return Source(identity, *directory_info.open_image(identity.root))
+
+
+def _open_backup(identity: Identity) -> Source:
+    info, images, log = backup_file.open_backup(identity.root)
+    return Source(identity, info, images, log, (lambda: None) if log is None else log.close)
+
+
+_OPENERS: Final = {
+    SourceKind.DIRECTORY: _open_directory,
+    SourceKind.IMAGE: _open_image,
+    SourceKind.BACKUP: _open_backup,
+}
 
 
 class Source:
     """An open data directory, snapshot or backup, created by `open_source`.
 
     Attributes:
+        identity: what it was found to be, before it was opened.
         info: the summary that was gathered when it was opened.
         report: what could not be read or proved so far.
         damage: the errors that reads have run into. They are part of `report`.
     """
 
     def __init__(
-        self, info: SourceInfo, images: list[tuple[int, Opener]], log: SegmentLog | None, close: Callable[[], None]
+        self,
+        identity: Identity,
+        info: SourceInfo,
+        images: list[tuple[int, Opener]],
+        log: SegmentLog | None,
+        close: Callable[[], None],
     ) -> None:
+        self.identity = identity
         self.info = info
         self.report = info.report
         self.damage = info.report.damage

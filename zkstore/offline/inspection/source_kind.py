@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import codecs
 import re
-from enum import Enum
+from enum import Enum, auto
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from zkstore.errors import DirectoryUnusableError
+from zkstore.errors import DirectoryUnusableError, StorageError
+from zkstore.offline.inspection import backup_format
+from zkstore.storage import apache_magic
 from zkstore.storage.directory import DataDirectory, has_apache_data, locate
 from zkstore.storage.durable_files import reject_dangling_link
 
 _APACHE_FILES: Final = {
-    b"ZKSN": "a snapshot of an Apache ZooKeeper server",
-    b"ZKLG": "a log of an Apache ZooKeeper server",
+    apache_magic.SNAPSHOT: "a snapshot of an Apache ZooKeeper server",
+    apache_magic.LOG: "a log of an Apache ZooKeeper server",
 }
 _ARCHIVES: Final = {
     b"\x1f\x8b": "a gzip archive",
@@ -39,89 +41,117 @@ _PATH_ADVICE: Final = "Name a data directory, one of its snapshots, or a backup"
 
 
 class SourceKind(Enum):
-    """The kinds of path that can be opened."""
+    """What a path may turn out to be. Only `any_source` looks for Apache's files; here they are unusable."""
 
-    DIRECTORY = "data directory"
-    IMAGE = "image"
-    BACKUP = "backup"
+    DIRECTORY = auto()
+    IMAGE = auto()
+    BACKUP = auto()
+    APACHE = auto()
+    UNUSABLE = auto()
 
 
-def recognise(path: Path, backup_magic: bytes | None, log_directory: Path | None) -> tuple[SourceKind, Path]:
-    """Return the kind of source at `path`, and its root. Raises DirectoryUnusableError.
+class Identity(NamedTuple):
+    """What a source is, and where.
 
-    The root differs from `path` if that names a file within the source.
+    Attributes:
+        path, log_directory: what was identified.
+        root: the source itself. It differs from `path` if that names a file within the source.
+        is_own: whether the user has named zkstore's own files, which are opened where they are, without unpacking.
+        reason: why the source is unusable.
     """
+
+    kind: SourceKind
+    path: Path
+    log_directory: Path | None
+    root: Path
+    is_own: bool = False
+    reason: StorageError | None = None
+
+    def as_unusable(self, reason: StorageError) -> Identity:
+        """Return the identity of the same path, which cannot be used for this reason."""
+        return self._replace(kind=SourceKind.UNUSABLE, is_own=False, reason=reason)
+
+
+_Found = tuple[SourceKind, Path] | DirectoryUnusableError
+"""A kind and a root, or why there are none."""
+
+
+def identify(path: Path, log_directory: Path | None = None) -> Identity:
+    """Return what `path` is, judging by names and first bytes."""
     try:
-        if path.is_dir():
-            return _directory(path, log_directory)
-        if path.exists():
-            return _file(path, backup_magic)
+        reject_dangling_link(path)
+        found = _directory(path, log_directory) if path.is_dir() else _file(path)
+    except DirectoryUnusableError as error:
+        found = error
     except OSError as error:
-        raise DirectoryUnusableError(
-            f"cannot be read: {error.strerror}", where=path, advice="Check its owner and mode"
-        ) from error
-    reject_dangling_link(path)
-    near = next((parent for parent in path.absolute().parents if parent.is_dir()), Path("/"))
-    advice = f"There is {near}, though. {_PATH_ADVICE}" if near != Path("/") else _PATH_ADVICE
-    raise DirectoryUnusableError("there is no such file or directory", where=path, advice=advice)
+        found = _unusable(path, f"cannot be read: {error.strerror}", "Check its owner and mode")
+        found.__cause__ = error
+    if isinstance(found, DirectoryUnusableError):
+        return Identity(SourceKind.UNUSABLE, path, log_directory, root=path, reason=found)
+    kind, root = found
+    return Identity(kind, path, log_directory, root, is_own=True)
 
 
-def _directory(path: Path, log_directory: Path | None) -> tuple[SourceKind, Path]:
+def _directory(path: Path, log_directory: Path | None) -> _Found:
     names = {entry.name for entry in path.iterdir()}
     layout = locate(path, log_directory)
     if "format" in names or _has_environment(layout) or any(layout.snapshots.glob("*/data.mdb")):
         return SourceKind.DIRECTORY, path
     if "data.mdb" in names:
         if "generation" in names:  # Of the LMDB folders, only the log has this file.
-            raise _unusable(
+            return _unusable(
                 path, "this is the log of a data directory", f"Name the directory itself: {path.absolute().parent}"
             )
         return SourceKind.IMAGE, path
     if has_apache_data(path):
-        raise _unusable(
+        return _unusable(
             path, "this directory holds the data of an Apache ZooKeeper server (version-2/)", _IMPORT_ADVICE
         )
     if any(_APACHE_NAME.match(name) for name in names):
-        raise _unusable(path, "this directory holds snapshots and logs of an Apache ZooKeeper server", _IMPORT_ADVICE)
+        return _unusable(path, "this directory holds snapshots and logs of an Apache ZooKeeper server", _IMPORT_ADVICE)
     if path.name == "snapshots" and _has_environment(locate(path.absolute().parent)):
-        raise _unusable(
+        return _unusable(
             path, "these are the snapshots of a data directory", "Name one of them, or the directory itself"
         )
     if not names:
-        raise _unusable(path, "this directory is empty", _PATH_ADVICE)
+        return _unusable(path, "this directory is empty", _PATH_ADVICE)
     if "lock" in names and names <= _UNINITIALISED_NAMES:
-        raise _unusable(
+        return _unusable(
             path, "a server only began to make a data directory here: there is nothing in it yet", _PATH_ADVICE
         )
     if backups := [path / name for name in sorted(names) if name.endswith(".zkb") and (path / name).is_file()]:
         last = max(backups, key=lambda file: file.stat().st_mtime_ns)
         advice = f"Name one of them; `ls -lt` lists them, and the last one written is {last}"
-        raise _unusable(path, "this is not a data directory, but it holds backups", advice)
+        return _unusable(path, "this is not a data directory, but it holds backups", advice)
     shown = ", ".join(sorted(names)[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
-    raise _unusable(path, f"this is not a data directory; it holds {shown}", _PATH_ADVICE)
+    return _unusable(path, f"this is not a data directory; it holds {shown}", _PATH_ADVICE)
 
 
-def _file(path: Path, backup_magic: bytes | None) -> tuple[SourceKind, Path]:
+def _file(path: Path) -> _Found:
+    if not path.exists():
+        near = next((parent for parent in path.absolute().parents if parent.is_dir()), Path("/"))
+        advice = f"There is {near}, though. {_PATH_ADVICE}" if near != Path("/") else _PATH_ADVICE
+        return _unusable(path, "there is no such file or directory", advice)
     if not path.is_file():
-        raise _unusable(path, "this is neither a directory nor an ordinary file", _PATH_ADVICE)
+        return _unusable(path, "this is neither a directory nor an ordinary file", _PATH_ADVICE)
     with path.open("rb") as content:
         head = content.read(_HEAD_BYTES)
-    if backup_magic is not None and head.startswith(backup_magic):
+    if head.startswith(backup_format.NAME):
         return SourceKind.BACKUP, path
     if path.name == "data.mdb":
         return _directory(path.absolute().parent, None)
     if path.name == "format" and _has_environment(locate(path.absolute().parent)):
         return SourceKind.DIRECTORY, path.absolute().parent
     if what := apache_file(head):
-        raise _unusable(path, f"this is {what}", _IMPORT_ADVICE)
+        return _unusable(path, f"this is {what}", _IMPORT_ADVICE)
     if what := archive(head):
-        raise _unusable(path, f"this is {what}", "Unpack it first")
+        return _unusable(path, f"this is {what}", "Unpack it first")
     if _EXPORT.match(head.removeprefix(codecs.BOM_UTF8)):
-        raise _unusable(path, "this is a tree in JSON lines", "Make a data directory of it with `zkstore import`")
+        return _unusable(path, "this is a tree in JSON lines", "Make a data directory of it with `zkstore import`")
     if not head:
-        raise _unusable(path, "this file is empty", _PATH_ADVICE)
+        return _unusable(path, "this file is empty", _PATH_ADVICE)
     what = "a text file" if head.isascii() and b"\0" not in head else "a file of another program"
-    raise _unusable(path, f"this is {what}", _PATH_ADVICE)
+    return _unusable(path, f"this is {what}", _PATH_ADVICE)
 
 
 def apache_file(head: bytes) -> str:
