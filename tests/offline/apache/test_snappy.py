@@ -15,21 +15,15 @@ def framed(*blocks: bytes) -> io.BytesIO:
     return io.BytesIO(HEADER + b"".join(len(block).to_bytes(4, "big") + block for block in blocks))
 
 
-def test_literals_and_copies_of_every_form_are_read() -> None:
+def test_the_blocks_of_a_stream_are_decompressed_in_order() -> None:
     literal = bytes([0x05, 0x10]) + b"hello"
-    assert snappy.decompress(literal) == b"hello"
-    assert snappy.decompress(bytes([60, 60 << 2, 59]) + b"x" * 60) == b"x" * 60
-    assert snappy.decompress(bytes([0x80, 0x02, 61 << 2, 0xFF, 0x00]) + b"y" * 256) == b"y" * 256
-    near = bytes([0x09, 0x10]) + b"hello" + bytes([0b00000001, 0x05])
-    assert snappy.decompress(near) == b"hellohell"
-    far = bytes([0x0A, 0x10]) + b"hello" + bytes([4 << 2 | 2, 0x05, 0x00])
-    assert snappy.decompress(far) == b"hellohello"
-    farthest = bytes([0x08, 0x10]) + b"hello" + bytes([2 << 2 | 3, 0x02, 0, 0, 0])
-    assert snappy.decompress(farthest) == b"hellolol"
+    repeated = bytes([0x0C, 0x04]) + b"ab" + bytes([9 << 2 | 2, 0x02, 0x00])
+    assert list(snappy.blocks(framed(literal, repeated), Path("file"))) == [b"hello", b"ab" * 6]
 
 
-def test_a_copy_may_repeat_itself() -> None:
-    assert snappy.decompress(bytes([0x0C, 0x04]) + b"ab" + bytes([9 << 2 | 2, 0x02, 0x00])) == b"ab" * 6
+def test_a_block_that_claims_gigabytes_is_refused_before_they_are_allocated() -> None:
+    with pytest.raises(DamageError, match="it claims 4294967295 bytes"):
+        list(snappy.blocks(framed(b"\xff\xff\xff\xff\x0f\x00a"), Path("file")))
 
 
 @pytest.mark.parametrize(

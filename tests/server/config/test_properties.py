@@ -66,9 +66,21 @@ def test_a_broken_escape_names_its_line() -> None:
         parse("a=1\ndir=C:\\users", "zoo.cfg")
 
 
-def test_a_surrogate_escape_is_refused() -> None:
-    with pytest.raises(ConfigError, match=r"zoo\.cfg:1: \\ud83d is half a character"):
-        parse("dir=/\\ud83d\\ude00", "zoo.cfg")
+def test_two_surrogate_escapes_are_one_character() -> None:
+    assert settings_of("dir=/\\ud83d\\ude00") == {"dir": "/\U0001f600"}
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_lines_are_counted_whatever_they_end_with(end: str) -> None:
+    text = end.join(["# \f\x85", "a=1,\\", "  2", "", "b=3"])
+
+    assert parse(text, "zoo.cfg") == [Property("a", "1,2", 2), Property("b", "3", 5)]
+
+
+def test_thousands_of_continued_lines_are_refused() -> None:
+    assert settings_of("a=" + "1\\\n" * 2000) == {"a": "1" * 2000}
+    with pytest.raises(ConfigError, match=r"zoo\.cfg: more than 2,000 lines end in a backslash"):
+        settings_of("a=" + "1\\\n" * 2001)
 
 
 @given(st.dictionaries(st.text(min_size=1), st.text()))
@@ -77,7 +89,7 @@ def test_what_is_written_with_escapes_is_read_back(settings: dict[str, str]) -> 
         units = text.encode("utf-16-be", "surrogatepass")
         return "".join(f"\\u{units[i]:02x}{units[i + 1]:02x}" for i in range(0, len(units), 2))
 
-    plain = {key: value.rstrip() for key, value in settings.items() if max(key + value) <= "\uffff"}
+    plain = {key: value.rstrip() for key, value in settings.items()}
     text = "\n".join(f"{escaped(key)}={escaped(value)}" for key, value in plain.items())
 
     assert settings_of(text) == plain
