@@ -92,10 +92,7 @@ def test_a_time_without_a_zone_is_local(text: str, moment: datetime) -> None:
         "2026-03-01T15:00+01:00",
         "Sun Mar  1 14:00:00 UTC 2026",
         "Sun Mar 01 14:00:00 GMT 2026",
-        "3/1/26, 2:00:00 PM UTC",
-        "3/1/26, 2:00:00\u202fPM UTC",
-        "3/1/26 12:00:00 AM GMT-14:00",
-        "01.03.26, 14:00:00 UTC",
+        "Sun Mar 01 00:00:00 GMT-14:00 2026",
     ],
 )
 def test_a_zone_counts(text: str) -> None:
@@ -138,7 +135,7 @@ def test_an_hour_skipped_by_daylight_saving_time_means_the_following_one(monkeyp
 
 
 @pytest.mark.parametrize(
-    "text", ["", "soon", "25:00", "2026-13-01", "3 moons ago", "ago", "tomorrow 14:00", "1/1/26, 13:00:00 PM"]
+    "text", ["", "soon", "25:00", "2026-13-01", "3 moons ago", "ago", "tomorrow 14:00", "Sun Feb 30 14:00:00 UTC 2026"]
 )
 def test_an_invalid_time_is_refused_with_examples(text: str) -> None:
     with pytest.raises(StorageError, match=r'is not a time or a zxid. Write a zxid .* or "2h ago"'):
@@ -154,15 +151,14 @@ def test_a_relative_time_can_be_rewritten_as_an_absolute_one(text: str) -> None:
         assert meaning(told, NOW_MS + 100_000_000) == meaning(text, NOW_MS)
 
 
-@pytest.mark.parametrize(
-    ("text", "words"),
-    [
-        ("01/03/2026, 14:00:00 GMT", "the day or the month first"),
-        ("Sun Mar 1 14:00:00 XYZ 2026", "not this machine's time zone"),
-    ],
-)
-def test_an_ambiguous_time_is_refused(text: str, words: str) -> None:
-    with pytest.raises(StorageError, match=words):
+def test_the_name_of_another_zone_is_refused() -> None:
+    with pytest.raises(StorageError, match=r"not this machine's time zone.* as in 2026-03-01T14:00:00\+01:00"):
+        time_parsing.time_ms_of("Sun Mar 1 14:00:00 XYZ 2026", NOW_MS)
+
+
+@pytest.mark.parametrize("text", ["01/03/2026, 14:00:00 GMT", "3/1/26, 2:00:00 PM UTC", "03.04.2026 14:00"])
+def test_a_date_in_the_order_of_some_locale_is_refused(text: str) -> None:
+    with pytest.raises(StorageError, match=r"a time \(2026-03-01T14:00"):
         time_parsing.time_ms_of(text, NOW_MS)
 
 

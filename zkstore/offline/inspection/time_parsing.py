@@ -28,16 +28,8 @@ _CLOCK: Final = re.compile(
     r"(?:(today|yesterday)(?:\s+(?:at\s+)?)?)?([0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:\.[0-9]+)?)?)?"
     r"\s*(utc|gmt|z|[+-][0-9]{2}:?[0-9]{2})?"
 )
-# "Sun Dec 20 04:54:25 UTC 2026". Groups: month, day, time of day, zone, year.
-_JAVA: Final = re.compile(r"[A-Z][a-z]{2} ([A-Z][a-z]{2}) ([0-9]{1,2}) ([0-9:]{8}) (\S+) ([0-9]{4})")
-# "11/24/26, 8:58:17 PM UTC" or "24.11.2026 20:58". `_parse_toolkit` names the groups.
-_TOOLKIT: Final = re.compile(
-    r"([0-9]{1,2})([/.])([0-9]{1,2})\2([0-9]{2}|[0-9]{4}),?"
-    r" ([0-9]{1,2})(:[0-9]{2}(?::[0-9]{2})?)(?: ([AaPp][Mm]))?(?: (\S+))?"
-)
 # A time with seconds and no fraction: "14:00:05", but not "14:00:05.250".
 _TO_THE_SECOND: Final = re.compile(r"[0-9]:[0-9]{2}:[0-9]{2}(?![.,0-9])")
-_MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _UTC_SUFFIX: Final = re.compile(r"\s*(?:UTC|GMT)$", re.IGNORECASE)
 _CHARACTERS_MAX: Final = 200  # Some of the patterns take quadratic time.
 _ZXID_MAX: Final = (1 << 63) - 1
@@ -100,8 +92,7 @@ def time_ms_of(text: str, now_ms: int) -> int:
         instant = (
             _parse_ago(lowered, now_ms)
             or _parse_clock(lowered, now_ms)
-            or _parse_java_date(" ".join(text.split()))
-            or _parse_toolkit(" ".join(text.split()))
+            or _parse_java_date(text)
             or datetime.fromisoformat(_UTC_SUFFIX.sub("+00:00", text.strip().strip("[]")))
         )
         # A local time that daylight saving time skips is taken as the time one hour later.
@@ -183,45 +174,18 @@ def _parse_clock(text: str, now_ms: int) -> datetime | None:
 
 def _parse_java_date(text: str) -> datetime | None:
     """Parse the format that `get -s` and the command `date` print: Sun Dec 20 04:54:25 UTC 2026."""
-    match = _JAVA.fullmatch(text)
-    if match is None:
+    words = text.split()
+    if len(words) != 6:
         return None
-    month, day_of_month, clock, zone_name, year = match.groups()
-    if month not in _MONTHS:
-        return None
-    day = date(int(year), _MONTHS.index(month) + 1, int(day_of_month))
-    return _in_named_zone(day, clock, zone_name)
+    zone_name = words.pop(4)  # strptime's %Z would accept the name, but not apply it.
+    return _in_named_zone(datetime.strptime(" ".join(words), "%a %b %d %H:%M:%S %Y"), zone_name)
 
 
-def _parse_toolkit(text: str) -> datetime | None:
-    """Parse the format of zkTxnLogToolkit, which depends on Java's locale: 11/24/26, 8:58:17 PM UTC."""
-    match = _TOOLKIT.fullmatch(text)
-    if match is None:
-        return None
-    first, separator, second, year, hour, rest, am_or_pm, zone = match.groups("")
-    month, day = int(first), int(second)
-    if separator == "." or month > 12:
-        month, day = day, month
-    elif day <= 12 and day != month and not am_or_pm.isupper():  # Only the US format has AM and PM in capitals.
-        raise StorageError(f"{quoted(text)} may have the day or the month first. Write it as YYYY-MM-DD HH:MM:SS")
-
-    if am_or_pm:
-        if not 1 <= int(hour) <= 12:
-            raise ValueError("no such hour")
-        first_hour = 12 if am_or_pm.lower() == "pm" else 0
-        hour = str(first_hour + int(hour) % 12)
-    clock = hour + rest
-    century = 2000 if len(year) == 2 else 0
-    on = date(century + int(year), month, day)
-    return _in_named_zone(on, clock, zone) if zone else _at(on, clock, None)
-
-
-def _in_named_zone(day: date, clock: str, name: str) -> datetime:
+def _in_named_zone(here: datetime, name: str) -> datetime:
     if _UTC_SUFFIX.fullmatch(name):
-        return _at(day, clock, UTC)
+        return here.replace(tzinfo=UTC)
     if offset := re.fullmatch(r"GMT([+-][0-9]{2}:[0-9]{2})", name):
-        return _at(day, clock, _zone(offset[1]))
-    here = _at(day, clock, None)
+        return here.replace(tzinfo=_zone(offset[1]))
     for fold in (0, 1):  # Zone abbreviations are ambiguous, so only those of the local zone are accepted.
         # `fold` chooses between the two readings of the hour that repeats when daylight saving time ends.
         instant = here.replace(fold=fold).astimezone()
@@ -229,7 +193,7 @@ def _in_named_zone(day: date, clock: str, name: str) -> datetime:
             return instant
     raise StorageError(
         f"{quoted(name)} is not this machine's time zone, and such names are ambiguous. Give the offset instead,"
-        f" as in {day}T{clock}+01:00"
+        f" as in {here.isoformat()}+01:00"
     )
 
 
