@@ -204,7 +204,7 @@ def test_all_words_that_are_answered_are_known() -> None:
     assert {word.decode() for word in four_letter_words.WORDS} == value_parsers.FOUR_LETTER_WORDS
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 def test_a_file_may_come_from_any_editor(tmp_path: Path, encoding: str, end: str) -> None:
     for name, lines in [

@@ -76,7 +76,7 @@ def _prompt_password(user: str) -> str:
 
 def _read_password() -> str:
     content = sys.stdin.buffer.read(_BYTES_MAX + 1)
-    password = decoding.decode(content).rstrip("\r\n")
+    password = decoding.decode(content, "standard input").rstrip("\r\n")
     if len(content) > _BYTES_MAX or "\n" in password:
         raise ZkStoreError("standard input holds more than a password; give the password alone, as one line")
     return password

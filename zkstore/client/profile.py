@@ -105,7 +105,7 @@ def _table(content: bytes, path: Path) -> dict[str, Any]:
     try:
         if len(content) > _BYTES_MAX:
             why = "it is too long"
-        elif table := tomllib.loads("\n".join(decoding.lines(decoding.decode(content)))):
+        elif table := tomllib.loads("\n".join(decoding.lines(decoding.decode(content, path)))):
             return table
     except (ValueError, RecursionError) as error:
         why = str(error)

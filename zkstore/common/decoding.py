@@ -1,4 +1,4 @@
-"""Decodes text files from users, in whichever Unicode encoding an editor or a shell wrote them.
+"""Decodes text files from users: as UTF-8, or as UTF-16 if they begin with its byte-order mark.
 
 A legacy 8-bit encoding cannot be detected, and often affects only a comment. Such bytes therefore become lone
 surrogates instead of errors. Check each value that you take from the text with `is_valid`.
@@ -11,32 +11,43 @@ import re
 from pathlib import Path
 from typing import Final
 
+from zkstore.errors import ConfigError
+
 UTF_8: Final = "utf-8-sig"
 """Python's name for UTF-8 with an optional byte-order mark, which is not part of the text."""
 
-_BYTE_ORDER_MARKS: Final = (
-    (codecs.BOM_UTF32_LE, "utf-32"),  # This must precede UTF-16, whose mark is the first two bytes of this one.
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
 _INVALID: Final = "[\ud800-\udfff\ufffd]"  # What `decode` makes of invalid bytes: a surrogate, or U+FFFD.
 _LINE_END: Final = r"\r\n|\n|\r"
 
 
-def decode(content: bytes) -> str:
-    """Decode `content` in the encoding that `encoding_of` detects, and drop any byte-order mark."""
+def decode(content: bytes, where: Path | str) -> str:
+    """Return the text of the file `where`, without its byte-order mark.
+
+    Raises ConfigError if it has a NUL. UTF-32, and UTF-16 without a mark, would otherwise pass for some other text.
+    """
     encoding = encoding_of(content)
-    # Only UTF-8 can reliably detect invalid bytes. The other encodings produce text from almost anything.
-    return content.decode(encoding, "surrogateescape" if encoding == UTF_8 else "replace")
+    text = content.decode(encoding, "surrogateescape" if encoding == UTF_8 else "replace")
+    if "\0" in text:
+        line = len(lines(text.partition("\0")[0]))
+        kinds = "binary, UTF-32, or UTF-16 without a byte-order mark"
+        raise ConfigError(f"{where}:{line}: this has NUL bytes, so it is {kinds}; give UTF-8 text")
+    return text
+
+
+def read(path: Path) -> str:
+    """Read a file and `decode` it. Raises OSError and ConfigError."""
+    return decode(path.read_bytes(), path)
 
 
 def encoding_of(begin: bytes) -> str:
-    """Detect the encoding from the start of a text: UTF-8, unless a byte-order mark or NUL bytes indicate another."""
-    for mark, encoding in _BYTE_ORDER_MARKS:
-        if begin.startswith(mark):
-            return encoding
-    return _without_mark(begin)
+    """Return the encoding of a text that begins with these bytes."""
+    return "utf-16" if begin.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else UTF_8
+
+
+def encoding_of_stream(begin: bytes, where: Path | str) -> str:
+    """Like `encoding_of`, for a stream that begins with ASCII. Raises ConfigError as `decode` does."""
+    decode(begin[:4], where)  # Later NULs may be data.
+    return encoding_of(begin)
 
 
 def is_valid(text: str) -> bool:
@@ -57,12 +68,3 @@ def why_unreadable(path: Path, error: OSError) -> str:
     advice = "make it readable for this user" if isinstance(error, PermissionError) else "correct the path"
     text = f"cannot be read ({error.strerror}); {advice}"
     return text if path.is_absolute() else f"{text} ({path.absolute()})"
-
-
-def _without_mark(content: bytes) -> str:
-    """Guess the encoding of text without a byte-order mark. In UTF-16, every other byte of ASCII text is NUL."""
-    if b"\0" in content and len(content) % 2 == 0:
-        even, odd = content[::2].count(0), content[1::2].count(0)
-        if max(even, odd) > len(content) // 4:
-            return "utf-16-le" if odd > even else "utf-16-be"
-    return UTF_8

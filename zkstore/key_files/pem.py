@@ -35,7 +35,9 @@ class Block(NamedTuple):
 
 def blocks(content: bytes) -> list[Block]:
     """Return all PEM objects in a file, in order. Raises ValueError if one is truncated."""
-    text = _ESCAPED_LINE_END.sub("\n", decoding.decode(content))
+    # PEM is ASCII, which wider encodings only pad with NULs. A binary key store must pass too, and has no blocks.
+    text = content.decode(decoding.encoding_of(content), "replace").replace("\0", "")
+    text = _ESCAPED_LINE_END.sub("\n", text)
     complete = [Block(label, _reformat(label, inside)) for label, inside in _BLOCK.findall(text)]
     if text.count("-----BEGIN ") > len(complete):
         raise ValueError("a -----BEGIN line has no matching -----END line; copy the whole file again")

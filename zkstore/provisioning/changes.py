@@ -45,7 +45,7 @@ class Changes:
     def text(self, name: str, default: str | None = None) -> str:
         """Return a file's text, or `default` if the file is missing or empty. Without a default, that is an error."""
         if content := self.read(name):
-            return decoding.decode(content)
+            return decoding.decode(content, self.path / name)
         if default is None:
             raise DirectoryUnusableError("this file is missing or empty", where=self.path / name, advice=RESTORE)
         return default

@@ -43,7 +43,7 @@ def saved(path: Path, content: bytes, mode: int = 0o600) -> str:
     return str(path)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize("last", ["", "\n", "\n\n"])
 def test_a_file_is_read_however_it_was_saved(tmp_path: Path, encoding: str, end: str, last: str) -> None:

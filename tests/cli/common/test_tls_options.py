@@ -139,7 +139,7 @@ def test_kafkas_names_mean_the_same(authority: Authority, tmp_path: Path) -> Non
     assert made.cert_store_stats()["x509"] == 1
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_byte_order_marks_and_windows_do_not_switch_tls_off(tmp_path: Path, encoding: str) -> None:
     context(in_file(tmp_path, "zookeeper.client.secure=true\r\n".encode(encoding)))
 

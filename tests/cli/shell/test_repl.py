@@ -117,20 +117,27 @@ def test_events_of_one_txn_are_printed_in_its_order(
     assert told == ["/a/d", "/a/c", "/a/b", "/a"]
 
 
-def test_a_file_in_two_encodings_is_reported(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(
+    ("content", "printed", "cause"),
+    [
+        ("version\n".encode("utf-16") + b"ls /\n", ["ZooKeeper"], "the input begins as utf-16"),
+        ("version\n".encode("utf-16-le"), [], "UTF-16 without a byte-order mark"),
+        ("version\n".encode("utf-32"), [], "UTF-32"),
+    ],
+)
+def test_input_that_cannot_be_decoded_is_reported(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], content: bytes, printed: list[str], cause: str
 ) -> None:
     async def open_nothing(*_: object) -> None:
         pass
 
-    content = io.BytesIO("\ufeffversion\n".encode("utf-16-le") + b"ls /\n")
-    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BufferedReader(content)))  # type: ignore[type-var]
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BufferedReader(io.BytesIO(content))))
     monkeypatch.setattr(LiveShell, "open", open_nothing)
     settings = Settings(servers="none:1", timeout_ms=300, read_only=False, wait=False, as_json=False)
     assert repl.run(settings, []) == 1
     out, err = capsys.readouterr()
-    assert out.startswith("ZooKeeper CLI version")
-    assert "the input begins as utf-16" in err
+    assert out.split()[:1] == printed
+    assert cause in err
 
 
 # --- commands from a pipe or a file -------------------------------------------------------------------
@@ -141,8 +148,6 @@ ENCODINGS = [
     ("utf-8", codecs.BOM_UTF8),
     ("utf-16-le", codecs.BOM_UTF16_LE),
     ("utf-16-be", codecs.BOM_UTF16_BE),
-    ("utf-16-le", b""),
-    ("utf-32-le", codecs.BOM_UTF32_LE),
 ]
 
 

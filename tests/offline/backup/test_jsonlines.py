@@ -180,7 +180,7 @@ def test_a_number_keeps_its_digits(tmp_path: Path) -> None:
     assert records_.data_of(found.records[b"/x"]) == b'{"rate": 1.10, "id": 12345678901234567890.5}'
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", " \n\n", "\r"])
 def test_a_file_may_be_saved_by_any_editor_and_compressed(tmp_path: Path, encoding: str, end: str) -> None:
     lines = '{"format": "zkstore tree", "version": 1, "zxid": "0x1"}\n{"path": "/x", "data": "größe"}\n'
@@ -189,6 +189,13 @@ def test_a_file_may_be_saved_by_any_editor_and_compressed(tmp_path: Path, encodi
         (tmp_path / name).write_bytes(content)
         found = jsonlines_reader.read(tmp_path / name, lambda _: None)
         assert records_.data_of(found.records[b"/x"]) == "größe".encode()
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32"])
+def test_a_file_in_another_wide_encoding_is_refused_with_the_cause(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / "saved").write_text('{"format": "zkstore tree", "version": 1, "zxid": "0x1"}', encoding)
+    with pytest.raises(DamageError, match=r"saved:1: .* give UTF-8 text"):
+        jsonlines_reader.read(tmp_path / "saved", lambda _: None)
 
 
 def test_a_file_whose_name_ends_in_gz_is_compressed(tmp_path: Path) -> None:
@@ -208,7 +215,7 @@ def test_a_truncated_compressed_file_is_reported(tmp_path: Path) -> None:
 def test_other_files_and_newer_ones_are_refused(tmp_path: Path) -> None:
     file = tmp_path / "other"
     too_high = b'{"format": "zkstore tree", "version": 1, "zxid": "0x8000000000000000"}\n'
-    for content in (b"", b"\x00\xff", b"{}\n", b'{"format": "other", "version": 1}\n', b"[1]\n", too_high):
+    for content in (b"", b"\x01\xff", b"{}\n", b'{"format": "other", "version": 1}\n', b"[1]\n", too_high):
         file.write_bytes(content)
         with pytest.raises(DamageError, match="first line does not say"):
             jsonlines_reader.read(file, lambda _: None)

@@ -102,7 +102,7 @@ def test_a_file_with_sections_for_others_only_is_a_warning(
 # --- as people save and type them -----------------------------------------------------------------
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
 def test_any_unicode_and_any_line_ends_will_do(tmp_path: Path, encoding: str, line_end: str) -> None:
     path = tmp_path / "users"

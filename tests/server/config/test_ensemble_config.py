@@ -232,7 +232,7 @@ def test_a_member_needs_a_server_id(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", [" 2", "2\r\n", "02", "\n2\n", "2\n# the second", "2 # the second", '"2"'])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_file_myid_may_come_from_any_editor(tmp_path: Path, text: str, encoding: str) -> None:
     (tmp_path / "myid").write_bytes(text.encode(encoding))
     assert find_server_id(tmp_path, None, "") == 2

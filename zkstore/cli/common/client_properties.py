@@ -82,7 +82,7 @@ def from_variables(environ: Mapping[str, str]) -> ClientProperties:
 def read(path: Path) -> ClientProperties:
     """Read the TLS settings from a properties file, ignoring all others. Raises ConfigError."""
     try:
-        text = decoding.decode(path.read_bytes())
+        text = decoding.read(path)
     except OSError as error:
         raise ConfigError(f"{path}: cannot be read ({error.strerror}); give the path of a file of properties") from None
     return _interpret(_PropertyTable(properties.parse(text, str(path)), str(path)))

@@ -21,7 +21,7 @@ from typing import Any, BinaryIO, Final
 
 from zkstore.cli.common import terminal
 from zkstore.common import decoding
-from zkstore.errors import AuthRequiredError, NoAuthError
+from zkstore.errors import AuthRequiredError, ConfigError, NoAuthError
 
 VARIABLE: Final = "ZKSTORE_AUTH"
 
@@ -137,7 +137,10 @@ def _from_stream(file: BinaryIO, name: str) -> list[tuple[str, bytes]]:
     content = file.read(_BYTES_MAX + 1)
     if len(content) > _BYTES_MAX:
         raise argparse.ArgumentTypeError(f"{name}: too long for a file of credentials; each line is {_FORM}")
-    identities = _read(decoding.lines(decoding.decode(content)), name)
+    try:
+        identities = _read(decoding.lines(decoding.decode(content, name)), name)
+    except ConfigError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
     if not identities:
         raise argparse.ArgumentTypeError(f"{name}: there is no credential in it; give lines of {_FORM}")
     warn_if_readable_by_others(os.fstat(file.fileno()), name)
@@ -150,7 +153,7 @@ def _read(lines: Sequence[str], name: str) -> list[tuple[str, bytes]]:
         text = line.lstrip(" \t\ufeff")  # Concatenated files can have a byte-order mark on any line.
         if not text or text.startswith("#"):
             continue
-        if not decoding.is_valid(text) or "\0" in text:
+        if not decoding.is_valid(text):
             raise argparse.ArgumentTypeError(f"{name}, line {number}: this is not UTF-8; save the file as UTF-8 text")
         match = _LINE.fullmatch(text)
         if match is None:

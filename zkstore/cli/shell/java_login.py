@@ -60,7 +60,7 @@ def _read(path: Path, name: str, jvm_options: Mapping[str, str]) -> bytes | None
     from zkstore.server.access import jaas
 
     try:
-        text = decoding.decode(path.read_bytes())
+        text = decoding.read(path)
     except OSError as error:
         raise ConfigError(f"{_FILE}={path}: cannot be read ({error.strerror})") from None
     modules = [module for section in jaas.parse(text, str(path)) if section.name == name for module in section.modules]

@@ -89,7 +89,7 @@ def _members(path: Path) -> str:
     from zkstore.server.config import properties
 
     try:
-        given = properties.parse(decoding.decode(path.read_bytes()), str(path))
+        given = properties.parse(decoding.read(path), str(path))
     except (OSError, ConfigError) as error:
         raise UsageError(f"Error processing {path}: {error}") from None
     members = [(key, value) for key, value, _ in given if key != "version"]

@@ -1,4 +1,4 @@
-"""Reads and writes files that may be gzipped, and reads text in whatever encoding an editor has saved it."""
+"""Reads and writes files that may be gzipped, and reads their lines of text."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import IO, Any, BinaryIO, Final, cast
 
 from zkstore.common import decoding
 from zkstore.common.progress import CountReport, Stage
-from zkstore.errors import DamageError
+from zkstore.errors import ConfigError, DamageError
 
 _GZIP_MAGIC: Final = b"\x1f\x8b"
 _LEVEL: Final = 6
@@ -61,11 +61,14 @@ def compressing(file: BinaryIO, path: Path) -> Iterator[BinaryIO]:
 def lines_of(file: Path) -> Iterator[IO[bytes] | IO[str]]:
     """Open a text file to read its lines. UTF-8 is yielded as a binary stream, which is faster.
 
-    Raises OSError, DamageError and, for other encodings, UnicodeError.
+    Raises OSError, DamageError and, for UTF-16, UnicodeError.
     """
     with opened(file) as content:
         begin = content.peek()
-        encoding = decoding.encoding_of(begin[: len(begin) // 2 * 2])  # UTF-16 needs an even length.
+        try:
+            encoding = decoding.encoding_of_stream(begin, file)
+        except ConfigError as error:
+            raise DamageError(str(error)) from None
         # Only a text stream can split lines that end in a bare CR.
         if encoding == decoding.UTF_8 and (b"\n" in begin or b"\r" not in begin):
             if begin.startswith(_BYTE_ORDER_MARK):

@@ -150,7 +150,7 @@ def read(path: Path, section: str) -> Logins:
 
 def _read(path: Path) -> str:
     try:
-        return decoding.decode(path.read_bytes())
+        return decoding.read(path)
     except FileNotFoundError:
         raise ConfigError(f"{_SETTING}={path}: no such file; give the path of a users file") from None
     except OSError as error:

@@ -89,7 +89,7 @@ def write(config_file: Path, members: Membership, me: ServerLine) -> None:
         replace_file(lines_file, content, like=here)
 
     before = here.read_bytes()
-    text = decoding.decode(before)
+    text = decoding.decode(before, here)
     given = list(sources.from_properties(text, here))
     gone = {
         _POINTER,

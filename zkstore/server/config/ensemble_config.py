@@ -165,7 +165,7 @@ def _login(settings: EnsembleSettings) -> tuple[str, str] | None:
 def _read_secrets(path: Path) -> tuple[str, ...]:
     label = f"zkstore.ensembleSecretFile={path}"
     try:
-        text = decoding.decode(path.read_bytes())
+        text = decoding.read(path)
         if not decoding.is_valid(text):
             raise ConfigError(f"{label}: it is not UTF-8 text; write the secret as text")
         return ensemble_secrets(text)

@@ -303,7 +303,7 @@ def resolve(environ: Mapping[str, str]) -> dict[str, str]:
             continue
         if path := _unquoted(resolved.pop(name + _FILE, "")):
             try:
-                resolved[name] = decoding.decode(Path(path).read_bytes()).strip()
+                resolved[name] = decoding.read(Path(path)).strip()
             except OSError as error:
                 raise ConfigError(
                     f"{name}{_FILE}={path}: cannot be read ({error.strerror}); name a file that holds {name}"

@@ -31,7 +31,7 @@ def read_level(directory: Path | None, options: Mapping[str, str]) -> list[RawSe
         path = directory / row.name
         parse = _logback if row.kind is Kind.LOGBACK else _log4j
         try:
-            root, values = parse(decoding.decode(path.read_bytes()))
+            root, values = parse(decoding.read(path))
         except (OSError, ConfigError):  # Usually the file does not exist.
             continue
 

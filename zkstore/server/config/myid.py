@@ -28,7 +28,7 @@ def find_server_id(data_dir: Path, given_id: int | None, label: str) -> int:
     """
     path = my_id_file(data_dir)
     try:
-        text = decoding.decode(path.read_bytes())
+        text = decoding.read(path)
     except FileNotFoundError:
         if given_id is None:
             raise ConfigError(

@@ -43,7 +43,7 @@ def read_file(path: Path, named_at: str = "") -> str | None:
     try:
         if not stat.S_ISREG(path.stat().st_mode):
             return None
-        return "\n".join(decoding.lines(decoding.decode(path.read_bytes())))
+        return "\n".join(decoding.lines(decoding.read(path)))
     except ValueError:  # No file can have this name.
         return None
     except OSError as error:

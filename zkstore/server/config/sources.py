@@ -198,7 +198,7 @@ def _read(path: Path) -> str:
         raise ConfigError(f"{path}: cannot be read ({error.strerror}); make it readable for this user") from None
     if len(content) > _FILE_BYTES_MAX:
         raise ConfigError(f"{path}: longer than {_FILE_BYTES_MAX >> 20} MiB; name a zoo.cfg or a .toml file")
-    return decoding.decode(content)
+    return decoding.decode(content, path)
 
 
 def _from_toml(text: str, path: Path) -> Iterator[RawSetting]:
