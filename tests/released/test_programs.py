@@ -29,7 +29,21 @@ class Change(NamedTuple):
     lines: dict[str, list[str]]
 
 
-INTENDED: dict[str, list[Change]] = {}
+INTENDED: dict[str, list[Change]] = {
+    "034d9c09": [
+        Change(
+            "a missing key would reset a field",
+            {
+                # Its operator adds a key, and drops `pageSize` in the same write.
+                "pydantic_settings": [
+                    f"{edit}, {change}: refused"
+                    for edit in ("comment", "inner comment")
+                    for change in ("enlarge", "add_hook", "move_hooks")
+                ]
+            },
+        )
+    ]
+}
 """The differences from each release. Only those from the last release count, so none is excused for ever."""
 
 

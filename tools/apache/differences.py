@@ -215,6 +215,11 @@ CONFIGURATION: Final = (
         "People often write them there.",
     ),
     KnownDifference(
+        "Without a zoo.cfg, an image's variables or a server.N line, a server listens on localhost. Apache's listens on"
+        " every interface.",
+        "A new server has no logins or ACLs yet.",
+    ),
+    KnownDifference(
         "The HTTP port listens on 127.0.0.1, unless you set admin.serverAddress. Apache's listens on every interface.",
         "The HTTP port reveals sessions and paths.",
     ),
