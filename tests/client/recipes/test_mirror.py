@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -14,9 +13,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401
 from tests.client.recipes.mirror_steps import CHANGED, CREATED, DELETED, Dialler, read_tree, run, take
 from tests.interop.processes import run_zkstore
-from tests.offline.backup.apache_server import ApacheServer, require_apache
 from tests.trials import trials
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import OPEN_ACL, Acl, ChangeKind, Client, Watch, Znode, connect
@@ -25,58 +24,12 @@ from zkstore.client.recipes import mirror_sources
 from zkstore.client.watch_table import PathWatch
 from zkstore.errors import MirrorOverflowError, NoAuthError, RequestError, SessionLostError
 from zkstore.history import mirror_replay
-from zkstore.model.acl import ALL, READ
-from zkstore.protocol.opcodes import Opcode
+from zkstore.model.acl import ALL
 from zkstore.replica import mirror_entries, mirrors
-from zkstore.replica.clients import reads
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Ensemble, Server
 
-CLOSED = (Acl(ALL & ~READ, "world", "anyone"),)
-_names = count()
-
-
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    with Server(tmp_path_factory.mktemp("mirrored")) as server:
-        yield server
-
-
-@pytest.fixture(scope="module")
-def apache(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    require_apache()
-    server = ApacheServer(tmp_path_factory.mktemp("apache"))
-    server.start()
-    yield server.hosts
-    server.kill()
-
-
-@pytest.fixture(params=["stream", "persistent", "one-shot", pytest.param("apache", marks=pytest.mark.thorough)])
-def kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
-    """The mechanism that the server offers. zkstore imitates an older server by rejecting the newer ones."""
-    if request.param in ("persistent", "one-shot"):
-        monkeypatch.setattr("zkstore.protocol.mirror.DETECTION_PATH", b"/zookeeper/./unknown")
-    if request.param == "one-shot":
-        monkeypatch.delitem(reads.READS, Opcode.ADD_WATCH)
-    return str(request.param)
-
-
-@pytest.fixture
-def address(request: pytest.FixtureRequest, kind: str, shared: Server) -> str:
-    return str(request.getfixturevalue("apache")) if kind == "apache" else shared.address
-
-
-@asynccontextmanager
-async def clients(address: str) -> AsyncIterator[tuple[Client, Client, Dialler]]:
-    """Yield a writer and a reader below a unique chroot, and the reader's dialler."""
-    chroot, dialler = f"/test{next(_names)}", Dialler()
-    async with connect(address) as client:
-        await client.create(chroot)
-    with anyio.fail_after(DEADLINE_S):
-        async with connect(address + chroot) as writer, connect(address + chroot, dial=dialler.dial) as reader:
-            yield writer, reader, dialler
-            dialler.mend()
-
+# ruff: noqa: F811
 
 PATHS = st.sampled_from(["/m", "/m/a", "/m/b", "/m/a/x", "/m/a/y"])
 DATA = st.sampled_from([None, b"", b"one"])

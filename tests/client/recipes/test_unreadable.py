@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401
 from tests.client.recipes.mirror_steps import Dialler, run
-from tests.client.recipes.test_mirror import CLOSED, address, apache, clients, kind, shared  # noqa: F401
 from tests.waiting import until
 from zkstore.client import OPEN_ACL, connect
 from zkstore.client.recipes import mirror_sources

@@ -100,7 +100,7 @@ class Writes:
         with trio.CancelScope() as waiting:
             async for state in client.states():
                 is_away = state is SessionState.SUSPENDED
-                waiting.deadline = trio.current_time() + _WARN_AFTER_S if is_away else math.inf
+                waiting.relative_deadline = _WARN_AFTER_S if is_away else math.inf
         if waiting.cancelled_caught:
             self._warn_of_outage(client)
 

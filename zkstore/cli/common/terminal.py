@@ -16,12 +16,12 @@ from zkstore.model import escaping
 
 _ERASE_LINE: Final = "\r\x1b[K"
 
-# The streams whose last line is a status line now.
 RAW_AT_TERMINAL: Final = (
     "the data is not text, and a terminal would damage it; redirect the output, without the -t of `exec` or ssh."
     " To look at the data, leave out --raw"
 )
 
+# The streams whose last line is a status line now.
 _showing_status: Final[set[IO[str]]] = set()
 
 

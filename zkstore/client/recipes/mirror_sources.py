@@ -318,10 +318,8 @@ class _StreamSource(_Source):
         copy = self._copy
         zxid, entry_count = copy.zxid, self._entry_count
         code = (await self._stat_top()).code
-        if (
-            self.closed or entry_count != self._entry_count
-        ):  # The reply may be older than what the stream has sent since.
-            return
+        if self.closed or entry_count != self._entry_count:
+            return  # The reply may be older than what the stream has sent since.
         updater.unchecked_zxid = zxid + 1
         changes = []
         if code == NoAuthError.code:

@@ -20,8 +20,6 @@ from zkstore.model.client_limits import LIMITS, ClientLimit, Kind
 from zkstore.model.paths import is_at_or_below
 
 _HARMLESS_REQUESTS_MAX: Final = 100
-# The end of both warnings. Its subject is the clients that share the limit.
-_HARM: Final = "then wait, and a busy lock holder can lose its lock"
 
 
 async def with_cautions(client: Client, plan: Plan) -> Plan:
@@ -31,7 +29,7 @@ async def with_cautions(client: Client, plan: Plan) -> Plan:
     try:
         limits = await _read(Operations(client._sender, Chroot(""), client._watches))
     except errors.NoAuthError:
-        unknown = f"there are limits that only super may read. If a rate covers these writes, its clients {_HARM}"
+        unknown = "there are limits that only super may read. If a rate covers these writes, its clients then wait"
         return plan._replace(cautions=[unknown])
     cautions = []
     for limit in limits:
@@ -43,7 +41,7 @@ async def with_cautions(client: Client, plan: Plan) -> Plan:
             condition = "" if is_subtree else "if it applies to you, "
             cautions.append(
                 f"{condition}these writes use up the rate limit of the {limit.target} for up to {duration_s:,.0f} s."
-                f" Its other clients {_HARM}; raise that limit first"
+                " Its other clients then wait; raise that limit first"
             )
     return plan._replace(cautions=cautions)
 
