@@ -14,6 +14,7 @@ from tests.server.cluster.apache_voter import Voter, is_same, records, voter  # 
 from tests.waiting import wait_until
 from tools.harness.fake_apache.ensemble import Ensemble
 from zkstore.cli import observe
+from zkstore.cli.main import main as zkstore
 from zkstore.cli.serve import program as serve
 from zkstore.client import connect
 from zkstore.control import observing
@@ -21,6 +22,7 @@ from zkstore.offline.inspection.source import open_source
 from zkstore.server.client_ports import describe_configured
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
+from zkstore.testing import servers
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers.server import Server
 
@@ -229,6 +231,16 @@ def test_the_directory_of_another_server_is_refused_at_once(
     assert "data of a zkstore server" in caplog.messages[-1] and "--data-dir" in caplog.messages[-1]
     assert not started
     assert observe.main([*arguments, "--new"]) == 0
+
+
+@pytest.mark.heavy
+def test_the_directory_of_a_member_is_refused_also_after_a_reconfig(tmp_path: Path, started: list[Config]) -> None:
+    with servers.Ensemble(3, tmp_path, reconfig_enabled=True, skip_acl=True) as ensemble:
+        leader = ensemble.leader()
+        leaving = next(number for number, server in ensemble.servers.items() if server is not leader)
+        assert zkstore(["shell", "--server", leader.address, "reconfig", "-remove", str(leaving)]) == 0
+    assert observe.main(["zk1:2888", "--data-dir", str(leader.data_dir), "--admin-enabled", "false"]) == 1
+    assert not started
 
 
 def test_an_observers_own_directory_is_used_again(tmp_path: Path, started: list[Config], voter: Voter) -> None:  # noqa: F811

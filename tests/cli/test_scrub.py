@@ -94,7 +94,7 @@ def test_only_super_may_compact_and_only_once_at_a_time(tmp_path: Path, capsys: 
 
 @pytest.mark.parametrize(
     ("first", "asked", "words"),
-    [("older", [2], "upgrade it first"), ("full", [1, 2], "not compacted: no room"), ("restarts", [1], "restarted")],
+    [("full", [1, 2], "not compacted: no room"), ("restarts", [1], "restarted")],
 )
 def test_the_next_server_is_compacted_only_if_the_previous_one_is_known_to_be_done(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], first: str, asked: list[int], words: str
@@ -105,7 +105,7 @@ def test_the_next_server_is_compacted_only_if_the_previous_one_is_known_to_be_do
         kind = first if port.address.port == 1 else "healthy"
         status: dict[str, object] = {"found": {}, "unrepaired": []}
         if command == "scrub_status":
-            return status if kind == "older" else {**status, "compaction": None}
+            return {**status, "compaction": None}
         requests.append(port.address.port)
         result = Compaction("id", has_ended=kind != "restarts", failure="no room" if kind == "full" else None)
         return {**status, "compaction": asdict(result)}

@@ -126,18 +126,6 @@ def test_a_peer_has_proved_its_quorum_from_its_first_commit_as_a_leader_until_it
 
 
 @pytest.mark.parametrize(
-    ("own", "other", "leads", "is_waiting"),
-    [(AHEAD, FORCED, False, True), (AHEAD, FORCED, True, False), (FORCED, AHEAD, False, False)],
-)
-def test_a_release_that_counts_no_writes_waits_if_it_was_forced_and_does_not_lead(
-    own, other, leads, is_waiting
-) -> None:
-    peers = ForkedPeers()
-    peers.compare(3, own, other._replace(has_leader=None), 0, leads=leads)
-    assert peers.by_id[3].lineage.is_waiting is is_waiting
-
-
-@pytest.mark.parametrize(
     ("other", "purged_zxid", "all_writes"), [(RESTORED, 0, NO_WRITES), (RESTORED, make(1, 1), None), (FORCED, 0, None)]
 )
 def test_the_whole_log_is_counted_only_if_it_is_there_and_a_peer_has_other_data(other, purged_zxid, all_writes) -> None:

@@ -15,7 +15,6 @@ from typing import Final, Literal, NamedTuple, TypeVar
 import pytest
 
 from tests.trials import NEEDS_ALL
-from tools.harness.old_releases import RELEASES
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
@@ -38,7 +37,7 @@ PARTS: Final = {
             "interop/test_ensemble.py::test_writes_in_flight_when_all_are_killed",
             "interop/test_ensemble.py::test_what_was_acknowledged_survives_leaders_that_are_killed",
             "interop/test_leader_changes.py::test_clients_stay_connected",
-            rf"released/test_upgrade.py::.*\[{RELEASES[-1]}\]",
+            "released/test_upgrade.py::test_servers_are_upgraded",
             "test_manual.py::.*readme",
         ],
     ),

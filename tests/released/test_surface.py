@@ -7,11 +7,22 @@ import json
 from tests.released.sample_files import RELEASED
 from tools.release.surface import Surface, missing, surface
 
+REMOVED = {
+    *("downgrade", "zkstore.upgradeHold", "--upgrade-hold", "can_go_back", "ensemble_version"),
+    *("servers[].can_go_back", "servers[].downgrade_ordered", "servers[].ensemble_version"),
+    *("servers[].version_held", "servers[].version_least", "servers[].version_most"),
+    *("zk_can_go_back", "zk_downgrade_ordered", "zk_ensemble_version"),
+    *("zk_version_held", "zk_version_least", "zk_version_most"),
+    *("zk_zkstore_can_go_back", "zk_zkstore_ensemble_version"),
+}
+"""The names that were removed on purpose. `zkstore manual changes` has the upgrade step."""
 
-def test_nothing_that_was_released_is_gone() -> None:
+
+def test_nothing_else_that_was_released_is_gone() -> None:
     release = RELEASED[-1]
     before: Surface = json.loads((release / "surface.json").read_text())
-    assert missing(before, surface(release / "stopped.tar.gz")) == []
+    gone = missing(before, surface(release / "stopped.tar.gz"))
+    assert {line.rpartition(": ")[2] for line in gone} == REMOVED
 
 
 def test_a_removed_name_is_reported() -> None:

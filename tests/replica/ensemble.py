@@ -17,14 +17,13 @@ from zkstore.model.tree import SessionRecord, Tree
 from zkstore.protocol import messages
 from zkstore.protocol import segment as segments
 from zkstore.protocol.messages import SnapshotBegin, SnapshotEnd, SnapshotRows
-from zkstore.protocol.versions import SUPPORTED, VersionSupport
+from zkstore.protocol.versions import DEFAULT_SUPPORT, SUPPORTED, VersionSupport
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.member import Member
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 
 START_MS = 1_700_000_000_000
-_WITH_COMMITS = VersionSupport(SUPPORTED, keeps_connections=True)  # Without LeaderAcks, a test can hold back a commit.
 AS_ZOOKEEPER = dict.fromkeys(range(1, 10), VersionSupport(SUPPORTED))
 """The `abilities` of members with zkstore.keepConnections=false."""
 
@@ -40,7 +39,7 @@ class Host(harness.Node):
     def __init__(self, world: Ensemble, server_id: int, config: Membership, **settings: Any) -> None:
         self.replica_settings = {"server_id": server_id, **settings}
         super().__init__(world, server_id, config)
-        keeps = world.abilities.get(server_id, _WITH_COMMITS).keeps_connections
+        keeps = world.abilities.get(server_id, DEFAULT_SUPPORT).keeps_connections
         self.settings = self.settings._replace(ability=self.settings.ability._replace(keeps_connections=keeps))
         self._passwords = iter(range(server_id << 32, 1 << 64))
         self._ports = iter(range(4000, 65536))
@@ -146,7 +145,7 @@ class Ensemble(harness.World):
         **settings: Any,
     ) -> None:
         """`abilities` is what the servers have announced in their handshakes."""
-        self.abilities = dict.fromkeys(range(1, 10), _WITH_COMMITS) if abilities is None else abilities
+        self.abilities = dict.fromkeys(range(1, 10), DEFAULT_SUPPORT) if abilities is None else abilities
         super().__init__(harness.members(*voters, observers=observers))
         self.nodes = {n: Host(self, n, self.config, **settings) for n in self.nodes}
         self.start()

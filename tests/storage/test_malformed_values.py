@@ -64,9 +64,10 @@ def test_a_format_file_needs_a_version_and_an_id(tmp_path: Path, fields: dict[st
 
 def test_a_directory_opens_up_to_the_newest_known_version_of_its_ensemble(tmp_path: Path) -> None:
     layout = directory.locate(tmp_path)
-    directory.write_format(layout, ID, directory.VersionState(versions.SUPPORTED.most))
+    content = {"format_version": 2, "store_id": ID.hex()}
+    layout.format.write_bytes(checked_json.encode({**content, "ensemble_version": versions.SUPPORTED.most}))
     assert directory.store_id(layout) == ID
-    directory.write_format(layout, ID, directory.VersionState(versions.SUPPORTED.most + 1))
+    layout.format.write_bytes(checked_json.encode({**content, "ensemble_version": versions.SUPPORTED.most + 1}))
     with pytest.raises(FormatTooNewError, match="has moved to version"):
         directory.store_id(layout)
 

@@ -2,7 +2,7 @@
 
     python -m tools record-overflow
 
-tests/released/test_overflowed.py opens all of them, and checks that the first release refuses them.
+tests/released/test_overflowed.py opens all of them.
 """
 
 from __future__ import annotations

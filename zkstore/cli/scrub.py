@@ -133,9 +133,7 @@ def _other_compaction(client: AdminClient, ports: dict[str, AdminPort | str]) ->
 def _why_unable(client: AdminClient, port: AdminPort | str) -> str:
     """Return why a server cannot be asked for a compaction, or ""."""
     status = client.ask(port, "scrub_status")
-    if isinstance(status, str):
-        return status
-    return "" if "compaction" in status else "its release cannot compact; upgrade it first"
+    return status if isinstance(status, str) else ""
 
 
 def _compact_one(client: AdminClient, name: str, port: AdminPort | str) -> dict[str, Any]:

@@ -50,7 +50,7 @@ def kind_of(reason: str) -> PeerFailureKind:
 def reported_kind(stated: str, reason: str) -> str:
     """Return the kind of a failure in a server's report, or "" if nothing shows it.
 
-    A refusal in the handshake crosses the wire only as text, and releases before 0.10.0 state no kind at all.
+    A refusal in the handshake crosses the wire only as text.
     """
     if stated not in ("", PeerFailureKind.HANDSHAKE):
         return stated

@@ -3,8 +3,8 @@
     server.N=host:peerPort:electionPort[|host:peerPort:electionPort...][:role][;[clientHost:]clientPort][;secure part]
     group.G=N:N...       the servers of a group; any group or weight line selects hierarchical quorums
     weight.N=W           a server's weight, 1 by default
-    # ensembleVersion=N  the version that the servers speak and write (see `protocol.versions`), unless it is the first.
-                         It is a comment because release 0.1.0 rejects unknown lines, and must be able to read the log.
+    # ensembleVersion=N  written by release 0.10.0 and older. Every change of members carries it on, because 0.10.0
+                         takes its loss for a downgrade, and may then delete history.
     version=HEX          the zxid of the reconfiguration that created it, or the start of the ensemble's first epoch;
                          0 for a server's initial configuration
 
@@ -103,7 +103,7 @@ class Membership:
         groups: (group id, server ids), both sorted. Empty for majority quorums.
         weights: (server id, weight) for every voter. Empty for majority quorums.
         version: The zxid of the reconfiguration that created it, or the start of the first epoch.
-        ensemble_version: The protocol version that all members speak, and that the ensemble may write.
+        ensemble_version: The number in the comment `# ensembleVersion`. This release only carries it on.
     """
 
     members: tuple[ServerLine, ...]

@@ -1,7 +1,7 @@
 """Makes a local server sync with its leader, through its client port.
 
 A sync is normally requested through files in the data directory (`storage.backup_markers`). This is the fallback for a
-server that does not answer there, because it runs an older release or cannot write to its disk.
+server that does not answer there, because it cannot write to its disk.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ COMMIT_WAIT_S: Final = 5.0
 NO_QUORUM: Final = "this server cannot sync with a leader that has a quorum"
 STALE_ADVICE: Final = "Use another member (see `zkstore status`), or add --allow-stale to copy this one anyway"
 _NO_ANSWER: Final = "this server does not answer: it is frozen, starting or cut off, or its disk takes no writes"
-_CANNOT_ASK: Final = "this server is starting, or is of an older release that cannot be asked to sync from here"
+_CANNOT_ASK: Final = "this server is starting, and cannot be asked to sync yet"
 _POLL_S: Final = 0.05
 
 

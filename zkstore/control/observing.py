@@ -6,7 +6,7 @@ import logging
 import os
 import re
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -18,6 +18,7 @@ from zkstore.model.record import data_of, stat_of
 from zkstore.model.zxid import counter_of
 from zkstore.net.listeners import listen
 from zkstore.offline.inspection.source import open_source
+from zkstore.offline.inspection.stored_log import StoredLog
 from zkstore.protocol import versions
 from zkstore.server.cluster.leader_search import STANDALONE_ADVICE
 from zkstore.server.config import (
@@ -91,6 +92,9 @@ def _has_zkstore_txns(place: directory.DataDirectory, log_directory: Path | None
             return False
         if directory.ensemble_version(place) > versions.FIRST:
             return True
+        with closing(StoredLog(place.log)) as log:
+            if log.has_lineage:  # An observer of Apache stores none.
+                return True
         with open_source(place.root, log_directory=log_directory) as source:
             info = source.info
             if not info.ensemble_id:

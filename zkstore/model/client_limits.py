@@ -3,8 +3,7 @@
     /zookeeper/limits/NAME      one limit, as JSON: a rate, a refusal, or a request to end a session
 
 A limit counts only if it and its parent have an ACL that only the super user can set, and if it was never changed after
-its creation. So no other user can make a limit, even under a leader of an older release. To such a release, limits are
-plain znodes.
+its creation. So no other user can make a limit, even under an Apache leader.
 """
 
 from __future__ import annotations

@@ -95,18 +95,17 @@ class Writes(NamedTuple):
 
 
 class Lineage(NamedTuple):
-    """An outline of the sender's history, for `consensus.forks`. Only servers that advertise `takes_lineages` get it.
+    """An outline of the sender's history, for `consensus.forks`.
 
-    The fields from `has_leader` on came with version 7. The last three are filled in only if the receiver's history has
-    forked from the sender's.
+    The last three fields are filled in only if the receiver's history has forked from the sender's.
 
     Attributes:
         starts: The sender's newest epochs that have txns, oldest first.
         config_version: The version of its committed membership, or 0.
         is_outsider: The sender has data, but has not joined an ensemble.
         is_moving: All addresses in its `server.N` lines differ from the committed ones.
-        written_ms, served_ms: Wall-clock times up to which its history has continued, or 0. Only 0.5.0 reads them.
-        has_leader: The sender has a leader, or has only just lost it. None before version 7.
+        written_ms, served_ms: Unused. They stay because fields count by their position.
+        has_leader: The sender has a leader, or has only just lost it.
         members_crc: The CRC of its `server.N` lines if it is moving, and otherwise of its committed members.
         is_waiting: The sender has stopped serving, in favour of the other side of a fork.
         source: The arguments with which `zkstore diff` reads the sender's tree: its client address while it serves, and
@@ -124,7 +123,7 @@ class Lineage(NamedTuple):
     is_moving: bool = False
     written_ms: int = 0
     served_ms: int = 0
-    has_leader: bool | None = None
+    has_leader: bool = False
     members_crc: int = 0
     is_waiting: bool = False
     source: tuple[str, ...] = ()
@@ -151,7 +150,7 @@ class Vote(NamedTuple):
 class Join(NamedTuple):
     """A learner's first message. `ensemble_id` is b"" if it has none yet, and `enrolment` is its enrolment state.
 
-    `version` is the highest version that both sides speak. `local_members_crc` is the CRC-32 of the learner's locally
+    `version` is the learner's protocol version. `local_members_crc` is the CRC-32 of the learner's locally
     configured members, or 0 if its local configuration does not apply.
     """
 
@@ -203,7 +202,7 @@ class Position(NamedTuple):
 class SnapshotBegin(NamedTuple):
     """Starts a snapshot that replaces the learner's state. It holds the tree at the log position (`zxid`, `crc`).
 
-    `size_bytes` is the estimated size of all rows. Only servers that advertise `takes_lineages` get this field.
+    `size_bytes` is the estimated size of all rows.
     """
 
     kind: int
@@ -267,8 +266,8 @@ class NewLeaderAck(NamedTuple):
 class UpToDate(NamedTuple):
     """Announces that a quorum has adopted the epoch. The learner may serve once it has applied `committed_zxid`.
 
-    `patient_ms` is optional, and came with version 9. It says for how much longer the learner should assume that a
-    silent leader is slow rather than dead (see `consensus.suspicion`).
+    `patient_ms` is optional. It says for how much longer the learner should assume that a silent leader is slow rather
+    than dead (see `consensus.suspicion`).
     """
 
     kind: int
@@ -389,7 +388,7 @@ class Revalidate(NamedTuple):
 
 
 OVERTAKEN: Final = -1
-"""A special value of `Revalidated.timeout_ms`, from version 8 on.
+"""A special value of `Revalidated.timeout_ms`.
 
 It means that the client has meanwhile resumed its session at another server.
 """
@@ -398,7 +397,7 @@ It means that the client has meanwhile resumed its session at another server.
 class Revalidated(NamedTuple):
     """The reply to Revalidate. `timeout_ms` is 0 if the session is gone or does not belong to this client.
 
-    From version 7 on, `zxid` identifies the no-op txn that marks the session's move, if the leader has proposed one.
+    `zxid` identifies the no-op txn that marks the session's move, if the leader has proposed one.
     """
 
     kind: int
@@ -423,7 +422,7 @@ class Synced(NamedTuple):
 
 
 class Query(NamedTuple):
-    """Asks another server for a report. It is sent only to servers that advertise `takes_queries`."""
+    """Asks another server for a report."""
 
     kind: int
     ticket: int
@@ -458,8 +457,8 @@ class Touch(NamedTuple):
 class Touched(NamedTuple):
     """The reply to Touch: the sender will not agree to expire those sessions within their timeouts.
 
-    If the leader sends it on a link, it stands for the grants of a whole quorum. From protocol version 9 on,
-    `config_version` is the version of the newest membership in the sender's log.
+    If the leader sends it on a link, it stands for the grants of a whole quorum. `config_version` is the version of the
+    newest membership in the sender's log.
     """
 
     kind: int
@@ -485,7 +484,7 @@ class ExpiryReply(NamedTuple):
 
 
 LeaseMessage: TypeAlias = Touch | Touched | ExpiryCheck | ExpiryReply
-"""The messages of `replica.leases`, which came with version 7."""
+"""The messages of `replica.leases`."""
 
 LinkMessage: TypeAlias = (
     Join

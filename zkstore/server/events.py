@@ -95,6 +95,6 @@ def _counted(count: int, noun: str) -> str:
 
 
 def merged(reports: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """Return the events in the members' reports, oldest first. Older releases report none."""
+    """Return the events in the members' reports, oldest first."""
     found = [event | {"server_id": each["server_id"]} for each in reports for event in each.get("recent_events", ())]
     return sorted(found, key=lambda event: event["time_ms"])

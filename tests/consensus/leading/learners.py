@@ -9,18 +9,12 @@ from tests.consensus.script import ENSEMBLE, LeaderScript, ack, new_leader_ack
 from zkstore.consensus import effects as fx
 from zkstore.consensus.leading.leader import Leader
 from zkstore.protocol import messages as m
-from zkstore.protocol.versions import DEFAULT_SUPPORT, FIRST, Versions, VersionSupport
 
 OBSERVER = 6
 THREE = members(1, 2, 3, observers=(OBSERVER,))
 FIVE = members(1, 2, 3, 4, 5, observers=(OBSERVER,))
 SOLE = members(1, observers=(OBSERVER,))
 EMPTY_LINEAGE = m.Lineage((), 0, 0, 0, 0, 0)
-
-
-def speaking(version: int) -> VersionSupport:
-    """Return the handshake of a server whose newest version is this one."""
-    return DEFAULT_SUPPORT._replace(versions=Versions(FIRST, version))
 
 
 class Elected(LeaderScript):

@@ -28,7 +28,7 @@ def test_the_epoch_is_above_all_promises_of_a_quorum_and_on_disk_before_it_is_to
     script.disk.carry_out(script.asked.popleft())
     script.core.finish(fx.Promise(8))
     script.role.done(fx.Promise(8))
-    sent_votes = m.NewEpoch(m.NEW_EPOCH, 8, ENSEMBLE)
+    sent_votes = m.NewEpoch(m.NEW_EPOCH, 8, ENSEMBLE, script.core.lineage)
     assert script.take() == [fx.Send(20, sent_votes), fx.Send(30, sent_votes)]
 
 
@@ -170,7 +170,7 @@ def test_an_ensemble_keeps_the_id_of_the_highest_promise(own: bytes | None, thei
     script.join(2, promised=1 if theirs else 0, ensemble_id=theirs)
     script.disk_all()
     assert script.disk.ensemble_id == chosen
-    assert fx.Send(20, m.NewEpoch(m.NEW_EPOCH, script.role.epoch, chosen)) in script.taken
+    assert fx.Send(20, m.NewEpoch(m.NEW_EPOCH, script.role.epoch, chosen, script.core.lineage)) in script.taken
 
 
 def test_a_leader_that_has_adopted_an_epoch_keeps_its_ensembles_id() -> None:

@@ -9,7 +9,6 @@ from tests.consensus.script import ENSEMBLE, LINK, LearnerScript, joining, new_e
 from zkstore.consensus import effects as fx
 from zkstore.consensus.reasons import Verdict
 from zkstore.protocol import messages as m
-from zkstore.protocol.versions import FIRST
 
 E5 = 5 << 32
 E4 = 4 << 32
@@ -19,7 +18,7 @@ def test_a_learner_joins_with_its_promise_and_its_ensemble() -> None:
     script = LearnerScript(promised=4, adopted=3).begin()
     assert script.take() == [fx.Dial(LINK, 3)]
     script.role.dialled(LINK, 3)
-    assert script.sent() == [m.Join(m.JOIN, FIRST, 1, ENSEMBLE, 4, 0)]
+    assert script.sent() == [m.Join(m.JOIN, m.VERSION, 1, ENSEMBLE, 4, 0, lineage=script.core.lineage)]
 
 
 def test_a_leader_that_is_not_there_yet_is_dialled_again_and_given_up_after_a_tick() -> None:

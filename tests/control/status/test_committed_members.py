@@ -53,7 +53,7 @@ def test_lines_are_compared_by_their_meaning(
         ([surveyed(mode="standalone")], "no", "standalone"),
         ([surveyed(mode="looking")], "unknown", "has a leader"),
         ([surveyed(mode="read-only")], "unknown", "has a leader"),
-        ([surveyed(members_crc=0)], "unknown", "from 0.9.0 on"),
+        ([surveyed(members_crc=0)], "unknown", "only members of a zkstore ensemble"),
         ([Survey([], [])], "unknown", "no zkstore server"),
         ([surveyed(), surveyed()], "unknown", "several ensembles"),
         ([surveyed(mode="observer", member_ids=[], votings=[]), surveyed()], "yes", "has committed"),

@@ -8,17 +8,17 @@ from zkstore.control.status.survey import Survey
 
 
 def test_a_report_and_the_words_give_the_same_status() -> None:
-    version, mntr = "3.9.4-zkstore-0.5.0, built on", {"global_sessions": 4, "can_go_back": 0}
+    version, mntr = "3.9.4-zkstore-0.5.0, built on", {"global_sessions": 4}
     figures = {"version": version, "zxid": 26, "connections": 2, "mntr": mntr, "digests": [[26, 7]], "disk_bytes": 3}
     words = {
         "srvr": f"Zookeeper version: {version}\nConnections: 3\nZxid: 0x1a\nMode: leader\n",
-        "mntr": "zk_global_sessions\t4\nzk_can_go_back\t0\n",
+        "mntr": "zk_global_sessions\t4\n",
         "hash": "1a: 7\n",
         "dirs": "datadir_size: 1\nlogdir_size: 2\n",
     }
     status = from_report("a:1", {"facts": {"mode": "leader"}, "figures": figures})
     assert status == from_words("a:1", {word: parse_word(word, text) for word, text in words.items()})
-    assert (status.release, status.sessions, status.can_go_back, status.digests) == ("0.5.0", 4, False, {26: 7})
+    assert (status.release, status.sessions, status.digests) == ("0.5.0", 4, {26: 7})
 
 
 def test_a_tree_that_differs_makes_the_judgement_doubtful() -> None:

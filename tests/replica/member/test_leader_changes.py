@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.replica.ensemble import Ensemble
-from zkstore.protocol.messages import Commit, Ping
+from zkstore.protocol.messages import Commit, LeaderAck, Ping
 from zkstore.protocol.versions import DEFAULT_SUPPORT
 
 
@@ -36,7 +36,7 @@ def test_if_a_member_keeps_no_connections_an_election_ends_all_but_no_session(un
 def test_what_a_leader_proposed_and_a_quorum_has_is_committed_by_the_next_one(ensemble: Ensemble) -> None:
     old = ensemble.leader()
     client = old.client()
-    ensemble.held += [Commit, Ping]
+    ensemble.held += [Commit, LeaderAck, Ping]
     client.send.create(b"/a", b"x")
     old.is_slow = True
     ensemble.flush()

@@ -11,7 +11,7 @@ from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from zkstore.model.acl import READ_ACL
 from zkstore.protocol import jute
-from zkstore.protocol.messages import Commit, Forward, Forwards, Ping, SyncRequest
+from zkstore.protocol.messages import Commit, Forward, Forwards, LeaderAck, Ping, SyncRequest
 from zkstore.protocol.opcodes import Opcode
 
 NODE_EXISTS = -110
@@ -33,7 +33,7 @@ def test_a_write_through_any_server_is_seen_at_every_server(ensemble: Ensemble) 
 def test_a_forwarded_write_is_answered_when_its_own_server_has_applied_it(ensemble: Ensemble) -> None:
     follower = ensemble.followers()[0]
     client = follower.client()
-    ensemble.held += [Commit, Ping]
+    ensemble.held += [Commit, LeaderAck, Ping]
     client.send.create(b"/a", b"x")
     ensemble.turn()
     assert b"/a" in ensemble.leader().tree.records
@@ -169,7 +169,7 @@ def test_watches_at_a_follower_tell_of_writes_elsewhere_before_its_reads_show_th
 
 def test_a_client_that_has_seen_more_than_a_server_must_look_for_another(ensemble: Ensemble) -> None:
     behind, client = ensemble.followers()[0], ensemble.leader().client()
-    ensemble.held += [Commit, Ping]
+    ensemble.held += [Commit, LeaderAck, Ping]
     seen = client.create(b"/a").zxid
     assert seen > behind.tree.zxid
     anonymous = behind.raw_client()
@@ -181,7 +181,7 @@ def test_a_client_that_has_seen_more_than_a_server_must_look_for_another(ensembl
 def test_a_read_after_a_sync_sees_what_was_written_elsewhere(ensemble: Ensemble, where: str) -> None:
     node = ensemble.leader() if where == "leader" else ensemble.followers()[0]
     reader, writer = node.client(), ensemble.followers()[1].client()
-    ensemble.held += [Commit, Ping] if where == "follower" else []
+    ensemble.held += [Commit, LeaderAck, Ping] if where == "follower" else []
     writer.send.create(b"/a", b"x")
     ensemble.turn()
     reader.send.sync(b"/a")

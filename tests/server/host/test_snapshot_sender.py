@@ -19,7 +19,7 @@ from zkstore.storage.tree_image import ImageMark
 
 pytestmark = pytest.mark.trio
 
-BEGIN = SnapshotBegin(SNAPSHOT_BEGIN, 7, 8, 9)
+BEGIN = SnapshotBegin(SNAPSHOT_BEGIN, 7, 8, 9, size_bytes=10)
 SESSIONS = [(1, 4_000, b"p" * 16), (2, 8_000, b"q" * 16)]
 
 
@@ -32,6 +32,7 @@ async def three() -> AsyncIterator[Ensemble]:
 async def send_snapshot(ensemble: Ensemble, link: int, rows: Iterator[Row]) -> bool:
     sessions = {number: SessionRecord(timeout_ms, password) for number, timeout_ms, password in SESSIONS}
     outgoing = Mock(mark=ImageMark(BEGIN.zxid, BEGIN.digest, BEGIN.crc), sessions=sessions, rows=lambda: rows)
+    outgoing.size_bytes = BEGIN.size_bytes
     sender = SnapshotSender(Mock(in_thread=trio.to_thread.run_sync), Mock(), ensemble[1].port)
     return await sender.stream(link, outgoing)
 

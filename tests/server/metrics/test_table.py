@@ -74,7 +74,7 @@ def test_no_two_rows_have_the_same_place_in_mntr() -> None:
 def test_mntr_has_leader_metrics_early_on_a_leader_and_as_zero_on_a_standalone_server() -> None:
     leader, standalone = for_mntr(MemberOfThree(2, "leader")), for_mntr(RecordedServer())
     assert list(leader)[10:15] == ["znode_count", "quorum_size", "epoch", "leader_id", "learners"]
-    assert list(standalone)[9:11] == ["znode_count", "ensemble_version"]
+    assert list(standalone)[9] == "znode_count" and "epoch" not in standalone
     assert (standalone["learners"], standalone["leader_uptime"]) == (0, standalone["uptime"])
 
 

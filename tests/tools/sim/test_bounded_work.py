@@ -25,7 +25,6 @@ def greedy_case() -> Case:
         is_grouped=False,
         weights=(),
         older=(),
-        go_over_ms=0,
         local_sessions=False,
         has_operator=False,
         historians=0,

@@ -15,12 +15,13 @@ from random import Random
 
 import pytest
 
-from tools.harness.checkers.invariants import FAILOVER, FORKS, INVARIANTS, PROGRESS, VERSIONS
+from tools.harness.checkers.invariants import FAILOVER, FORKS, INVARIANTS, PROGRESS
 from tools.harness.checkers.verdict import RULES
 from tools.harness.plans import faults as fx
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
 from tools.harness.plans.failover import clean_changes
+from tools.harness.plans.rolling import ROLLING_ONLY
 from tools.sim import simulation, workers
 from tools.sim.simulation import Outcome, Tally
 from tools.sim.workers import Run
@@ -50,7 +51,7 @@ def first_run(seed: int) -> Outcome:
 
 
 def only_rolls(case: Case) -> bool:
-    return {type(fault) for fault in case.faults} == {fx.Roll}
+    return case.plan == ROLLING_ONLY
 
 
 def run_all(seeds: range, run: Run) -> Tally:
@@ -77,19 +78,19 @@ def test_nothing_is_violated_in_a_few_runs(run: Callable[[int], Outcome], seeds:
 )
 def test_nothing_is_violated_and_every_rule_is_checked(runs: int) -> None:
     tally = run_all(range(runs), run_serving)
-    # Some rules apply in few runs: V4 only when server replacement is the sole fault. Those runs come first.
+    # Some rules apply in few runs: D2 only when rolling restarts are the sole fault. Those runs come first.
     further = sorted(range(runs, runs + 60), key=lambda seed: not only_rolls(planning.make(seed)))
     for seed in further:
-        if all(tally.checks[name] for name in (*RULES, *VERSIONS)):
+        if all(tally.checks[name] for name in (*RULES, "D2")):
             break
         outcome = run_serving(seed)
         assert not outcome.violations, f"python -m tools simulate --seed {seed}: {outcome.violations[0]}"
         tally.add(outcome)
     only_agreement = run_all(range(max(12, runs // 3)), run_bare)
-    assert [name for name in (*RULES, *VERSIONS) if not tally.checks[name]] == []
-    # "code" has no check to count, and runs without clients have neither releases nor clients that wait.
+    assert [name for name in (*RULES, "D2") if not tally.checks[name]] == []
+    # "code" has no check to count, and runs without clients have no clients that wait.
     unchecked = [name for name in INVARIANTS if not only_agreement.checks[name]]
-    assert unchecked == [*VERSIONS, *FORKS, *PROGRESS, *FAILOVER, "D1", "code"]
+    assert unchecked == [*FORKS, *PROGRESS, *FAILOVER, "D1", "D2", "code"]
     assert tally.operations > 200 * tally.runs
 
 
@@ -162,7 +163,7 @@ def test_a_standalone_server_serves_through_crashes_and_a_full_disk() -> None:
 
 
 def test_a_sole_voter_with_a_full_disk_loses_no_visible_write() -> None:
-    planned = replace(planning.make(1, 3), is_grouped=False, weights=(), older=(), go_over_ms=0, calm_ms=6_000)
+    planned = replace(planning.make(1, 3), is_grouped=False, weights=(), calm_ms=6_000)
     full = tuple(fx.DiskFull(at_ms=at_ms, server=1, for_ms=300) for at_ms in range(1_000, 5_500, 700))
     alone = replace(planned, voters=(1,), observers=(), spares=(), drifts_ppm=(0,), faults=full, epoch_counter_max=40)
     outcome = simulation.run(alone)

@@ -11,7 +11,7 @@ local_sessions    checks the expiry of local sessions
 reconfig          checks that a reconfig did what was requested
 invariants        checks the consensus invariants across all servers, at every step; `definitions` states them
 failover          checks the rules for sessions; `progress` does so while servers stay slow
-mixed_versions    checks ensembles of different releases; `outages` finds their gaps in service
+rolling           checks rolling restarts; `outages` finds their gaps in service
 verdict           the violations, and how often each rule was checked
 
 The simulator and the tests with real servers use the same rules.

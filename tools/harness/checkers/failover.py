@@ -51,7 +51,6 @@ class Period(NamedTuple):
         silent_epoch: the latest epoch, if its leader is silent, or else 0.
         latest_epoch: the latest epoch that a leader has activated.
         quiet_since_us: since when nothing has been wrong but lasting slowness and a minority that is down, or -1.
-        is_leader_behind: whether the leader's disk is slow, and its release applies no txn before it has written it.
     """
 
     since_us: int
@@ -67,7 +66,6 @@ class Period(NamedTuple):
     latest_epoch: int = 0
     silent: frozenset[int] = frozenset()
     quiet_since_us: int = -1
-    is_leader_behind: bool = False
 
 
 class ArrivedRead(NamedTuple):

@@ -8,7 +8,6 @@ The checks apply if a stall, a round trip and a tick together are shorter than `
 S2  It covers Java's client and ours, with a list of all servers.
 S7  A connect may take two ticks, plus six writes in a row at its server. In seeds with very short epochs, that count
     begins again with each. Between faults, it is also limited by the slowness and by the slowest write.
-    Writes are not counted while a leader of 0.1.0 waits for its slow disk, because it decides by its own tree.
 S8  Time starts again after a fault or an election. Three ticks, four stalls and eight message delays are allowed.
 S9  Two elections are allowed between two faults.
 """
@@ -78,9 +77,6 @@ class ProgressChecker:
             for old, new in pairwise(self._periods):
                 if new.since_us < until_us and new.latest_epoch > old.latest_epoch:
                     since_us = max(since_us, new.since_us)  # The writes that have waited can use up a whole epoch.
-        for old, new in pairwise(self._periods):
-            if old.is_leader_behind and old.since_us < until_us:
-                since_us = max(since_us, new.since_us)
         count = 0
         for returned_us, called_us in writes:
             if since_us <= called_us and returned_us <= until_us:

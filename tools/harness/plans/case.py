@@ -56,12 +56,9 @@ class Case:
             of the log before it, so that lagging servers need a snapshot.
         local_sessions: whether new sessions are local. With `upgrades_sessions`, they become global before they own
             an ephemeral.
-        go_over_ms: with servers of two releases, how long after the last upgrade the ensemble switches to the newer
-            version. It is 0 if all servers run one release.
-        children_created: the initial sequence number of the queues. After 2147483647 it turns negative or restarts.
+        children_created: the initial sequence number of the queues. After 2147483647 it turns negative.
         recipe: if set, the clients are real ones, in programs that use this recipe. Otherwise they are protocol-level.
         program_faults: the kinds of faults injected into those programs, at times that the seed picks during the run.
-        older: the servers that start on the older release.
         loses_servers: whether some servers stay down after the faults end: former members, and as many members as a
             quorum can spare.
         disconnecting: the servers with `keepConnections=false`, which makes every election close all connections.
@@ -103,8 +100,6 @@ class Case:
     historians: int = 0
     keeper_users: int = 0
     greedy_clients: int = 0
-    go_over_ms: int = 0
-    older: tuple[int, ...] = ()
     children_created: int = 0
     recipe: str = ""
     program_faults: tuple[str, ...] = ()
@@ -164,7 +159,7 @@ class Case:
             f"{f' and {self.keeper_users} users of Keeper' * bool(self.keeper_users)}"
             f"{f' and {self.greedy_clients} greedy ones' * bool(self.greedy_clients)}"
             f"{f' and {self.historians} historians' * bool(self.historians)}, {len(self.asks)} requests,"
-            f"{self._describe_releases()}"
+            f"{f' queues have had {self.children_created} items,' * bool(self.children_created)}"
             f"{f' {list(self.disconnecting)} keep no connections,' * bool(self.disconnecting)}"
             f"{f' idle during {list(self.idle_phases_ms)} ms,' * bool(self.idle_phases_ms)}"
             f"{f' sockets of {self.socket_bytes} bytes,' * bool(self.socket_bytes)}"
@@ -175,12 +170,6 @@ class Case:
         if self.program_faults:
             lines.append(f"at any step of a program: {', '.join(self.program_faults)}")
         return lines + [str(each) for each in self.slowness] + [fx.describe(fault) for fault in self.faults]
-
-    def _describe_releases(self) -> str:
-        if not self.go_over_ms:
-            return ""
-        older = f" {list(self.older)} on the older release," if self.older else ""
-        return f"{older} going over after {self.go_over_ms} ms; queues have had {self.children_created} items;"
 
     def _describe_groups(self) -> str:
         weights = ", ".join(f"server {voter} {weight}" for voter, weight in self.weights)

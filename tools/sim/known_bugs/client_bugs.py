@@ -46,7 +46,7 @@ def client_mutant(
     """Like `mutant`, but inject only these `faults`, so that few seeds suffice. `changes` overrides case fields."""
 
     def bias(case: Case, _: Random) -> Case:
-        fields: dict[str, Any] = {"recipe": "lock", "faults": (), "go_over_ms": 0, "program_faults": faults}
+        fields: dict[str, Any] = {"recipe": "lock", "faults": (), "program_faults": faults}
         return replace(programs.make(case.seed), **fields | changes)
 
     return mutant(name, origin=origin, violates=violates, seeds_max=30, bias=bias)

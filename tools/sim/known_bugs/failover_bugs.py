@@ -53,7 +53,7 @@ def _busy_leaders_crash(case: Case, random: Random) -> Case:
 
 
 def _has_leases(case: Case) -> bool:
-    return not (case.disconnecting or case.go_over_ms)
+    return not case.disconnecting
 
 
 def _has(kind: str) -> Callable[[Case], bool]:

@@ -65,8 +65,6 @@ def make(seed: int) -> Case:
         children_created=random.choice((0, 0, _LAST_NUMBER - random.randrange(20))),
         # With the higher limit, a partitioned server replies to pings for longer than a session lasts.
         sync_limit=random.choice((5, 20)),
-        # 2147483647 is followed by -2147483648 once the ensemble has switched to the newer version, and by 0 before.
-        go_over_ms=random.choice((0, 100)),
         faults=tuple(sorted(faults, key=lambda fault: fault.at_ms)),
         drifts_ppm=case.drifts_ppm[: len(_VOTERS)],
         disconnecting=failover.disconnecting(_VOTERS, random, 0.5),  # The client must be safe with Apache too.

@@ -68,7 +68,7 @@ class Health:
         period = period._replace(absent=frozenset(self._absent()), silent=frozenset(filter(self._is_silent, nodes)))
         latest_epoch, leader = max(world.observer.leaders.items(), default=(0, 0))
         period = period._replace(latest_epoch=latest_epoch, silent_epoch=latest_epoch * (leader in period.silent))
-        period = period._replace(quiet_since_us=self._quiet_since_us(), is_leader_behind=self._is_behind(leader))
+        period = period._replace(quiet_since_us=self._quiet_since_us())
         if not self.periods or period[1:] != self.periods[-1][1:]:
             self.periods.append(period)
 
@@ -109,12 +109,6 @@ class Health:
         node, routes = self._world.nodes[server_id], self._world.network.routes
         is_cut = all(route.blocked for (sender, _), route in routes.items() if sender == server_id)
         return is_cut or node.is_paused or not node.has_power
-
-    def _is_behind(self, server_id: int) -> bool:
-        node = self._world.nodes.get(server_id)
-        if node is None or node.host is None:
-            return False
-        return not node.host.peer.state.settings.runs_ahead_of_disk and self._has_slow_disk(node)
 
     def _has_slow_disk(self, node: Node) -> bool:
         condition = node.disk.condition

@@ -114,5 +114,5 @@ def limit_text(limit: Fields) -> str:
 
 
 def still_in_force(fields: Fields) -> list[str]:
-    """Return a line for each other limit that applies to the target. Servers before 0.9.0 do not report these."""
+    """Return a line for each other limit that applies to the target."""
     return [f"still in force: {limit_text(each)}" for each in fields.get("others", ())]

@@ -36,10 +36,7 @@ def main(arguments: list[str]) -> int:
     limits = {_key(each): {**each, "count": 0, "waiting": 0} for reply in answers.values() for each in reply["limits"]}
     for name, report in counted.items():
         if "limits" not in report:
-            trouble = (
-                "runs an older release, or has no HTTP port" if report.get("is_unsupported") else report.get("trouble")
-            )
-            why = report.get("error") or f"it {trouble}, so its counts are missing"
+            why = report.get("error") or f"it {report.get('trouble')}, so its counts are missing"
             terminal.print_error(f"{parser.prog}: {name}: {why}")
         for limit in report.get("limits", ()):
             if total := limits.get(_key(limit)):
@@ -59,7 +56,7 @@ def main(arguments: list[str]) -> int:
 def _by_server(answers: Mapping[str, common.Fields]) -> dict[str, common.Fields]:
     """Return each server's counts once.
 
-    A member relays the counts of the other members. A standalone server, or one of release 0.4.0, reports only its own.
+    A member relays the counts of the other members. A standalone server reports only its own.
     """
     alone = {}
     relayed = []
@@ -69,11 +66,6 @@ def _by_server(answers: Mapping[str, common.Fields]) -> dict[str, common.Fields]
         else:
             alone[name] = reply
 
-    unsupported_ids = {each["server_id"] for each in relayed if each.get("is_unsupported")}
-    # A member cannot relay the counts of an "unsupported" server, which runs an older release or has no HTTP port.
-    # If `alone` has at least as many servers, assume that it includes the unsupported ones, so no counts are missing.
-    if len(unsupported_ids) <= len(alone):
-        relayed = [each for each in relayed if not each.get("is_unsupported")]
     relayed.sort(key=lambda each: "limits" in each)  # Of several reports on a server, one with counts wins.
     return alone | {f"server {each['server_id']}": each for each in relayed}
 

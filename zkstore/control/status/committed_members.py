@@ -62,8 +62,8 @@ def answer(surveys: Sequence[Survey], wanted: Membership | None) -> Answer:
     led = [each for each in surveyed.health.facts.values() if each.has_leader]
     if not led:
         return Answer(Committed.UNKNOWN, "no server that has answered has a leader")
-    # Trust the newest epoch. Within it, prefer a server whose release reports its members, and then the leader.
-    witness = max(led, key=lambda each: (each.epoch, bool(each.members_crc), each.mode == "leader"))
+    # Trust the newest epoch. Within it, prefer the leader.
+    witness = max(led, key=lambda each: (each.epoch, each.mode == "leader"))
     return _answer_of(witness, surveyed.reports[witness.server_id].get("member_lines", ()), wanted)
 
 
@@ -81,7 +81,7 @@ def _answer_of(witness: Facts, lines: Sequence[str], wanted: Membership | None) 
         is_meant = wanted is None or len(wanted.members) == 1
         return Answer(Committed.YES if is_meant else Committed.NO, "the server runs standalone")
     if not witness.members_crc:
-        return Answer(Committed.UNKNOWN, "only members of a zkstore ensemble from 0.9.0 on report their lines")
+        return Answer(Committed.UNKNOWN, "only members of a zkstore ensemble report their lines")
     if len(witness.votings) > 1:  # During a reconfiguration, `votings` has both the old and the new quorum rules.
         return Answer(Committed.NO, "the members are changing", lines)
 

@@ -15,9 +15,7 @@ def verdict(surveyed: Survey, wanted: str) -> Verdict:
     """
     health = surveyed.health
     if health is None:
-        return Verdict(
-            is_ok=False, reason=f"not ok to stop {wanted}: no member of a zkstore ensemble from 0.5.0 on has answered"
-        )
+        return Verdict(is_ok=False, reason=f"not ok to stop {wanted}: no member of a zkstore ensemble has answered")
     # `votings` holds the quorum rules. It is empty unless the server is a member of a zkstore ensemble.
     ids = {_server_id(surveyed, name.strip()) for name in wanted.split(",")} if health.votings else set()
     is_ok, reason = ok_to_stop(health, ids)

@@ -76,7 +76,7 @@ class NewServers:
         """Return the reports, once each server that looks for old servers has done so again."""
         servers = []
         for server in await plan.fetch_reports(self.addresses, self.tls):
-            looks_begun = server.report.get("looks_begun")  # Releases before 0.9.0 do not report this field.
+            looks_begun = server.report.get("looks_begun")  # A server that has not answered has an empty report.
             if looks_begun is None or server.ignores_old_servers:
                 servers.append(server)
             else:

@@ -2,7 +2,7 @@
 
 In a report, "lines" has the new ensemble's server.N lines, and "epoch" is the old leader's epoch, or 0 without a
 leader. "digest_zxid" is the last zxid that the server has applied, and "first_zxid" is that of the new ensemble's first
-txn; older releases lack this field. "silence_ms" is syncLimit in ms.
+txn. "silence_ms" is syncLimit in ms.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class NewServer:
 
         That txn needs no quorum, so this does not prove that the ensemble commits.
         """
-        return self.stage is TakeoverStage.SUCCEEDED and self.report["digest_zxid"] >= self.report.get("first_zxid", 0)
+        return self.stage is TakeoverStage.SUCCEEDED and self.report["digest_zxid"] >= self.report["first_zxid"]
 
 
 async def fetch_reports(addresses: Sequence[Address], tls: ssl.SSLContext | None) -> list[NewServer]:
@@ -105,8 +105,6 @@ def find_problems(servers: Sequence[NewServer]) -> list[str]:
                 f"{each.address}: it would not notice old servers that come back; remove zkstore.oldServersRetired,"
                 " and restart it"
             )
-        if "first_zxid" not in report:
-            problems.append(f"{each.address}: its release cannot make the checks; upgrade it to this command's release")
         if report["digests_differing"]:
             problems.append(
                 f"{each.address}: its tree differed from the old leader's; restart it, and watch zk_digests_differing"

@@ -91,6 +91,7 @@ class StoredLog:
             raise self._file.damage(f"the log's metadata cannot be read ({error})") from error
         self.ensemble_id: bytes | None = metadata.get(b"ensemble_id")
         self.store_id: bytes | None = metadata.get(b"store_id")
+        self.has_lineage = b"epoch_starts" in metadata
         self.takeover_state: list[Any] | None = metadata.get(b"succession")
         budget = metadata.get(b"history_bytes_max")
         self.history_bytes_max: int | None = budget if type(budget) is int and budget >= 0 else None

@@ -50,7 +50,7 @@ class _Call(Call):
 
     def explain(self, error: Exception) -> str:
         if isinstance(error, InvalidAclError):
-            return "the leader keeps no limits: it is Apache ZooKeeper, or release 0.1.0"
+            return "the leader keeps no limits: it is Apache ZooKeeper"
         return super().explain(error)
 
     # --- the commands -----------------------------------------------------------------------------
@@ -118,7 +118,7 @@ class _Call(Call):
             if is_ignored and not is_global:
                 raise CommandError(404, f"no server has the {order.target}; it may have ended already")
             if is_ignored and session_id in replica.tree.sessions:
-                raise CommandError(503, "the session has not ended; a leader of an older release cannot end one")
+                raise CommandError(503, "the session has not ended in time; try again")
             await _until(lambda: session_id not in replica.tree.sessions)
         return {"session": order.target.text, "ephemerals": ephemerals}
 

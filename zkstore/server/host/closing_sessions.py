@@ -3,8 +3,7 @@
 A session with many ephemerals closes in several txns. Meanwhile, an extra entry in the session table, its *tombstone*,
 marks it as closing.
 
-The wait matters for a downgrade, because a release before 0.4.0 does not know tombstones. If its data had a tombstone,
-such a release would let a client resume a session that has already lost some ephemerals.
+Without the wait, a stopped server's data could have a session that has lost only some of its ephemerals.
 """
 
 from __future__ import annotations
@@ -54,7 +53,4 @@ async def finish_closing_sessions(
         left = count_left()
         idle_polls = idle_polls + 1 if left == before else 0
     if left and tombstones_in(replica.tree.sessions):
-        logger.warning(
-            "a session stays half closed, because its txns do not commit. The next leader finishes that, unless it"
-            " runs a release before 0.4.0"
-        )
+        logger.warning("a session stays half closed, because its txns do not commit. The next leader finishes that")

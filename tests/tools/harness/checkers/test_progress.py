@@ -50,14 +50,6 @@ def test_a_connect_may_take_as_long_as_a_few_writes_at_its_server(server_id: int
 
 
 @pytest.mark.parametrize(
-    ("since_ms", "until_ms", "expected"), [(0, 2_900, set()), (0, 2_000, {"S7"}), (3_000, 4_000, {"S7"})]
-)
-def test_a_connect_may_wait_for_the_slow_disk_of_an_old_leader(since_ms: int, until_ms: int, expected: set) -> None:
-    behind = WELL._replace(since_us=since_ms * 1000, is_leader_behind=True)
-    assert violated(waiting_beside_writes(1, 100), WELL, behind, WELL._replace(since_us=until_ms * 1000)) == expected
-
-
-@pytest.mark.parametrize(
     ("wait_ms", "quiet_since_us", "expected"), [(1_700, 0, set()), (1_900, 0, {"S7"}), (9_000, -1, set())]
 )
 def test_between_faults_a_connect_takes_two_ticks_and_a_few_stalls(
