@@ -2,7 +2,7 @@
 
 A server listens on localhost, and its TLS port and its metrics port follow `--host`. With a zoo.cfg, an image's
 variables or a server.N line, each port listens on every interface, as in ZooKeeper. An observer may lack the logins
-that protect its ensemble, so it ignores the hosts in the files and variables that it finds beside a voter.
+that protect its ensemble, so only a host that is stated for it opens it, and not one that it finds beside a voter.
 """
 
 from __future__ import annotations
