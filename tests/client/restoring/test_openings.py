@@ -11,7 +11,7 @@ from zkstore.cli import restore, undo
 from zkstore.client.restoring import openings, planner
 from zkstore.client.restoring.planner import RecordChange, StepVerb
 from zkstore.errors import StorageError
-from zkstore.model.acl import OPEN_ACL, redact
+from zkstore.model.acl import OPEN_ACL, READ, Acl, redact
 
 pytestmark = pytest.mark.trio
 
@@ -90,6 +90,32 @@ async def test_a_parent_that_has_to_come_back_too_waits_for_a_choice(live):
     assert await run(live, undo.main, *deletion) == 1
     assert await run(live, undo.main, *deletion, "--keep-acls") == 0
     assert live.stored_acl("/v2/db/password") == OPS
+
+
+@pytest.mark.parametrize("way", ["restore", "undo --txn", "undo --since", "undo --deleted"])
+async def test_a_run_that_is_finished_later_keeps_the_rest_closed_too(live, way):
+    await live.client.ensure_path("/v2/db/password")
+    before = now(live)
+    await live.client.transaction().delete("/v2/db/password").delete("/v2/db").commit()
+    zxid = now(live)
+    await live.client.set_acl("/v2", OPS)
+    await live.client.create("/v2/db", acl=OPS)  # This is how far the first run got.
+    commands = {
+        "restore": (restore.main, "--subtree", "/v2/db", "--at", before, "--merge"),
+        "undo --txn": (undo.main, "--txn", zxid, "--apply"),
+        "undo --since": (undo.main, "--subtree", "/v2/db", "--since", before, "--until", zxid, "--apply"),
+        "undo --deleted": (undo.main, "--subtree", "/v2/db", "--deleted", f"{zxid}..{zxid}", "--apply"),
+    }
+    assert await run(live, *commands[way], "--resume") == 1
+    assert await live.client.children("/v2/db") == []
+    assert await run(live, *commands[way], "--resume", "--keep-acls") == 0
+    assert live.stored_acl("/v2/db/password") == OPS
+
+
+@pytest.mark.parametrize(("network", "opens"), [("0.0.0.0/0", True), ("::/0", True), ("10.0.0.0/8", False)])
+async def test_an_entry_for_all_addresses_lets_everybody_read(network, opens):
+    plan = planner.plan([RecordChange(b"/shop", znode(OPS), znode((*OPS, Acl(READ, "ip", network))))])
+    assert openings.decided(plan, (), {}, None).openings == [b"/shop"] * opens
 
 
 async def test_old_values_come_back_under_the_acls_of_today(live, capsys):

@@ -38,8 +38,9 @@ class Choice(Enum):
 
 @lru_cache(maxsize=16)  # Most znodes have the ACL of their neighbours.
 def is_public(acl: tuple[Acl, ...]) -> bool:
-    """Return whether a client without a login may read under `acl`."""
-    return acls.allows(acl, acls.READ, ())
+    """Return whether a client without a login may read under `acl`, from any address."""
+    for_networks = [entry for entry in acl if entry.scheme == "ip" and entry.perms & acls.READ]
+    return acls.allows(acl, acls.READ, ()) or any(entry.id.endswith("/0") for entry in for_networks)
 
 
 def public_among(records: Iterable[tuple[bytes, bytes | None]]) -> frozenset[bytes]:
