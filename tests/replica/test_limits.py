@@ -7,6 +7,7 @@ import pytest
 from tests.replica.client import Client, Ops
 from tests.replica.flow.turn_taking import Frames
 from tests.replica.limited_world import STEP_MS, LimitedWorld, encoded
+from tools.harness.turns import NO_PEERS
 from zkstore.errors import InvalidAclError, NoAuthError
 from zkstore.model.acl import OPEN_ACL, SUPER
 from zkstore.model.client_limits import LIMITS, Action
@@ -15,7 +16,8 @@ from zkstore.protocol import jute
 from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.noop_write import NOOP_WRITE_BODY, OVERTAKING_XIDS, XID_CONFIRM
 from zkstore.protocol.opcodes import XID_PING, CreateMode, Opcode
-from zkstore.protocol.records import DeleteRequest, RequestHeader, SetDataRequest
+from zkstore.protocol.records import CreateRequest, DeleteRequest, RequestHeader, SetDataRequest
+from zkstore.replica import server_writes
 from zkstore.replica.clients.authentication import add_identities
 
 
@@ -176,6 +178,18 @@ def test_a_refusal_closes_connections_and_admits_only_super_at_the_http_port(wor
     assert len(operator.replies()) == 100
     world.run(1_000)
     assert not world.client("10.0.0.7").is_ended
+
+
+def test_limits_that_a_server_has_caught_up_with_hold_before_its_next_tick(world: LimitedWorld) -> None:
+    refusal = encoded("10.0.0.7", None, Action.REFUSE, duration_s=60)
+    for path, data in ((LIMITS, b""), (LIMITS + b"/1", refusal)):
+        server_writes.write(world.replica, Opcode.CREATE, CreateRequest(path, data, SUPER_ACL, 0).encode())
+    world.run_disk()
+    world.replica.go_idle("it has yet to join")
+    world.replica.lead(1, NO_PEERS)
+    refused = world.raw_client("10.0.0.7")
+    refused.send_connect()
+    assert "an operator has refused 10.0.0.7" in (refused.connection.end_reason or "")
 
 
 @pytest.mark.parametrize("is_connected", [True, False])

@@ -36,6 +36,8 @@ class LimitEnforcer:
         self._ignored: set[bytes] = set()
         self._seen_alive: set[bytes] = set()  # the limits whose session this server has seen
         self._retry_ms: dict[bytes, int] = {}
+        # A server that was away or reset learns old limits along with the tree. They must not wait for the next tick.
+        replica.before_serving = self._follow_tree
 
     @property
     def next_due_ms(self) -> int:
@@ -46,21 +48,14 @@ class LimitEnforcer:
     def tick(self) -> None:
         """Act on what has changed in the tree, and on the time that has passed."""
         replica = self._replica
-        records = replica.tree.records
-        if not self._records or any(records.get(path) != record for path, record in self._records.items()):
-            self._read()
-
-        time_ms = replica.time_ms
-        in_force = [each for each in self._stored if each.action is not Action.END and not each.has_expired(time_ms)]
-        if in_force != self._in_force:
-            self._enforce(in_force)
+        self._follow_tree()
         if not replica.role.is_serving:
             return
 
         leads = isinstance(replica.role, LeaderRole)
         for limit in self._stored:
             has_session_ended = limit.target.kind is Kind.SESSION and self._check_session(limit)
-            if has_session_ended or (leads and limit.has_expired(time_ms)):
+            if has_session_ended or (leads and limit.has_expired(replica.time_ms)):
                 self._delete(limit.path)
         if leads:
             for path in self._emptied:
@@ -70,6 +65,18 @@ class LimitEnforcer:
         """Release the delayed connections whose time has come."""
         for connection in self._replica.limiter.release(self._replica.now_ms):
             self._replica.gate.release(connection)
+
+    def _follow_tree(self) -> None:
+        """Put the rates and refusals in force that the tree has now."""
+        replica = self._replica
+        records = replica.tree.records
+        if not self._records or any(records.get(path) != record for path, record in self._records.items()):
+            self._read()
+
+        time_ms = replica.time_ms
+        in_force = [each for each in self._stored if each.action is not Action.END and not each.has_expired(time_ms)]
+        if in_force != self._in_force:
+            self._enforce(in_force)
 
     def _read(self) -> None:
         tree = self._replica.tree
