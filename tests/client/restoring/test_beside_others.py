@@ -269,8 +269,10 @@ async def test_a_repeat_cleans_the_children_of_a_parent_that_a_killed_run_has_fi
     async with live_web_ui(tmp_path / "data", inherit_acl=True) as live:
         client = live.client
         await client.add_auth("digest", b"ops:pw")
-        await client.create("/a", acl=(*acl, interim_acls.WRITER_ENTRY))
-        original = planner.with_content(await subtrees.record(client, "/a"), b"", acl)
+        await client.create("/a", acl=OPS if command == "undo below" else (*acl, interim_acls.WRITER_ENTRY))
+        original = await subtrees.record(client, "/a")
+        if command == "undo below":
+            await client.set_acl("/a", (*acl, interim_acls.WRITER_ENTRY))
         await client.ensure_path("/a/new/below")
         for path in finished:
             await client.set_acl(path, acl)
@@ -288,6 +290,17 @@ async def test_a_repeat_cleans_the_children_of_a_parent_that_a_killed_run_has_fi
             outcome = await executor.execute(client, plan)
         assert not outcome.omissions
         assert [stored(live, path) for path in ("/a/new", "/a/new/below")] == [(b"", acl)] * 2
+
+
+async def test_a_parent_whose_acl_was_set_only_once_since_costs_no_request_for_its_other_children(live):
+    for number in range(100):
+        await live.client.ensure_path(f"/a/other{number}")
+    original = await subtrees.record(live.client, "/a")
+    await live.client.set_acl("/a", (*OPEN_ACL, *APP))
+    stats = live.view.member.replica.stats
+    received = stats.received
+    assert (await merge(live.client, {b"/a": original, b"/a/lost": znode()})).written == 1
+    assert stats.received - received < 50
 
 
 async def test_a_repeat_leaves_the_closed_queue_of_another_run_alone(live):

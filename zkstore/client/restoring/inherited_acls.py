@@ -8,7 +8,7 @@ writer may read the parent only by its temporary entry, it has to list the child
 A child that is created between those two requests cannot be found, so its parent is reported.
 
 A run can die between a parent's final ACL and the cleaning of its children. That leaves only a raised ACL version,
-which any setAcl leaves too. So every run searches below such parents, at one request for each other child.
+which other setAcls leave too. So every run searches below such parents, at one request for each other child.
 Such a child may be another run's, which still writes by its entry. So unless an unfinished run is certain, the search
 cleans only a copy of the parent's ACL, or an ACL with the writer's own entry.
 """
@@ -73,7 +73,9 @@ def _finished_earlier(plan: Plan) -> dict[str, _Parent]:
         ):
             continue
         is_original = is_same_znode(current, wanted)
-        if stat.aversion > (stat_of(wanted).aversion if is_original else 0):
+        # An interim ACL on an existing znode takes two changes: one to set it, and one to remove it.
+        unsuspected_aversion = stat_of(wanted).aversion + (not has_interim_acl(wanted)) if is_original else 0
+        if stat.aversion > unsuspected_aversion:
             parents[name.decode()] = _Parent(
                 may_withhold_create=not is_original,
                 children_before=None,
