@@ -192,7 +192,7 @@ def test_a_replaced_server_stops_also_if_its_successor_has_had_a_server_before()
 
 def test_an_installer_recognises_its_lines_in_the_spelling_of_the_ensemble() -> None:
     script = Path("ensemble/server-zk1/install.sh").read_text()
-    functions = script[script.index("server_lines()") : script.index("members_of_older_release()")]
+    functions = script[script.index("server_lines()") : script.index("ask_for_members()")]
 
     def spelled(text: str) -> str:
         command = ["sh", "-c", f"cd ensemble/server-zk1; id=1\n{functions}as_members"]

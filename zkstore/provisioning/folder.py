@@ -24,7 +24,7 @@ from zkstore.errors import ConfigError, DirectoryUnusableError
 from zkstore.provisioning import certificates, change_log, client_files, keys, recovery, server_files, wheels
 from zkstore.provisioning.changes import RESTORE, Changes, check_owner
 from zkstore.provisioning.inventory import PROGRAM, SUPER, Inventory, parse_host
-from zkstore.provisioning.server_files import CHECKSUMS_OF_0_5, INSTALLER
+from zkstore.provisioning.server_files import INSTALLER
 from zkstore.provisioning.server_folders import KUBERNETES, ServerFolders, server_folder
 from zkstore.storage.durable_files import make_directory
 
@@ -95,8 +95,6 @@ class Folder:
         change_log.record_edits(files, list(map(server_folder, self.former.servers)))
         holders = [*map(server_folder, self.former.servers), *map(client_folder, self.former.clients)]
         self._keys = keys.Keys(files, lifetime, holders if new is None else ())
-        # Release 0.5.0 did not record the checksums by which the operator's edits of its units are recognised.
-        self.inventory.templates = self.inventory.templates or dict(CHECKSUMS_OF_0_5)
         self._servers = ServerFolders(files, self._keys, self.inventory, self.former)
         if new is not None:
             self._servers.new_units = server_files.units(new)

@@ -27,14 +27,6 @@ Both files have the same content, but `install.sh` updates the list for servers 
 """
 EMPTY_LIST: Final = ".empty-crl.pem"
 """The list with which `install.sh` begins on a host that has no `QUORUM_LIST` yet."""
-CHECKSUMS_OF_0_5: Final = {
-    INSTALLER: "1002b1e3ba6ed5f3",
-    "zkstore-backup": "0f18b3a4a96dca43",
-    "zkstore.service": "de3b9e51b75026ec",
-    "zkstore-backup.service": "361ae504c1930746",
-    "zkstore-backup.timer": "90893f03e44566dc",
-}
-"""The checksums of the units and scripts of release 0.5.0, which did not record them in the inventory."""
 _UNITS: Final = ("zkstore-backup", "zkstore.service", "zkstore-backup.service", "zkstore-backup.timer")
 _SERVER_LINE: Final = r"(?mi)^(?P<key>[ \t]*server\.(?P<id>\d+)[ \t=:]+[\"']?)(?P<host>\[.*?\]|[^:\s]+)"
 """Matches a server line up to its host, such as `server.1=zk1` or `server.2 = "[::1]`.

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 import packaging
+from packaging.version import Version
 
 from zkstore import native
 from zkstore.errors import ConfigError
@@ -33,6 +34,7 @@ HOW_TO_BUILD: Final = (
     "On a machine like the hosts, run `python3 -m pip wheel -w wheels .` in a clone, and give that folder to"
     " `zkstore init --wheels`"
 )
+_OLDEST_RELEASE: Final = Version("0.9.0")  # install.sh needs its `status --members`.
 _PACKAGE: Final = Path(__file__).parents[1]
 _TEMPLATES: Final = "zkstore/provisioning/files/"
 # The files in a .dist-info folder that pip or uv writes when it installs a wheel. They are not copied.
@@ -73,8 +75,8 @@ def read(folder: Path) -> Wheels:
         raise ConfigError(f"{folder} has {found}. {HOW_TO_BUILD}")
     if missing := sorted(needed - {_normal(Wheel.named(name).package) for name in wheels}):
         raise ConfigError(f"{folder} lacks {', '.join(missing)}. {HOW_TO_BUILD}")
-    if not templates(wheels):
-        raise ConfigError(f"{folder} has zkstore {versions[0]}, but an ensemble of `zkstore init` needs 0.5.0 or later")
+    if Version(versions[0]) < _OLDEST_RELEASE:
+        raise ConfigError(f"{folder} has zkstore {versions[0]}, but `zkstore init` needs {_OLDEST_RELEASE} or later")
     return wheels
 
 
