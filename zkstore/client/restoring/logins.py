@@ -88,22 +88,13 @@ def _password(records: Iterable[bytes]) -> str:
     return hashlib.sha256(b"".join(sorted(hashes))).hexdigest()
 
 
-def _former_password(records: Iterable[bytes]) -> str:
-    """Return the password of release 0.9.0, whose interrupted runs can be finished only with it."""
-    password = hashlib.sha256()
-    for record in records:
-        password.update(record)
-    return password.hexdigest()
-
-
 async def resume_login(client: Client, *wanted: Iterable[bytes]) -> None:
     """Get the login that an earlier run with the same `wanted` records had. Call this before you read the target.
 
     An interrupted run may have left znodes that only its own login can read. Of several groups of records, the first
-    with a protected record decides the password. For the former password, the last such group does.
+    with a protected record decides the password.
     """
     groups = ([record for record in records if acl_of(record) != acls.OPEN_ACL] for records in wanted)
-    protected = list(filter(None, groups))
-    if protected and not (await rights_of(client)).has_login:
-        await _log_in(client, await anyio.to_thread.run_sync(_password, protected[0]))
-        await _log_in(client, await anyio.to_thread.run_sync(_former_password, protected[-1]))
+    protected = next(filter(None, groups), None)
+    if protected:
+        await ensure_login(client, protected)
