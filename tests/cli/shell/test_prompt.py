@@ -108,36 +108,29 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.mark.parametrize("line", SECRET)
 def test_a_password_stays_out_of_the_history_file_but_can_be_recalled_until_exit(state: Path, line: str) -> None:
-    history, _ = open_history()
+    history = open_history()
     for each in ("ls /", line, "ls /b"):
         history.append_string(each)
     assert history.get_strings() == ["ls /", line, "ls /b"]
     assert "PW" not in state.read_text()
-    assert list(open_history()[0].load_history_strings()) == ["ls /b", "ls /"]
+    assert list(open_history().load_history_strings()) == ["ls /b", "ls /"]
 
 
 def test_other_lines_are_saved_for_their_owner_alone(state: Path) -> None:
-    history, told = open_history()
-    assert told == ""
+    history = open_history()
     for line in OTHERS:
         assert not holds_secret(line)
         history.append_string(line)
-    assert list(open_history()[0].load_history_strings()) == OTHERS[::-1]
+    assert list(open_history().load_history_strings()) == OTHERS[::-1]
     assert state.stat().st_mode & 0o777 == 0o600
 
 
-def test_passwords_saved_by_an_earlier_version_are_removed_with_one_notice(state: Path) -> None:
+def test_a_history_file_that_others_can_read_is_closed_to_them(state: Path) -> None:
     state.parent.mkdir()
-    before = FileHistory(state)
-    for line in (OTHERS[0], *SECRET, *OTHERS[1:]):
-        before.store_string(line)
+    FileHistory(state).store_string("ls /")
     state.chmod(0o644)
-    history, told = open_history()
-    assert told.startswith(f"{state}: removed {len(SECRET)} lines with a password")
-    assert "PW" not in state.read_text()
-    assert list(history.load_history_strings()) == OTHERS[::-1]
+    assert list(open_history().load_history_strings()) == ["ls /"]
     assert state.stat().st_mode & 0o777 == 0o600
-    assert open_history()[1] == ""
 
 
 def test_without_a_place_for_the_file_lines_are_remembered_until_the_end(
@@ -145,7 +138,7 @@ def test_without_a_place_for_the_file_lines_are_remembered_until_the_end(
 ) -> None:
     (tmp_path / "file").touch()
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "file"))
-    assert isinstance(open_history()[0], InMemoryHistory)
+    assert isinstance(open_history(), InMemoryHistory)
 
 
 def test_a_user_without_a_home_can_type_lines(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -155,4 +148,4 @@ def test_a_user_without_a_home_can_type_lines(monkeypatch: pytest.MonkeyPatch) -
     for name in ("HOME", "XDG_STATE_HOME"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("pwd.getpwuid", unknown)
-    assert isinstance(open_history()[0], InMemoryHistory)
+    assert isinstance(open_history(), InMemoryHistory)

@@ -23,7 +23,7 @@ from prompt_toolkit.filters import Condition
 from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 from prompt_toolkit.patch_stdout import patch_stdout
 
-from zkstore.cli.common.terminal import on_a_line, print_error
+from zkstore.cli.common.terminal import on_a_line
 from zkstore.cli.shell.commands import COMMANDS
 from zkstore.cli.shell.formatting import state_name
 from zkstore.cli.shell.live_shell import LiveShell
@@ -37,16 +37,13 @@ COMPLETION_S_MAX = 1.0
 
 async def read_lines(shell: LiveShell) -> AsyncGenerator[str, None]:
     """Yield the user's lines until Ctrl-D. Ctrl-C discards the line. Enter does not end it while a quote is open."""
-    history, notice = open_history()
     session: PromptSession[str] = PromptSession(
-        history=history,
+        history=open_history(),
         completer=CommandCompleter(shell),
         complete_while_typing=False,
         multiline=Condition(lambda: bool(quote_left_open(get_app().current_buffer.text))),
         prompt_continuation="> ",
     )
-    if notice:
-        print_error(notice)
     print("Welcome to ZooKeeper! `help` lists the commands, Tab completes, Ctrl-D ends.", flush=True)
     while True:
         prompt = f"[zk: {shell.servers}({state_name(shell.state)}) {len(shell.history)}] "
@@ -105,8 +102,6 @@ _SECRET: Final = re.compile(
     r"|passw|passphrase|pasword|secret|token|credential",
     re.IGNORECASE,
 )
-_ENTRY: Final = re.compile(rb"(?:^\#[^\n]*\n)?(?:^\+[^\n]*(?:\n|\Z))+", re.MULTILINE)
-"""Matches one entry of prompt_toolkit's file: an optional `# time` line, then the command's lines, each after a `+`."""
 
 
 def holds_secret(line: str) -> bool:
@@ -118,11 +113,8 @@ def holds_secret(line: str) -> bool:
     return not is_command and bool(difflib.get_close_matches(name, ["addauth"], cutoff=_SIMILARITY_CUTOFF))
 
 
-def open_history() -> tuple[History, str]:
-    """Open the history file, or fall back to an in-memory history. Also return a notice for the user, or "".
-
-    Earlier versions saved lines with passwords, so those lines are removed from the file.
-    """
+def open_history() -> History:
+    """Open the history file, or fall back to an in-memory history."""
     try:
         state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "zkstore"
         path = state / "shell_history"
@@ -130,13 +122,10 @@ def open_history() -> tuple[History, str]:
         path.touch(mode=0o600)
         with suppress(PermissionError):  # The file may belong to another user, yet be writable.
             path.chmod(0o600)
-        count = _purge(path)
+        path.open("a+b").close()  # prompt_toolkit would fail only at the first prompt.
     except (OSError, RuntimeError):  # RuntimeError: the user has no home directory.
-        return InMemoryHistory(), ""
-    if not count:
-        return _History(path), ""
-    lines = "line" if count == 1 else "lines"
-    return _History(path), f"{path}: removed {count} {lines} with a password that an earlier version had saved"
+        return InMemoryHistory()
+    return _History(path)
 
 
 class _History(FileHistory):
@@ -144,23 +133,3 @@ class _History(FileHistory):
         """Save a line unless it may contain a password. Either way, it can be recalled until the shell exits."""
         if not holds_secret(string):
             super().store_string(string)
-
-
-def _purge(path: Path) -> int:
-    """Remove the entries with passwords from a prompt_toolkit history file, and return their number."""
-    content = path.read_bytes()
-    count = 0
-
-    def kept(entry: re.Match[bytes]) -> bytes:
-        """Return the entry unchanged, or b"" if it may contain a password."""
-        nonlocal count
-        text = "\n".join(line[1:] for line in entry[0].decode("utf-8", "replace").split("\n") if line.startswith("+"))
-        if not holds_secret(text):
-            return entry[0]
-        count += 1
-        return b""
-
-    left = _ENTRY.sub(kept, content)
-    if count:
-        path.write_bytes(left)
-    return count
