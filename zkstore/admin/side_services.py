@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from zkstore.net.tls.certificates import Certificates
     from zkstore.server.audit.log import AuditLog
 
-logger = logging.getLogger("zkstore.admin.four_letter_words")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 _NOT_LISTED: Final = "no answer: that four-letter word is not in 4lw.commands.whitelist"
 

@@ -40,7 +40,7 @@ from zkstore.server.process import UNTIL_STDIN_ENDS
 from zkstore.storage.durable_files import make_directory, replace_file
 from zkstore.version import VERSION
 
-logger = logging.getLogger("zkstore.cli.serve.local_ensemble")  # Users' log settings may rely on this name.
+logger = logging.getLogger(__name__)
 logger.setLevel(logging.DEBUG)  # The servers have already filtered their lines by log level.
 
 CLIENT_PORT: Final = 2181

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from zkstore.server.history.mirror_catch_up import MirrorCatchUp
     from zkstore.server.history.service import HistoryService
 
-logger = logging.getLogger("zkstore.server.service")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 # A thread that has finished a commit must not wait for the GIL for 5 ms, Python's default. That would severely limit
 # the write throughput.

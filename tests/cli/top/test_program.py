@@ -143,7 +143,7 @@ def test_a_stranger_gets_nothing_once_the_root_is_closed(server: Server, capsys:
 
 
 def test_slow_requests_are_logged_throttled_and_cut(server: Server, caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level(logging.INFO, "zkstore.server.load_monitor")
+    caplog.set_level(logging.INFO, "zkstore.server.load.load_monitor")
     server.run(lambda service: setattr(service.replica.load.slow, "threshold_ms", 0))
     with connect_blocking(server.address) as client:
         for number in range(5):

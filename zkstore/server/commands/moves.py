@@ -24,7 +24,7 @@ from zkstore.server.reports import ensemble_reports
 from zkstore.server.reports.ensemble_reports import Reporter
 from zkstore.server.view import ServerView
 
-logger = logging.getLogger("zkstore.server.moves")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 _ELECTION_S: Final = 6.0
 _POLL_S: Final = 0.005

@@ -17,7 +17,7 @@ from zkstore.server import http_audit
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.view import ServerView
 
-logger = logging.getLogger("zkstore.server.operator_commands")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 Fields = dict[str, Any]
 

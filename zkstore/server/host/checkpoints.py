@@ -43,7 +43,7 @@ from zkstore.storage import retention
 from zkstore.storage.damage import CHECKPOINT, LOG, Place, Step
 from zkstore.storage.tree_image import TreeCounts
 
-logger = logging.getLogger("zkstore.server.member.checkpoints")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 CHECK_SHARE: Final = 0.02
 """The share of one core that a scrub may use. A scrub reads all files to find damage.

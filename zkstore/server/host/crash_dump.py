@@ -31,7 +31,7 @@ from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark
 from zkstore.version import VERSION
 
-logger = logging.getLogger("zkstore.server.crash_dump")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 BUG_EXCEPTIONS: Final = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
 """The exceptions that indicate a bug in zkstore if nothing catches them."""

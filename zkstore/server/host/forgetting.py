@@ -30,7 +30,7 @@ from zkstore.storage.store import Store
 if TYPE_CHECKING:
     from zkstore.storage.forgetting import ForgetResult
 
-logger = logging.getLogger("zkstore.server.history.forgetting")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 _POLL_INTERVAL_S: Final = 0.25
 _RETRY_S: Final = 5.0

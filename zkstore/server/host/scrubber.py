@@ -30,7 +30,7 @@ from zkstore.storage.durable_files import replace_file
 from zkstore.storage.paced_io import Pacer, Urgency
 from zkstore.storage.store import Store
 
-logger = logging.getLogger("zkstore.server.member.scrubber")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 _PROGRESS_NAME: Final = "last-scrub"
 _POLL_INTERVAL_S: Final = 0.25

@@ -22,7 +22,7 @@ from zkstore.storage.damage import LOG
 from zkstore.storage.retention import SMALL_TREE_BYTES
 from zkstore.storage.store import Store
 
-logger = logging.getLogger("zkstore.server.member.checkpoints")  # One name covers all checkpoints and snapshots.
+logger = logging.getLogger(__name__)
 
 _GOLDEN_RATIO: Final = (1 + math.sqrt(5)) / 2  # Its multiples spread evenly over an interval, however many there are.
 

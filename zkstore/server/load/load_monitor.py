@@ -12,7 +12,7 @@ from zkstore.replica.load.slow_log import CAUSES, SlowRequest
 from zkstore.replica.replica import Replica
 from zkstore.server.config.config import Config
 
-logger = logging.getLogger("zkstore.server.load_monitor")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 LINE_EVERY_MS: Final = 10_000
 """The minimum time between two log lines about slow requests with the same cause."""

@@ -21,7 +21,7 @@ from zkstore.replica.waiting import ConnectionState
 from zkstore.server.health.facts import REPORT, TEST_DISKS, WORD
 from zkstore.server.view import ServerView
 
-logger = logging.getLogger("zkstore.server.health_word")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 _LINE_BYTES_MAX: Final = 256
 _PAUSE_S: Final = 0.05
