@@ -1,6 +1,6 @@
 """Real clients under load notice no change of leader, as long as their own server stays in the quorum.
 
-`python -m tools compare-faults` measures what the other clients suffer. One of its faults runs here.
+`python -m tools test-ensemble --load comparison` measures what the other clients suffer. One of its faults runs here.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 from kazoo.security import make_digest_acl_credential
+from tools.crash.comparison.checkents import DEAD, LATE, LOST, OVERLAP, RELEASE, STRANDED, WAIT
 
 from tests.interop.curator import JARS
 from tests.interop.processes import run_zkstore
@@ -24,9 +25,8 @@ from tests.trials import missing, require
 from tests.waiting import DEADLINE_MS, wait_until
 from tools.bench.delays import Delays
 from tools.crash.comparison import libraries
-from tools.crash.comparison.cli import run_all
-from tools.crash.comparison.clients import DEAD, LATE, LOST, OVERLAP, RELEASE, STRANDED, WAIT
-from tools.crash.comparison.run import Timing
+from tools.crash.comparison.check import run_all
+from tools.crash.comparison.load import Timing
 from tools.crash.nemesis.network import Namespaces
 from tools.harness.servers import under_test
 from tools.harness.servers.ensemble import EnsembleServer, RealEnsemble

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from tools.crash.loads import run
 from tools.crash.nemesis.case import NemesisCase
-from tools.crash.nemesis.run import run
-from tools.harness.real_runs.faults import KINDS
+from tools.harness.real_runs.faults import SERVER_KINDS
 from zkstore.errors import ConfigError
 
 pytestmark = [pytest.mark.interop, pytest.mark.heavy, pytest.mark.first]
@@ -39,5 +39,5 @@ def test_servers_keep_every_promise_under_all_faults_available_here(seed: int, s
 
 
 def test_an_unknown_kind_of_fault_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="there is no kind 'plague'; choose from " + ", ".join(KINDS)):
+    with pytest.raises(ConfigError, match="there is no kind 'plague'; choose from " + ", ".join(SERVER_KINDS)):
         run(NemesisCase(1, kinds=("plague",)), tmp_path, print, lambda: None)

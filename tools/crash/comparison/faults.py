@@ -1,4 +1,4 @@
-"""The faults that all programs undergo. Each undoes itself before it returns. Their lengths count in ticks."""
+"""The rows of the comparison: which of the nemesis's faults hit whom, and for how many ticks."""
 
 from __future__ import annotations
 
@@ -6,18 +6,17 @@ import os
 import time
 from contextlib import suppress
 from functools import partial
-from itertools import cycle
-from signal import SIGCONT, SIGSTOP
+from itertools import cycle, islice
 from typing import Final
 
 import trio
 
-from tools.crash.comparison import distance, operations
-from tools.crash.comparison.scene import DEVICES, DISKS, NARROW_BYTES_PER_TICK, NETWORK, ComparedFault, Scene
-from tools.crash.nemesis.network import CLIENTS, Namespaces
+from tools.crash.comparison import operations
+from tools.crash.comparison.scene import DEVICES, DISKS, NETWORK, ComparedFault, Scene
 from tools.harness import load
 from tools.harness.load_requests import create_request, set_request
-from tools.harness.real_runs.faults import BOTH, IN, OUT, inject
+from tools.harness.plans.faults import Pause
+from tools.harness.real_runs.faults import BOTH, IN, OUT, Distant, Isolate, Kill, Restart, SlowDisk, Split
 
 _SHORT: Final = 1.5
 _LONG: Final = 7.5
@@ -32,49 +31,37 @@ _BULK_WRITERS: Final = 4
 _BULK_BYTES: Final = 25_000
 
 
-async def _signal(kind: str, ticks: float, scene: Scene) -> None:
-    await inject(scene.ensemble.servers[scene.ids[0]], kind, ticks * scene.tick_s)
+async def _hit(fault: type[Kill | Restart | Pause], ticks: float, scene: Scene) -> None:
+    await scene.runner.inject(fault(0, scene.ids[0], scene.ms(ticks)))
 
 
-async def _cut(others: slice, way: str, ticks: float, scene: Scene) -> None:
-    network = scene.ensemble.network
-    assert isinstance(network, Namespaces), "this fault needs namespaces"
-    network.cut(scene.ids[0], [*scene.ids[1:], CLIENTS][others], way)
-    await trio.sleep(ticks * scene.tick_s)
-    network.heal()
+async def _isolate(way: str, ticks: float, scene: Scene, *, from_clients: bool = False) -> None:
+    await scene.runner.inject(Isolate(0, scene.ids[0], scene.ms(ticks), way, from_clients))
+
+
+async def _cut_from_leader(scene: Scene) -> None:
+    await scene.runner.inject(Split(0, scene.ids[0], scene.ids[1], scene.ms(_LONG), BOTH))
 
 
 async def _slow_disks(count: int, scene: Scene, *, kills: bool = False) -> None:
-    for server_id in scene.ids[:count]:
-        scene.disks[server_id].set(0, _SLOW_SYNC * scene.tick_s * 1000)
-    await (_signal("kill", _LONG, scene) if kills else trio.sleep(_LONG * scene.tick_s))
-    for disk in scene.disks.values():
-        disk.set(0, 0)
+    slow = [SlowDisk(0, each, scene.ms(_LONG), scene.ms(_SLOW_SYNC)) for each in scene.ids[:count]]
+    await scene.runner.inject(*slow, *([Kill(0, scene.ids[0], scene.ms(_LONG))] if kills else []))
 
 
 async def _stall(count: int, ticks: float, gap_ticks: float, scene: Scene) -> None:
     """Let the first `count` servers stand still in turn, again and again."""
-    with trio.move_on_after(_LASTING * scene.tick_s):
-        for server in cycle(scene.ensemble.servers[each] for each in scene.ids[:count]):
-            server.send(SIGSTOP)
-            try:
-                await trio.sleep(ticks * scene.tick_s)
-            finally:
-                server.send(SIGCONT)
-            await trio.sleep(gap_ticks * scene.tick_s)
+    for server_id in islice(cycle(scene.ids[:count]), round(_LASTING / (ticks + gap_ticks))):
+        await scene.runner.inject(Pause(0, server_id, scene.ms(ticks)))
+        await trio.sleep(gap_ticks * scene.tick_s)
 
 
 async def _distance(ticks: float, scene: Scene) -> None:
-    network = scene.ensemble.network
-    assert isinstance(network, Namespaces), "this fault needs namespaces"
-    with distance.slowed(network, scene.ids[0], scene.ids[1:], ticks * scene.tick_s, 0):
-        await trio.sleep(_LASTING * scene.tick_s)
+    await scene.runner.inject(Distant(0, scene.ids[0], scene.ms(_LASTING), scene.ms(ticks), 0))
 
 
 async def _narrow(scene: Scene) -> None:
     """Limit the bandwidth between the target and the others, and keep that path full with large writes."""
-    network, until_s = scene.ensemble.network, time.monotonic() + _LASTING * scene.tick_s
-    assert isinstance(network, Namespaces), "this fault needs namespaces"
+    until_s, address = time.monotonic() + _LASTING * scene.tick_s, scene.servers[scene.ids[0]].address
 
     def write() -> None:
         with suppress(OSError, load.LoadError), load.setup_session(address) as session:
@@ -82,29 +69,29 @@ async def _narrow(scene: Scene) -> None:
             while time.monotonic() < until_s:
                 session.call(set_request(1, b"/bulk", os.urandom(_BULK_BYTES)))
 
-    address = scene.ensemble.servers[scene.ids[0]].address
-    with distance.slowed(network, scene.ids[0], scene.ids[1:], 0, scene.tick_s / NARROW_BYTES_PER_TICK):
-        async with trio.open_nursery() as writers:
-            for _ in range(_BULK_WRITERS):
-                writers.start_soon(trio.to_thread.run_sync, write)
+    scene.runner.injector.inject(scene.narrow_link(_LASTING))
+    async with trio.open_nursery() as writers:
+        for _ in range(_BULK_WRITERS):
+            writers.start_soon(trio.to_thread.run_sync, write)
+        await scene.runner.wait_until_calm()
 
 
 _OF_ONE_SERVER: Final = {
-    "stopped": ComparedFault(partial(_signal, "restart", _LONG)),
-    "killed": ComparedFault(partial(_signal, "kill", _LONG)),
-    "paused": ComparedFault(partial(_signal, "pause", _SHORT), slows=True),
-    "frozen": ComparedFault(partial(_signal, "pause", _LONG)),
-    "unplugged": ComparedFault(partial(_cut, slice(3), BOTH, _LONGEST), NETWORK),
-    "partitioned": ComparedFault(partial(_cut, slice(2), BOTH, _LONG), NETWORK),
-    "cannot-send": ComparedFault(partial(_cut, slice(2), OUT, _LONG), NETWORK),
-    "cannot-receive": ComparedFault(partial(_cut, slice(2), IN, _LONG), NETWORK),
+    "stopped": ComparedFault(partial(_hit, Restart, _LONG)),
+    "killed": ComparedFault(partial(_hit, Kill, _LONG)),
+    "paused": ComparedFault(partial(_hit, Pause, _SHORT), slows=True),
+    "frozen": ComparedFault(partial(_hit, Pause, _LONG)),
+    "unplugged": ComparedFault(partial(_isolate, BOTH, _LONGEST, from_clients=True), NETWORK),
+    "partitioned": ComparedFault(partial(_isolate, BOTH, _LONG), NETWORK),
+    "cannot-send": ComparedFault(partial(_isolate, OUT, _LONG), NETWORK),
+    "cannot-receive": ComparedFault(partial(_isolate, IN, _LONG), NETWORK),
     "always-late": ComparedFault(partial(_stall, 1, 0.75, 0.05), hides=False, slows=True),
     "distant": ComparedFault(partial(_distance, 0.2), DEVICES, hides=False, slows=True),
     "link-narrow": ComparedFault(_narrow, DEVICES, hides=False, slows=True),
 }
 FAULTS: Final = {
     **{f"{role}-{name}": fault for role in ("leader", "follower") for name, fault in _OF_ONE_SERVER.items()},
-    "follower-cut-from-leader": ComparedFault(partial(_cut, slice(1), BOTH, _LONG), NETWORK),
+    "follower-cut-from-leader": ComparedFault(_cut_from_leader, NETWORK),
     "all-stall-in-turn": ComparedFault(partial(_stall, 3, _SHORT, _SHORT), hides=False, slows=True),
     "rolling-restart": ComparedFault(partial(operations.roll, operations.LEADER_LAST), hides=False),
     "leader-disk-slow": ComparedFault(partial(_slow_disks, 1), DISKS, hides=False),

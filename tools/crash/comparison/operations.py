@@ -16,15 +16,15 @@ from typing import Final
 
 import trio
 
-from tools.crash.comparison import clients, distance
+from tools.crash.comparison import clients
 from tools.crash.comparison.clients import AT_TARGET, BUSY, ONE_SERVER, ClientId
 from tools.crash.comparison.scene import DEVICES, MOUNTS, NARROW_BYTES_PER_TICK, ComparedFault, Scene, Setting
 from tools.crash.nemesis.disk import run_command
-from tools.crash.nemesis.network import Namespaces
+from tools.crash.nemesis.program_server import ProgramServer
 from tools.harness import load
 from tools.harness.load_requests import create_request
-from tools.harness.real_runs.faults import inject
-from tools.harness.servers.ensemble_under_test import SERVING_S_MAX, EnsembleMember, srvr_line
+from tools.harness.real_runs.faults import Restart
+from tools.harness.servers.ensemble_under_test import SERVING_S_MAX, srvr_line
 from tools.harness.servers.under_test import ServerUnderTestError
 
 LEADER_LAST: Final = (2, 1, 0)
@@ -44,11 +44,11 @@ _RAISE_FACTOR: Final = 10
 _MOSTLY_AT_FOLLOWERS: Final = (0, 1, 1, 1)
 
 
-async def _restart(scene: Scene, server: EnsembleMember) -> None:
+async def _restart(scene: Scene, server_id: int) -> None:
     """Keep the same pace for all programs, because each new leader restarts the timeouts that are still running."""
     next_s = trio.current_time() + _ROLL_STEP * scene.tick_s
-    await inject(server, "restart", 0)
-    await trio.to_thread.run_sync(scene.ensemble.wait_until_serving)
+    await scene.runner.inject(Restart(0, server_id))
+    await scene.leader()
     await trio.sleep_until(max(next_s, trio.current_time() + scene.tick_s))
 
 
@@ -59,15 +59,15 @@ async def roll(order: Sequence[int], scene: Scene) -> None:
     """
     waiting = [scene.ids[index] for index in order]
     while waiting:
-        await _restart(scene, scene.ensemble.servers[waiting.pop(0)])
-        leader = await trio.to_thread.run_sync(scene.ensemble.wait_until_serving) + 1
+        await _restart(scene, waiting.pop(0))
+        leader = await scene.leader()
         if leader != scene.ids[0] and leader in waiting:
             waiting.remove(leader)
             waiting.append(leader)
 
 
 async def _change(setting: Setting, order: Sequence[int], scene: Scene) -> None:
-    for server in scene.ensemble.servers.values():
+    for server in scene.servers.values():
         server.settings |= setting.in_zoo_cfg(scene.tick_s)
     await roll(order, scene)
     await trio.sleep(_AFTER_ROLL * scene.tick_s)
@@ -75,13 +75,13 @@ async def _change(setting: Setting, order: Sequence[int], scene: Scene) -> None:
 
 def _write_bulk(scene: Scene, count: int) -> None:
     """Create znodes that each take a tick on a narrow link, through a server other than the target."""
-    with load.setup_session(scene.ensemble.servers[scene.ids[1]].address) as session:
+    with load.setup_session(scene.servers[scene.ids[1]].address) as session:
         for _ in range(count):
             session.call(create_request(1, b"/bulk-%d" % time.time_ns(), os.urandom(NARROW_BYTES_PER_TICK)))
 
 
 async def _fill_disk(scene: Scene) -> None:
-    server = scene.ensemble.servers[scene.ids[0]]
+    server = scene.servers[scene.ids[0]]
     volume = scene.volumes[scene.ids[0]]
     volume.fill()
     give_up_s = trio.current_time() + SERVING_S_MAX
@@ -93,43 +93,42 @@ async def _fill_disk(scene: Scene) -> None:
             await trio.to_thread.run_sync(_write_bulk, scene, 5)
     await trio.sleep(_SHUT_OUT * scene.tick_s)
     volume.free()
-    await inject(server, "kill", 0)  # Apache's server has exited.
+    await trio.to_thread.run_sync(server.kill)  # Apache's server has exited.
+    server.start()
 
 
 async def _catch_up(scene: Scene) -> None:
-    network = scene.ensemble.network
-    assert isinstance(network, Namespaces), "this fault needs namespaces"
-    server = scene.ensemble.servers[scene.ids[0]]
+    server = scene.servers[scene.ids[0]]
     await trio.to_thread.run_sync(server.kill)
     await trio.to_thread.run_sync(_write_bulk, scene, _SHUT_OUT)
-    with distance.slowed(network, scene.ids[0], scene.ids[1:], 0, scene.tick_s / NARROW_BYTES_PER_TICK):
-        server.start()
-        await trio.sleep(_SHUT_OUT * scene.tick_s)
+    scene.runner.injector.inject(scene.narrow_link(_SHUT_OUT))
+    server.start()
+    await scene.runner.wait_until_calm()
 
 
-def _take_volume_snapshots(servers: Sequence[EnsembleMember]) -> None:
+def _take_volume_snapshots(servers: Sequence[ProgramServer]) -> None:
     for server in servers:
         server.send(SIGSTOP)
     try:
         for server in servers:
-            run_command("cp", "-a", str(server.directory), str(server.directory.with_name("volume-snapshot")))
+            run_command("cp", "-a", str(server.directory), str(server.directory.with_suffix(".snapshot")))
     finally:
         for server in servers:
             server.send(SIGCONT)
 
 
-async def _start_on_volume_snapshots(servers: Sequence[EnsembleMember]) -> None:
+async def _start_on_volume_snapshots(servers: Sequence[ProgramServer]) -> None:
     for server in servers:
         server.send(SIGKILL)
     for server in servers:
         await trio.to_thread.run_sync(server.wait)
         shutil.rmtree(server.directory)
-        server.directory.with_name("volume-snapshot").rename(server.directory)
+        server.directory.with_suffix(".snapshot").rename(server.directory)
         server.start()  # Not in a worker thread, because the server would end with that thread.
 
 
 async def _roll_back_one(scene: Scene) -> None:
-    servers = [scene.ensemble.servers[scene.ids[0]]]
+    servers = [scene.servers[scene.ids[0]]]
     await trio.to_thread.run_sync(_take_volume_snapshots, servers)
     await trio.sleep(2 * _ROLL_STEP * scene.tick_s)
     await _start_on_volume_snapshots(servers)
@@ -137,11 +136,10 @@ async def _roll_back_one(scene: Scene) -> None:
 
 async def _roll_back_all(scene: Scene) -> None:
     """Go back by two epochs. After the next election, the busy clients have still seen later zxids than any server."""
-    servers = list(scene.ensemble.servers.values())
+    servers = list(scene.servers.values())
     await trio.to_thread.run_sync(_take_volume_snapshots, servers)
     for _ in range(2):
-        leader = await trio.to_thread.run_sync(scene.ensemble.wait_until_serving)
-        await _restart(scene, scene.ensemble.member(leader))
+        await _restart(scene, await scene.leader())
     await _start_on_volume_snapshots(servers)
     await trio.sleep(_SHUT_OUT * scene.tick_s)
 

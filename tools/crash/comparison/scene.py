@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
-from tools.bench.delays import Delays
+import trio
+
 from tools.crash.comparison import clients
 from tools.crash.comparison.clients import ClientId
 from tools.crash.nemesis.disk import SmallFileSystem
-from tools.harness.servers.ensemble_under_test import EnsembleUnderTest
+from tools.crash.nemesis.program_server import ProgramServer
+from tools.crash.nemesis.runner import Runner
+from tools.harness.real_runs.faults import Distant
 
 SYNC_LIMIT: Final = 5
 NARROW_BYTES_PER_TICK: Final = 200_000
@@ -24,11 +27,23 @@ MOUNTS: Final = "permission to mount"
 class Scene(NamedTuple):
     """What a fault acts on. `ids` begins with its target, and the leader is the first or the second."""
 
-    ensemble: EnsembleUnderTest
+    runner: Runner
+    servers: dict[int, ProgramServer]
     ids: Sequence[int]
-    disks: dict[int, Delays]
     volumes: dict[int, SmallFileSystem]
     tick_s: float
+
+    def ms(self, ticks: float) -> int:
+        """Convert ticks to milliseconds."""
+        return round(ticks * self.tick_s * 1000)
+
+    def narrow_link(self, ticks: float) -> Distant:
+        """Return the fault that lets `NARROW_BYTES_PER_TICK` pass between the target and each other server."""
+        return Distant(0, self.ids[0], self.ms(ticks), 0, self.tick_s * 1e6 / NARROW_BYTES_PER_TICK)
+
+    async def leader(self) -> int:
+        """Wait until all servers serve, and return the leader's id."""
+        return await trio.to_thread.run_sync(self.runner.wait_until_serving)
 
 
 class Setting(NamedTuple):

@@ -35,9 +35,6 @@ KNOWN_TICKS: Final = {
 }
 """By how much these cells may be worse than on Apache. "Elections and sessions" in `differences.md` says why."""
 
-_KNOWN_RELEASES: Final = {("leader-killed-disks-slow", "da9ba56c")}
-"""The faults in which that holds for a release too. Release 0.7.0 needed fewer syncs for an election."""
-
 Runs = Mapping[str, Sequence[Suffered]]
 """The runs of one fault, by program. This code is the first."""
 
@@ -55,8 +52,7 @@ class Mark(NamedTuple):
     def is_known(self, fault: str, tick_s: float) -> bool:
         """Return whether this is a documented difference, and no larger than it should be."""
         ticks = KNOWN_TICKS.get((fault, self.column))
-        is_documented = self.other == "Apache" or (fault, self.other) in _KNOWN_RELEASES
-        return is_documented and ticks is not None and self.ours - self.theirs <= ticks * tick_s
+        return self.other == "Apache" and ticks is not None and self.ours - self.theirs <= ticks * tick_s
 
     def __str__(self) -> str:
         group = f"{self.size} clients ({', '.join(self.traits) or 'all'})"

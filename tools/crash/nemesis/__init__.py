@@ -1,15 +1,18 @@
-"""The nemesis: injects seeded faults into real server processes on real disks, while clients record their history.
+"""The nemesis: the one runner of fault tests on real servers. Start with `runner`, and then read a load.
 
     case             the parameters and the result of a run
+    runner           starts the servers, injects faults, and has a load work and check
+    parallel_runs    runs in processes of their own
+    history_load     the recording clients; the loads `history` and `crashes`
+    rolling_upgrade  the load `upgrades`; the other two are in `torture` and `comparison`
+    fault_injection  executes the faults of the table in `harness.real_runs.faults`
+    program_server   a server of Apache, of a release or of this checkout
     network          network namespaces in which packets can be dropped
+    distance         long and narrow paths in that network
     disk             disks that fill up, lose power, slow down or get corrupted
     sandbox          sets up the network and disks of a run, as far as this machine allows
     reconfig_client  the client that changes the membership
-    fault_injection  executes a plan of faults
     timeline         computes recovery times, outages and throughput from the history
-    run              one whole run, whose data is kept if it fails
-    rolling_upgrade  a run that upgrades and downgrades the servers one by one
-    parallel_runs    parallel runs, for `python -m tools test-crashes`
     report           the text, JSON and SVG reports
 
 It covers what the simulator cannot: processes that die between any two instructions, the operating system's network and

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
@@ -34,6 +35,9 @@ class NemesisCase:
         in_turn: most faults wait until clients are served again after the previous one.
         forks: start servers from a fork server that has imported everything, where possible.
         plan: the faults, or None to derive them from the seed.
+        load: the clients and checks: history, upgrades or recipes. Only the first follows a plan.
+        rounds: how often `upgrades` replaces all servers.
+        recipes, styles, copies, turns, turns_a_round, apache, version_command: as the flags of `recipes` describe.
     """
 
     seed: int
@@ -52,6 +56,15 @@ class NemesisCase:
     in_turn: bool = False
     forks: bool = False
     plan: tuple[Fault, ...] | None = None
+    load: str = "history"
+    rounds: int = 2
+    recipes: tuple[str, ...] = ()
+    styles: tuple[str, ...] = ()
+    copies: int = 2
+    turns: int = 1_000
+    turns_a_round: int = 200
+    apache: bool = False
+    version_command: str | None = None
 
     def faults(self, kinds: tuple[str, ...]) -> tuple[Fault, ...]:
         """Return the plan of faults. `kinds` are those that this machine allows."""
@@ -61,7 +74,7 @@ class NemesisCase:
 
     def with_plan(self, kinds: tuple[str, ...]) -> NemesisCase:
         """Return a copy with an explicit plan."""
-        return replace(self, kinds=kinds, plan=self.faults(kinds))
+        return replace(self, kinds=kinds, plan=self.faults(kinds) if self.load == "history" else None)
 
     def to_json(self) -> dict[str, Any]:
         """Return the case in the form that `from_json` reads."""
@@ -80,7 +93,7 @@ class NemesisCase:
                 values["plan"] = tuple(map(planning.from_json, values["plan"]))
             if "pace" in values:
                 values["pace"] = FaultPace(**{name: tuple(pair) for name, pair in values["pace"].items()})
-            for name in ("kinds", "timeouts_ms"):
+            for name in ("kinds", "timeouts_ms", "recipes", "styles"):
                 if name in values:
                     values[name] = tuple(values[name])
         except (ValueError, TypeError, AttributeError) as error:
@@ -100,6 +113,9 @@ class NemesisOutcome:
         starts: the number of server processes that were started.
         is_judged: False if history was purged before it could be read, so that the run cannot be checked.
         dropped_zxid: the zxid up to which the servers had purged history at the end, or 0.
+        stats: the load's own figures.
+        left_out: the kinds of faults that are unavailable here.
+        drawn: those that the seed chose. A replay and an upgrade leave no choice, and count as having drawn all.
     """
 
     case: NemesisCase
@@ -116,6 +132,9 @@ class NemesisOutcome:
     dropped_zxid: int = 0
     is_judged: bool = True
     timeline: Timeline = field(default_factory=Timeline)
+    stats: Counter[str] = field(default_factory=Counter)
+    left_out: list[str] = field(default_factory=list)
+    drawn: set[str] = field(default_factory=set)
 
     @property
     def problems(self) -> list[str]:
@@ -128,11 +147,15 @@ class NemesisOutcome:
         verdict = self.verdict
         return {
             "seed": self.case.seed,
+            "load": self.case.load,
             "servers": self.case.servers,
             "kinds": list(self.kinds),
             "local_sessions": self.case.local_sessions,
             "problems": self.problems,
-            "struck": self.struck,
+            "struck": dict(self.struck),
+            "stats": dict(self.stats),
+            "wanted": [*self.kinds, *self.left_out],
+            "drawn": sorted(self.drawn),
             "calls": self.calls,
             "answers": self.answers,
             "txns": self.txns,

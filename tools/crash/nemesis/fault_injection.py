@@ -5,10 +5,12 @@ from __future__ import annotations
 import signal
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from tools.crash.nemesis import distance
 from tools.crash.nemesis.disk import SlowSyncs
 from tools.crash.nemesis.network import CLIENTS, Namespaces
 from tools.crash.nemesis.reconfig_client import OBSERVER, VOTER, ReconfigClient
@@ -18,9 +20,11 @@ from tools.harness.command_line import Reporter
 from tools.harness.plans.faults import LEADER, Flap, Pause
 from tools.harness.real_runs.faults import (
     BOTH,
+    ClientFault,
     ClockStep,
     CrashPoint,
     Damage,
+    Distant,
     Fault,
     Full,
     Isolate,
@@ -31,6 +35,7 @@ from tools.harness.real_runs.faults import (
     PowerAll,
     Restart,
     Rolling,
+    ServerFault,
     Slow,
     SlowDisk,
     Split,
@@ -44,6 +49,7 @@ _STOP_MS_MAX: Final = 20_000
 _IMPATIENT_ONE_IN: Final = 5
 _SERVICE_POLL_MS: Final = 10
 _SERVICE_TIMEOUT_US: Final = 15_000_000
+_OF_SIGTERM: Final = (-signal.SIGTERM, 128 + signal.SIGTERM)  # Java exits with the second.
 
 _NO_SPACE: Final = "no space left on the disk"
 _SingleServerFault = (
@@ -62,18 +68,20 @@ class FaultContext:
         damage: overwrites a page of a stopped server's log or checkpoint, at a position given in thousandths.
         findings: servers that exited unexpectedly, or did not exit when asked to.
         is_over: all faults have been healed, so nothing is left to undo.
+        lasting: the number of faults whose end is still to come.
     """
 
     sockets: Sockets
     ensemble: RealEnsemble
     sandbox: Sandbox
-    disturbed: Callable[[], None]
-    is_served: Callable[[int], bool]
-    ended: Callable[[EnsembleServer], None]
-    damage: Callable[[EnsembleServer, bool, int], None]
     tell: Reporter
+    disturbed: Callable[[], None] = lambda: None
+    is_served: Callable[[int], bool] = lambda _: True
+    ended: Callable[[EnsembleServer], None] = lambda _: None
+    damage: Callable[[EnsembleServer, bool, int], None] = lambda *_: None
     findings: list[str] = field(default_factory=list)
     is_over: bool = False
+    lasting: int = 0
 
     def find(self, text: str) -> None:
         """Record a finding and print it at once."""
@@ -89,19 +97,21 @@ class FaultContext:
 
         def act() -> None:
             """The end of a fault counts as a disturbance too."""
+            self.lasting -= 1
             if not self.is_over:
                 self.disturbed()
                 undo()
 
+        self.lasting += 1
         self.later(for_ms, act)
 
 
 class ProcessControl:
     """Kills, pauses, stops and starts server processes."""
 
-    def __init__(self, context: FaultContext) -> None:
+    def __init__(self, context: FaultContext, undo: ExitStack) -> None:
         self._context = context
-        self._tracers: list[SlowSyncs] = []
+        self._undo = undo
         self._damaged: EnsembleServer | None = None
 
     def start(self, server: EnsembleServer, crash_at: str = "") -> None:
@@ -151,10 +161,13 @@ class ProcessControl:
         server.send(signal.SIGSTOP)
         self._context.until(for_ms, lambda: server.send(signal.SIGCONT) if server.pid == pid else None)
 
-    def restart(self, server: EnsembleServer) -> None:
-        """Send SIGTERM, and start the server again after it exits."""
+    def restart(self, server: EnsembleServer, down_ms: int = 0) -> None:
+        """Send SIGTERM, and start the server again after `down_ms`, or once it has exited."""
         self.stop(server)
-        self.start_again(server)
+        if down_ms:
+            self._context.until(down_ms, lambda: self.start_again(server))
+        else:
+            self.start_again(server)
 
     def stop(self, server: EnsembleServer) -> None:
         """Send SIGTERM, also to a server that is paused."""
@@ -168,7 +181,7 @@ class ProcessControl:
         if server.is_expected_up:
             return
         if not server.is_running:
-            allowed = (0, -signal.SIGKILL, None, *((-signal.SIGTERM,) if server.may_die_of_sigterm else ()))
+            allowed = (0, -signal.SIGKILL, None, *(_OF_SIGTERM if server.may_die_of_sigterm else ()))
             if server.exit_code not in allowed:
                 text = f"{server.exit_code} when it was told to stop:\n{server.log_tail()}"
                 context.find(f"server {server.server_id} ended with {text}")
@@ -191,15 +204,16 @@ class ProcessControl:
 
     def slow_disk(self, server: EnsembleServer, for_ms: int, sync_ms: int) -> None:
         """Delay the server's syncs for `for_ms`."""
+        if delays := self._context.sandbox.delays.get(server.server_id):
+            delays.set(0, sync_ms)
+            self._context.until(for_ms, partial(delays.set, 0, 0))
+            return
         tracer = SlowSyncs(server.pid, sync_ms)
-        self._tracers.append(tracer)
-
+        self._undo.callback(tracer.close)
         self._context.until(for_ms, tracer.stop)
 
     def heal(self) -> None:
         """Start or resume every server that is meant to run."""
-        while self._tracers:
-            self._tracers.pop().close()
         for server in self._context.ensemble.servers.values():
             server.send(signal.SIGCONT)
             if not server.is_expected_up and server.should_run:
@@ -217,16 +231,23 @@ class FaultInjector:
     def __init__(self, context: FaultContext, reconfig_client: ReconfigClient | None) -> None:
         self._context = context
         self._ensemble = context.ensemble
-        self._processes = ProcessControl(context)
+        self._undo = ExitStack()
+        self._processes = ProcessControl(context, self._undo)
         self._reconfig_client = reconfig_client
         self._has_spare = False
         self.counts: Counter[str] = Counter()
         self.injected: list[InjectedFault] = []
 
+    @property
+    def is_calm(self) -> bool:
+        """Whether all faults so far have ended, and their servers have been started again."""
+        is_down = any(server.should_run and not server.is_expected_up for server in self._ensemble.servers.values())
+        return not self._context.lasting and not is_down
+
     def schedule(self, fault: Fault, began_us: int) -> None:
         """Schedule a fault at its planned time, counted from `began_us`."""
         now_us = self._context.sockets.now_us
-        self._context.later(fault.at_ms - (now_us - began_us) // 1000, lambda: self._inject(fault))
+        self._context.later(fault.at_ms - (now_us - began_us) // 1000, lambda: self.inject(fault))
 
     def schedule_in_turn(self, faults: Sequence[Fault]) -> None:
         """Inject the faults with their planned gaps, counting each gap from when clients get replies again.
@@ -236,7 +257,7 @@ class FaultInjector:
         if self._context.is_over or not faults:
             return
         first, following = faults[0], faults[1:]
-        self._inject(first)
+        self.inject(first)
         if following:
             since_us, delay_ms = self._context.sockets.now_us, following[0].at_ms - first.at_ms
             if following[0].at_ms % _IMPATIENT_ONE_IN == 0:
@@ -291,11 +312,18 @@ class FaultInjector:
             self._context.sandbox.small_disk.free()
         if self._reconfig_client is not None:
             self._reconfig_client.wanted = dict.fromkeys(self._ensemble.voters, VOTER)
+        self.close()
         self._processes.heal()
+
+    def close(self) -> None:
+        """End the processes and threads that faults have started."""
+        self._undo.close()
 
     # --- one fault --------------------------------------------------------------------------------
 
-    def _inject(self, fault: Fault) -> None:
+    def inject(self, fault: Fault) -> None:
+        """Inject a fault now."""
+        assert not isinstance(fault, ClientFault), "only the load knows its clients"
         context = self._context
         if context.is_over:
             return  # A busy machine delayed this fault until after the healing, so nothing would undo it.
@@ -316,7 +344,7 @@ class FaultInjector:
         self.counts[kind] += 1
         self.injected.append(InjectedFault(kind, began_us, until_us, server_id, hit_all or leader in hit, hit_all))
 
-    def _hit(self, fault: Fault, leader: EnsembleServer | None) -> list[EnsembleServer] | None:
+    def _hit(self, fault: ServerFault, leader: EnsembleServer | None) -> list[EnsembleServer] | None:
         """Apply a fault. Return the servers that it targeted, which may be none, or None if it had no effect."""
         running = [server for server in self._ensemble.servers.values() if server.is_running]
         if isinstance(fault, KillAll | PowerAll):
@@ -333,6 +361,13 @@ class FaultInjector:
             return []
         if isinstance(fault, Split):
             self._drop_packets(fault.one, {fault.other}, fault.way, fault.for_ms)
+            return []
+        if isinstance(fault, Distant):
+            peers = [peer for peer in self._ensemble.servers if peer != fault.server]
+            slowed = self._undo.enter_context(ExitStack())
+            delay_s, byte_s = fault.delay_ms / 1000, fault.byte_us / 1e6
+            slowed.enter_context(distance.slowed(self._network, fault.server, peers, delay_s, byte_s))
+            self._context.until(fault.for_ms, slowed.close)
             return []
         if isinstance(fault, Visit):
             return self._add_spare(fault.for_ms)
@@ -355,7 +390,7 @@ class FaultInjector:
         elif isinstance(fault, Pause):
             self._processes.pause(server, fault.for_ms)
         elif isinstance(fault, Restart):
-            self._processes.restart(server)
+            self._processes.restart(server, fault.down_ms)
         elif isinstance(fault, SlowDisk):
             self._processes.slow_disk(server, fault.for_ms, fault.sync_ms)
         elif isinstance(fault, ClockStep):

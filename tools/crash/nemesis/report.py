@@ -1,7 +1,7 @@
 """Builds the reports of fault runs: text, a JSON summary and an SVG timeline. It does no I/O.
 
-A run's record comes from `run.RunResult.to_json`. The picture needs two more fields: `lane`, the number of the parallel
-worker, and `began_s`, the run's start relative to the test's.
+A run's record comes from `loads.run_and_keep`. The picture needs its `lane` among the parallel runs, and its `began_s`
+relative to the test's start.
 """
 
 from __future__ import annotations
@@ -21,12 +21,25 @@ WIDTH: Final = 900
 _LEFT, _RIGHT, _TOP, _BOTTOM = 110, 20, 64, 60
 _ROW, _ROW_GAP = 96, 22
 _BINS: Final = 260
+_SHOWN_MAX: Final = 10
 _LATE_MS: Final = 1_000
 _LOST_RULES: Final = ("survival", "final state", "agreement")
 
 
-def summary(records: Sequence[Record], asked: Sequence[str], took_s: float) -> dict[str, Any]:
-    """Return the statistics over all runs. `asked` are the kinds of faults that were selected."""
+def of_one_run(record: Record) -> Iterator[str]:
+    """Yield the lines that say how a run ended."""
+    problems = record["problems"]
+    yield from (f"{name}: {count}" for name, count in record["stats"].items())
+    yield from (f"WRONG {problem}" for problem in problems[:_SHOWN_MAX])
+    verdict = "nothing was wrong" if record["judged"] else "it cannot be checked"
+    yield (
+        f"seed {record['seed']}: {f'{len(problems)} problems' if problems else verdict};"
+        f" {sum(record['struck'].values())} faults, {record['starts']} server starts"
+    )
+
+
+def summary(records: Sequence[Record], took_s: float) -> dict[str, Any]:
+    """Return the statistics over all runs."""
     struck: Counter[str] = Counter()
     checks: Counter[str] = Counter()
     took: defaultdict[str, list[int]] = defaultdict(list)
@@ -38,8 +51,9 @@ def summary(records: Sequence[Record], asked: Sequence[str], took_s: float) -> d
     seconds = sum(record["timeline"]["seconds"] for record in records)
     outages = [until - since for record in records for since, until in record["timeline"]["outages"]]
     everything = [ms for each in took.values() for ms in each]
+    wanted = {kind for record in records for kind in record["wanted"]}
     return {
-        "asked_for": list(asked),
+        "not_run": sorted(wanted - {kind for record in records for kind in record["drawn"]}),
         "runs": len(records),
         "servers": sorted({record["servers"] for record in records}),
         "took_s": round(took_s, 1),
@@ -69,13 +83,24 @@ def _spread(values: Sequence[int]) -> dict[str, float]:
     return {"count": len(values), "median": median(values), "p99": percentile(counts, 0.99), "worst": max(values)}
 
 
-def text(found: dict[str, Any], program: str, shown_max: int = 10) -> Iterator[str]:
-    """Yield the lines of the text report. `program` is the tool that can replay failed cases."""
-    faults, problems = found["faults"], found["problems"]
-    checks = sum(found["checks"].values())
+def text(found: dict[str, Any], shown_max: int = _SHOWN_MAX) -> Iterator[str]:
+    """Yield the lines of the text report."""
+    faults = found["faults"]
     yield f"tried      {sum(faults.values()):,} faults in {found['runs']} runs, {found['took_s']:.0f} s:" + (
         f" {', '.join(f'{name} {count:,}' for name, count in faults.items())}" if faults else " none"
     )
+    if found["not_judged"]:
+        yield f"           {found['not_judged']} of the runs CANNOT BE CHECKED: history was gone before it was read"
+    if found["requests"]:
+        yield from _of_history(found, shown_max)
+    for kept, case in zip(found["kept"], found["cases"], strict=True):
+        yield f"\ndata and logs are kept in {kept}; to try again: python -m tools test-ensemble --replay {case}"
+    if omitted := found["not_run"]:
+        yield f"Not run, because no seed drew them or this machine does not allow them: {', '.join(omitted)}"
+
+
+def _of_history(found: dict[str, Any], shown_max: int) -> Iterator[str]:
+    problems, checks = found["problems"], sum(found["checks"].values())
     yield (
         f"load       {found['requests']:,} requests, {found['answered']:,} answered; {found['txns']:,} txns;"
         f" {found['starts']:,} server starts"
@@ -84,8 +109,6 @@ def text(found: dict[str, Any], program: str, shown_max: int = 10) -> Iterator[s
         yield f"           the machine was busy: clients sent requests up to {found['late_ms']:,} ms late"
     if found["history_was_dropped_in"]:
         yield f"           old history was purged in {found['history_was_dropped_in']} of the runs"
-    if found["not_judged"]:
-        yield f"           {found['not_judged']} of the runs CANNOT BE CHECKED: history was purged before it was read"
     lost, looked_for = [one for one in problems if one.startswith(_LOST_RULES)], found["checks"].get("survival", 0)
     yield (
         f"lost       {f'{len(lost)} PROBLEMS' if lost else 'nothing'}:"
@@ -109,11 +132,17 @@ def text(found: dict[str, Any], program: str, shown_max: int = 10) -> Iterator[s
         yield table(["after", "times", "median ms", "p99 ms", "worst ms"], rows)
         if found["hit_again_before_recovery"]:
             yield f"\n{found['hit_again_before_recovery']:,} more were hit again before they had recovered."
-    for kept, case in zip(found["kept"], found["cases"], strict=True):
-        yield f"\ndata and logs are kept in {kept}; to try again: python -m tools {program} --replay {case}"
 
 
 # --- the picture ----------------------------------------------------------------------------------
+
+
+def subtitle(found: dict[str, Any]) -> str:
+    """Return a summary in one line."""
+    (servers,) = found["servers"]
+    counted = ", ".join(f"{name} {count:,}" for name, count in found["faults"].items()) or "no faults"
+    wrong = f"{len(found['problems'])} problems" if found["problems"] else "nothing was lost, nothing wrong"
+    return f"{servers} server{'s' if servers > 1 else ''}; {counted}; {wrong}"
 
 
 def picture(records: Sequence[Record], subtitle: str) -> str:

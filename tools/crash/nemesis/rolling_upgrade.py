@@ -1,119 +1,82 @@
-"""Rolling upgrades and downgrades between a release and this checkout, while clients write.
-
-The first round upgrades all servers, the second downgrades them, and so on. The servers run with `upgradeHold`, so a
-downgrade stays possible however long the run takes.
-"""
+"""The load `upgrades`: servers roll from the last release to this checkout and back, under the recording clients."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from contextlib import ExitStack
-from dataclasses import replace
+from functools import partial
 from pathlib import Path
-from typing import ClassVar, Final, NamedTuple
+from random import Random
+from typing import Any, Final
 
 from tools.crash.nemesis.case import NemesisCase, NemesisOutcome
-from tools.crash.nemesis.run import Run, ensemble_of
-from tools.crash.nemesis.sandbox import Sandbox
+from tools.crash.nemesis.history_load import HistoryLoad
 from tools.harness import old_releases
-from tools.harness.checkers.check import Tolerances
 from tools.harness.command_line import Reporter
-from tools.harness.real_runs.faults import Restart
+from tools.harness.real_runs.faults import Kill, Restart
 from tools.harness.servers.ensemble import EnsembleServer
 
-_VOTERS: Final = range(1, 4)
+UPGRADES: Final = NemesisCase(0, clients=4, kinds=("restart",), timeouts_ms=(4_000,), calm_ms=1_000, load="upgrades")
+
 _WORK_US: Final = 300_000
 _TIMEOUT_US: Final = 60_000_000
 # An election takes a few tenths of a second. The bound is far above that, and grows if the machine keeps the clients
 # themselves waiting.
-_STANDSTILL_US_MAX: Final = 4_000_000
+_STALL_US_MAX: Final = 4_000_000
 _SLACK: Final = 20
 
 
-class TwoReleaseServer(EnsembleServer):
-    """A server that switches to the other version at each start. A leader is killed, and others are stopped cleanly."""
+class _TwoReleaseServer(EnsembleServer):
+    """A server that runs the code in `released` first, and switches between that and this checkout at each start."""
 
-    released: ClassVar[Path]
-    killed = 0
+    def __init__(self, released: Path, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._released = released
 
     def environ(self) -> dict[str, str]:
-        """Return an environment that imports the release or this checkout, alternating with each start."""
-        return old_releases.environment_for(self.released if self.starts % 2 == 0 else old_releases.ROOT)
-
-    def terminate(self, now_us: int) -> None:
-        """Send SIGKILL to a leader, and SIGTERM to any other server."""
-        self.follow_log(now_us)
-        if self.roles and self.roles[-1].epoch:
-            self.killed += 1
-            self.kill()
-        else:
-            super().terminate(now_us)
+        return old_releases.environment_for(self._released if self.starts % 2 == 0 else old_releases.ROOT)
 
 
-class UpgradeResult(NamedTuple):
-    """The result of an upgrade run, and its stopped servers."""
+class UpgradeLoad(HistoryLoad):
+    """Each round replaces all servers, in an order that the seed chooses. A leader is killed, not stopped."""
 
-    outcome: NemesisOutcome
-    servers: Sequence[TwoReleaseServer]
-
-    @property
-    def problems(self) -> list[str]:
-        """All problems, as text."""
-        allowed_us = _STANDSTILL_US_MAX + _SLACK * self.outcome.late_us
-        if self.standstill_us <= allowed_us:
-            return self.outcome.problems
-        stall = f"writes stalled for {self.standstill_us // 1000} ms, and {allowed_us // 1000} ms are allowed"
-        return [*self.outcome.problems, stall]
-
-    @property
-    def standstill_us(self) -> int:
-        """The longest time in which writes were pending and none got a reply, or 0 if there was no outage."""
-        return max((outage.until_us - outage.from_us for outage in self.outcome.timeline.outages), default=0)
-
-
-def upgrade(root: Path, code: Path, seed: int, rounds: Sequence[Sequence[int]], tell: Reporter) -> UpgradeResult:
-    """Start three servers on a release's `code`, and in each round replace them in that round's order.
-
-    Their files go below `root`, which must be empty.
-    """
-
-    class OfRelease(TwoReleaseServer):
-        released = code
-
-    case = NemesisCase(seed, clients=4, kinds=("restart",), timeouts_ms=(4_000,), calm_ms=1_000)
-    with ExitStack() as stack:
-        sandbox = Sandbox(case, _VOTERS, root, stack)
-        ensemble = ensemble_of(case, sandbox, root, stack, OfRelease, "zkstore.upgradeHold=true\n")
-        run = _UpgradeRun(case, ensemble, sandbox, tell)
-        run.order = [server_id for each in rounds for server_id in each]
-        outcome = run.play()
-    return UpgradeResult(
-        outcome, [server for server in ensemble.servers.values() if isinstance(server, TwoReleaseServer)]
-    )
-
-
-class _UpgradeRun(Run):
-    """A run that replaces the servers one by one, and waits each time until all serve again."""
-
-    order: Sequence[int] = ()
+    def __init__(self, case: NemesisCase, root: Path, stack: ExitStack, tell: Reporter) -> None:
+        """Raise NoHistoryError if the release's code is unavailable."""
+        code = old_releases.code_of(old_releases.RELEASES[-1], root)
+        super().__init__(case, root, stack, tell, partial(_TwoReleaseServer, code))
 
     def _inject_faults(self, began_us: int) -> None:
-        for done, server_id in enumerate(self.order):
-            self._await_starts(len(_VOTERS) + done)
-            self._injector.schedule(Restart((self._sockets.now_us - began_us) // 1000, server_id), began_us)
-        self._await_starts(len(_VOTERS) + len(self.order))
+        random, voters = Random(f"upgrades {self._case.seed}"), self._ensemble.voters
+        order = [voter for _ in range(self._case.rounds) for voter in random.sample(voters, len(voters))]
+        for done, voter in enumerate(order):
+            self._await_starts(len(voters) + done)
+            at_ms = (self._sockets.now_us - began_us) // 1000
+            leads = self._ensemble.leader() is self.servers[voter]
+            self.runner.injector.inject(Kill(at_ms, voter, 0) if leads else Restart(at_ms, voter))
+        self._await_starts(len(voters) + len(order))
 
     def _await_starts(self, starts: int) -> None:
         """Wait until `starts` processes have been started, all servers serve, and the clients have run briefly."""
-        servers = self._ensemble.servers.values()
+        servers = [self.servers[voter] for voter in self._ensemble.voters]
 
         def all_serve() -> bool:
             return sum(server.starts for server in servers) == starts and all(server.serves for server in servers)
 
         self._run_until(_TIMEOUT_US, all_serve)
         if not all_serve():
-            self._context.find(f"not all servers serve after {starts} starts")
+            self.runner.context.find(f"not all servers serve after {starts} starts")
         self._run_for(_WORK_US)
 
-    def _allowances(self) -> Tolerances:
-        return replace(super()._allowances(), has_old_servers=True)
+    def check(self) -> None:
+        """Check the history, and how long writes stalled."""
+        super().check()
+        check_stalls(self.runner.outcome)
+
+
+def check_stalls(outcome: NemesisOutcome) -> None:
+    """Record the longest time in which writes were pending and none got a reply. Several seconds are a problem."""
+    stall_us = max((outage.until_us - outage.from_us for outage in outcome.timeline.outages), default=0)
+    allowed_us = _STALL_US_MAX + _SLACK * outcome.late_us
+    if stall_us:
+        outcome.stats["longest stall of writes, ms"] = stall_us // 1000
+    if stall_us > allowed_us:
+        outcome.findings.append(f"writes stalled for {stall_us // 1000} ms, and {allowed_us // 1000} ms are allowed")

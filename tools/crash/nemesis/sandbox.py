@@ -11,10 +11,11 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
+from tools.bench.delays import Delays
 from tools.crash.nemesis.case import NemesisCase
 from tools.crash.nemesis.disk import PoweredDisk, SmallFileSystem, require_tracing
 from tools.crash.nemesis.network import Namespaces
-from tools.harness.real_runs.faults import ENSEMBLE_KINDS, KINDS, NETWORK_KINDS, refuse_unknown
+from tools.harness.real_runs.faults import ENSEMBLE_KINDS, NETWORK_KINDS, SERVER_KINDS, refuse_unknown
 from zkstore.errors import ConfigError
 
 _ONLY_AS_ROOT: Final = "run as root, or omit this kind"
@@ -25,15 +26,26 @@ class Sandbox:
 
     Attributes:
         kinds: the kinds of faults that are enabled.
+        left_out: those that are unavailable here.
         namespaces: the servers' network, or None if they share the loopback interface.
         small_disk: the last server's disk, if it can be filled.
         powered: the disks whose power can be cut, by server.
+        delays: what slows the servers' syncs instead of strace, if the load has preloaded that library.
         directories: each server's data directory.
     """
 
-    def __init__(self, case: NemesisCase, ids: Sequence[int], root: Path, stack: ExitStack) -> None:
-        refuse_unknown(case.kinds)
+    def __init__(
+        self,
+        case: NemesisCase,
+        ids: Sequence[int],
+        root: Path,
+        stack: ExitStack,
+        offered: Sequence[str] = tuple(SERVER_KINDS),
+    ) -> None:
+        """A case that names no kinds gets those of `offered` that are available."""
+        refuse_unknown(case.kinds, offered)
         self._case = case
+        self._wanted = case.kinds or offered
         self._ids = ids
         self._root = root
         self._stack = stack
@@ -41,6 +53,7 @@ class Sandbox:
         self.namespaces: Namespaces | None = None
         self.small_disk: SmallFileSystem | None = None
         self.powered: dict[int, PoweredDisk] = {}
+        self.delays: dict[int, Delays] = {}
         self.directories = {server_id: root / str(server_id) for server_id in ids}
         if case.servers == 1:
             for kind in sorted(ENSEMBLE_KINDS):
@@ -51,11 +64,12 @@ class Sandbox:
         self._try({"full-disk"}, self._make_small_disk)
         self._try({"power"}, self._make_powered_disks)
         self._try({"slow-disk"}, require_tracing)
-        self.kinds = tuple(kind for kind in case.kinds or KINDS if kind not in self._lacking)
+        self.kinds = tuple(kind for kind in self._wanted if kind not in self._lacking)
+        self.left_out = [kind for kind in self._wanted if kind in self._lacking]
 
     def _try(self, kinds: set[str] | frozenset[str], make: Callable[[], None]) -> None:
         """Set up what these kinds need, if wanted. Raise ConfigError if that fails and they were requested by name."""
-        wanted = {kind for kind in self._case.kinds or KINDS if kind in kinds and kind not in self._lacking}
+        wanted = {kind for kind in self._wanted if kind in kinds and kind not in self._lacking}
         if not wanted:
             return
         try:

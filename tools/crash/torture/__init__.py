@@ -1,4 +1,4 @@
-"""Torture tests of the recipes: worker processes use zkstore's client on real servers, under seeded faults.
+"""The nemesis's load `recipes`: worker processes use zkstore's client on real servers, under seeded faults.
 
     evidence         the workers' journal, and the changes in the servers' log
     actor            `Recipe`, and the `RecipeActor` that runs one under asyncio, trio or threads
@@ -11,9 +11,8 @@
     kazoo_lock       kazoo's lock behind the same interface, to show that the checks find real violations
     worker           a process with one client and several actors
     proxy            a TCP proxy between a worker and the servers, which cuts, delays and drops traffic
-    servers          one or three servers, zkstore or Apache
-    fault_injection  the table of faults
-    run              rounds of faults and recovery, and the final checks
+    client_faults    the faults that hit a worker
+    load             rounds of faults and recovery, and the final checks
 
 Each recipe runs at a few *places* at once. A place is a znode, such as /lock-0, at which several workers have one actor
 each. A *turn* is one use of the recipe by an actor. After each round of faults, every actor must complete a turn. At
@@ -35,5 +34,5 @@ To add a recipe, subclass `Recipe` in a file beside `locks`, and give it a row i
 Write `await done(...)`, `async with entered(...)` and `async for ... in each(...)` around the client's calls, and
 `actor.sleep` for waiting. The same lines then run with the blocking client in a thread. Try it with
 
-    python -m tools test-recipes --recipes counter --turns 300
+    python -m tools test-ensemble --load recipes --seed 0 --recipes counter --turns 300
 """

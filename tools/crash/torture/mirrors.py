@@ -3,7 +3,7 @@
 A million changes would not fit in the journal. So a copier records a digest of each range that it has read, and the
 check computes the same digest from the server's log. Changes found by comparing trees are recorded in full.
 
-    python -m tools test-recipes --recipes mirror --copies 1 --workers 4 --turns 2800 --turns-a-round 40
+    python -m tools test-ensemble --load recipes --recipes mirror --copies 1 --clients 4 --turns 2800 --turns-a-round 40
 """
 
 from __future__ import annotations

@@ -29,7 +29,6 @@ class Tolerances:
         behind_us: how stale a server may be and still serve reads.
         serve_us: how soon after the last fault writes must be served.
         reply_us: how long a reply may take at the end of a run.
-        has_old_servers: whether a release up to 0.4.0 takes part. A resumed session may miss its writes there.
     """
 
     tick_us: int
@@ -39,7 +38,6 @@ class Tolerances:
     behind_us: int = 60_000_000
     serve_us: int = 60_000_000
     reply_us: int = 5_000_000
-    has_old_servers: bool = False
 
 
 def check(history: RunHistory, tolerances: Tolerances) -> Verdict:
@@ -54,8 +52,7 @@ def check(history: RunHistory, tolerances: Tolerances) -> Verdict:
     verdict.applied = replay.applied
     for session in history.sessions.values():
         _check_order(session, replay.applied, verdict)
-        if not tolerances.has_old_servers:
-            _check_own_writes(session, replay.applied, verdict)
+        _check_own_writes(session, replay.applied, verdict)
         _check_monotonic_reads(session, verdict)
     _check_syncs(history, verdict)
     _check_expiry(history, tolerances, verdict)

@@ -3,12 +3,13 @@
 The nemesis draws a `plan` from a seed before a run, so that the plan can be printed and replayed. Its times are
 milliseconds since the clients started. It names a server by its id, or as LEADER for the leader at that time.
 
-The tests with Apache's servers `inject` one fault into one process at a time.
+The tests of the observer and the takeover `inject` one fault into one process at a time.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM, Signals
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias, get_args
@@ -31,7 +32,7 @@ _RATES_KBIT_S: Final = (256, 1_000, 8_000)
 _POINTS: Final = tuple(FAILPOINTS)
 _HITS: Final = (1, 1, 2, 3, 10, 50)
 _SYNC_MS: Final = (20, 100, 500)
-_JUMPS_MS: Final = (100, 2_000, 60_000, 3_600_000, 400 * 24 * 3_600_000)
+JUMPS_MS: Final = (100, 2_000, 60_000, 3_600_000, 400 * 24 * 3_600_000)
 
 
 class FaultPace(NamedTuple):
@@ -101,10 +102,11 @@ class Damage(NamedTuple):
 
 
 class Restart(NamedTuple):
-    """A server gets SIGTERM, and restarts once it has exited."""
+    """A server gets SIGTERM, and restarts after `down_ms`, or once it has exited."""
 
     at_ms: int
     server: int
+    down_ms: int = 0
 
 
 class Rolling(NamedTuple):
@@ -146,6 +148,19 @@ class Slow(NamedTuple):
     kbit_s: int
 
 
+class Distant(NamedTuple):
+    """Each packet between a server and its peers takes `delay_ms` longer, and each of its bytes `byte_us`.
+
+    The server is named by its id, and need not run. Two of these faults cannot overlap, so no plan draws them.
+    """
+
+    at_ms: int
+    server: int
+    for_ms: int
+    delay_ms: int
+    byte_us: float
+
+
 class Full(NamedTuple):
     """The last server's small disk is full."""
 
@@ -185,7 +200,16 @@ class Visit(NamedTuple):
     for_ms: int
 
 
-Fault: TypeAlias = (
+class ClientFault(NamedTuple):
+    """A client's process or its traffic suffers one of `CLIENT_KINDS`. `seed` decides the details."""
+
+    at_ms: int
+    kind: str
+    for_ms: int
+    seed: int
+
+
+ServerFault: TypeAlias = (
     Kill
     | KillAll
     | Power
@@ -199,12 +223,14 @@ Fault: TypeAlias = (
     | Split
     | Flap
     | Slow
+    | Distant
     | Full
     | SlowDisk
     | ClockStep
     | Leave
     | Visit
 )
+Fault: TypeAlias = ServerFault | ClientFault
 
 _TYPES: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(Fault)}
 
@@ -215,7 +241,7 @@ def from_json(fields: dict[str, Any]) -> Fault:
     return fault
 
 
-class _FaultDice(Random):
+class FaultDice(Random):
     """Draws random fault parameters."""
 
     def __init__(self, seed: int, servers: int, pace: FaultPace) -> None:
@@ -242,25 +268,25 @@ class _FaultDice(Random):
         return self.randrange(*self._pace.down_ms)
 
 
-def _kill(dice: _FaultDice, at_ms: int) -> Fault:
+def _kill(dice: FaultDice, at_ms: int) -> Fault:
     down_ms = dice.down()
     return KillAll(at_ms, down_ms) if dice.hits_all() else Kill(at_ms, dice.server(), down_ms)
 
 
-def _power(dice: _FaultDice, at_ms: int) -> Fault:
+def _power(dice: FaultDice, at_ms: int) -> Fault:
     down_ms = dice.down()
     return PowerAll(at_ms, down_ms) if dice.hits_all() else Power(at_ms, dice.server(), down_ms)
 
 
-def _damage(dice: _FaultDice, at_ms: int) -> Fault:
+def _damage(dice: FaultDice, at_ms: int) -> Fault:
     return Damage(at_ms, dice.server(), dice.down(), dice.random() < 0.5, dice.randrange(1_000))
 
 
-def _restart(dice: _FaultDice, at_ms: int) -> Fault:
+def _restart(dice: FaultDice, at_ms: int) -> Fault:
     return Rolling(at_ms, dice.randrange(500, 2_500)) if dice.hits_all() else Restart(at_ms, dice.server())
 
 
-def _partition(dice: _FaultDice, at_ms: int) -> Fault:
+def _partition(dice: FaultDice, at_ms: int) -> Fault:
     if dice.random() < 0.3:
         one, other = dice.sample(range(1, dice.servers + 1), 2)
         return Split(at_ms, one, other, dice.lasts(), dice.choice((BOTH, OUT)))
@@ -268,13 +294,17 @@ def _partition(dice: _FaultDice, at_ms: int) -> Fault:
     return Isolate(at_ms, dice.server(), dice.lasts(), way, dice.random() < 0.3)
 
 
-def _flap(dice: _FaultDice, at_ms: int) -> Fault:
+def _flap(dice: FaultDice, at_ms: int) -> Fault:
     return Flap(at_ms, server=dice.server(), for_ms=dice.lasts(), period_ms=dice.randrange(*_PERIOD_MS))
 
 
-def _members(dice: _FaultDice, at_ms: int) -> Fault:
+def _members(dice: FaultDice, at_ms: int) -> Fault:
     for_ms = 2_000 + 2 * dice.lasts()  # A reconfig takes a while.
     return Leave(at_ms, dice.server(), for_ms) if dice.random() < 0.6 else Visit(at_ms, for_ms)
+
+
+def _at_client(kind: str, dice: FaultDice, at_ms: int) -> Fault:
+    return ClientFault(at_ms, kind, dice.lasts(), dice.getrandbits(32))
 
 
 class FaultKind(NamedTuple):
@@ -286,12 +316,12 @@ class FaultKind(NamedTuple):
         word: how a report describes a process that got that signal.
     """
 
-    draw: Callable[[_FaultDice, int], Fault]
+    draw: Callable[[FaultDice, int], Fault]
     by_signal: Signals | None = None
     word: str = ""
 
 
-KINDS: Final = {
+SERVER_KINDS: Final = {
     "kill": FaultKind(_kill, SIGKILL, "killed"),
     "power": FaultKind(_power),
     "crash-point": FaultKind(lambda dice, at: CrashPoint(at, dice.server(), dice.choice(_POINTS), dice.choice(_HITS))),
@@ -303,9 +333,24 @@ KINDS: Final = {
     "slow": FaultKind(lambda dice, at: Slow(at, dice.server(), dice.lasts(), dice.choice(_RATES_KBIT_S))),
     "full-disk": FaultKind(lambda dice, at: Full(at, dice.lasts())),
     "slow-disk": FaultKind(lambda dice, at: SlowDisk(at, dice.server(), dice.lasts(), dice.choice(_SYNC_MS))),
-    "clock": FaultKind(lambda dice, at: ClockStep(at, dice.server(), dice.choice((-1, 1)) * dice.choice(_JUMPS_MS))),
+    "clock": FaultKind(lambda dice, at: ClockStep(at, dice.server(), dice.choice((-1, 1)) * dice.choice(JUMPS_MS))),
     "members": FaultKind(_members),
 }
+CLIENT_KINDS: Final = (
+    "cut",  # its connection is closed
+    "delay",  # its traffic is delayed
+    "silence",  # its traffic is held back
+    "one-way",  # its requests, or else its replies, are held back
+    "lost-answers",  # its connection is closed instead of a reply
+    "late-requests",  # a request arrives after its connection was closed
+    "pause-client",  # SIGSTOP
+    "pause-holder",  # SIGSTOP between its check of a lock and its write
+    "block",  # its event loop is blocked at that place
+    "kill-client",  # SIGKILL
+    "client-clock",  # its wall clock jumps
+    "delete",  # an operator deletes an ephemeral znode
+)
+KINDS: Final = SERVER_KINDS | {kind: FaultKind(partial(_at_client, kind)) for kind in CLIENT_KINDS}
 
 PROCESS_KINDS: Final = tuple(name for name, kind in KINDS.items() if kind.by_signal)
 NETWORK_KINDS: Final = frozenset({"partition", "flap", "slow"})
@@ -318,10 +363,10 @@ def kinds_in(text: str) -> tuple[str, ...]:
     return tuple(kind.strip() for kind in text.split(",") if kind.strip())
 
 
-def refuse_unknown(kinds: Sequence[str]) -> None:
-    """Raise ConfigError if a name is not in `KINDS`."""
-    if unknown := set(kinds) - set(KINDS):
-        raise ConfigError(f"there is no kind {min(unknown)!r}; choose from {', '.join(KINDS)}")
+def refuse_unknown(kinds: Sequence[str], offered: Sequence[str]) -> None:
+    """Raise ConfigError if a kind is not among those that a load offers."""
+    if unknown := set(kinds) - set(offered):
+        raise ConfigError(f"there is no kind {min(unknown)!r}; choose from {', '.join(offered)}")
 
 
 def plan(seed: int, servers: int, for_ms: int, kinds: Sequence[str], pace: FaultPace | None = None) -> list[Fault]:
@@ -334,7 +379,7 @@ def plan_with_kinds(
 ) -> list[tuple[str, Fault]]:
     """Like `plan`, but with the name of each fault's kind."""
     pace = pace or FaultPace()
-    dice = _FaultDice(seed, servers, pace)
+    dice = FaultDice(seed, servers, pace)
     planned = []
     at_ms = _FIRST_MS
     while at_ms < for_ms:

@@ -121,6 +121,7 @@ class EnsembleServer(ServerProcess):
 
     Attributes:
         directory: its data directory.
+        config: its zoo.cfg.
         address: its client address.
         is_expected_up: it was started and the run has not stopped it since, so an exit is unexpected.
         should_run: it should be running, now or after a planned restart.
@@ -151,7 +152,7 @@ class EnsembleServer(ServerProcess):
         self._followed_bytes = self._followed_us = 0
         self._clock_file = root / f"{server_id}.clock"
         clock.write(self._clock_file, 0)
-        config = root / f"{server_id}.cfg"
+        self.config = config = root / f"{server_id}.cfg"
         config.write_text(_SETTINGS + settings, encoding="utf-8")
         place = ["--data-dir", str(directory), "--host", host, "--client-port", str(port)]
         prefix = network.prefix(server_id)
@@ -229,7 +230,7 @@ class RealEnsemble(ProcessEnsemble[EnsembleServer]):
         network: ServerNetwork | None = None,
         directories: Mapping[int, Path] | None = None,
         fork_server: ForkServer | None = None,
-        kind: type[EnsembleServer] = EnsembleServer,
+        kind: Callable[..., EnsembleServer] = EnsembleServer,
     ) -> None:
         """Create a server for each key of `flags`. Their data goes under `root`, unless `directories` is given."""
 

@@ -147,14 +147,15 @@ class EnsembleUnderTest(ProcessEnsemble[EnsembleMember]):
 
     def wait_until_serving(self) -> int:
         """Wait for one leader that all others follow, and return the leader's number."""
-        head = "leader" if len(self.servers) > 1 else "standalone"
         give_up_s = time.monotonic() + SERVING_S_MAX
-        while time.monotonic() < give_up_s:
-            modes = [self.srvr_field(number, "Mode", MODE_S_MAX) for number in range(len(self.servers))]
-            if modes.count(head) == 1 and modes.count("follower") == len(modes) - 1:
-                return modes.index(head)
+        while (leader := leader_among(self.addresses)) is None:
+            if time.monotonic() > give_up_s:
+                modes = [self.srvr_field(number, "Mode") for number in range(len(self.servers))]
+                raise ServerUnderTestError(
+                    f"the servers of {self.program.name} are {modes} after {SERVING_S_MAX:.0f} s"
+                )
             time.sleep(POLL_INTERVAL_S)
-        raise ServerUnderTestError(f"the servers of {self.program.name} are {modes} after {SERVING_S_MAX:.0f} s")
+        return leader
 
     def wait_until_idle(self) -> None:
         """Wait until all servers have finished their background work."""
@@ -185,6 +186,13 @@ def srvr_line(address: load.Address, name: str, timeout_s: float = RESPONSE_TIME
         return None
     line = re.search(rf"^{name}: (\S+)", words, re.MULTILINE)
     return line and line[1]
+
+
+def leader_among(addresses: list[load.Address]) -> int | None:
+    """Return the index of the server that runs standalone, or that all others follow. None if there is none."""
+    head = "leader" if len(addresses) > 1 else "standalone"
+    modes = [srvr_line(address, "Mode", MODE_S_MAX) for address in addresses]
+    return modes.index(head) if head in modes and modes.count("follower") == len(modes) - 1 else None
 
 
 def accepts_write(address: load.Address) -> bool:

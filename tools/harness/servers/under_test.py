@@ -55,6 +55,7 @@ FAST_START_JAVA_OPTIONS = (
     *("-XX:Tier3InvocationThreshold=1000", "-XX:Tier3MinInvocationThreshold=500", "-XX:Tier3CompileThreshold=6000"),
 )
 """JVM options for runs that are not measured. The JVM starts faster, and leaves nothing in /tmp when it is killed."""
+SNAP_COUNT = 100_000
 
 
 class ServerUnderTestError(Exception):
@@ -195,6 +196,14 @@ def zoo_cfg(data_dir: Path, port: int, snap_count: int, settings: dict[str, str]
     return "".join(f"{key}={value}\n" for key, value in lines.items())
 
 
+def environment_of(program: ServerUnderTest) -> dict[str, str]:
+    """Return the whole environment in which a program starts."""
+    python_path = filter(None, [str(program.code or ""), os.environ.get("PYTHONPATH")])
+    environment = {**os.environ, **program.environment, "PYTHONPATH": os.pathsep.join(python_path)}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)  # An installed package has its bytecode cached.
+    return environment
+
+
 def parse_memory(status: str) -> Memory:
     """Parse the memory fields of `/proc/PID/status`."""
     fields = dict(line.split(":", 1) for line in status.splitlines() if ":" in line)
@@ -240,7 +249,7 @@ class RunningServer:
         program: ServerUnderTest,
         home: Path,
         *,
-        snap_count: int = 100_000,
+        snap_count: int = SNAP_COUNT,
         port: int | None = None,
         settings: dict[str, str] | None = None,
     ) -> None:
@@ -256,12 +265,9 @@ class RunningServer:
             self.tls_addresses.append(("127.0.0.1", tls_port))
             settings |= tls_settings(program.key_store, tls_port)
         config.write_text(zoo_cfg(data_dir, self.address[1], snap_count, settings))
-        python_path = filter(None, [str(program.code or ""), os.environ.get("PYTHONPATH")])
-        environment = {**os.environ, **program.environment, "PYTHONPATH": os.pathsep.join(python_path)}
-        environment.pop("PYTHONDONTWRITEBYTECODE", None)  # An installed package has its bytecode cached.
         command = [*program.command, str(config)]
         self._process = ServerProcess(
-            command, home / "server.log", program=None, environ=environment, prefix=(), cwd=home
+            command, home / "server.log", program=None, environ=environment_of(program), prefix=(), cwd=home
         )
         self._began = time.perf_counter()
         self._process.start()

@@ -10,11 +10,11 @@ from tools.crash.nemesis.report import picture, summary, text
 
 
 def report(*records: dict[str, Any]) -> str:
-    return "\n".join(text(summary(records, ("kill",), 11.0), "test-ensemble"))
+    return "\n".join(text(summary(records, 11.0)))
 
 
 def test_the_statistics_of_all_runs_are_summed() -> None:
-    found = summary([record(), record(lane=2)], ("kill",), 11.0)
+    found = summary([record(), record(lane=2)], 11.0)
     assert (found["runs"], found["faults"], found["starts"], found["answered"]) == (2, {"Kill": 6}, 8, 1_980)
     assert found["recovery_ms"]["all"] == {"count": 6, "median": 300, "p99": 900, "worst": 900}
     assert (found["unavailable_s"], found["load_s"], found["history_was_dropped_in"]) == (4.0, 20.0, 2)
@@ -40,8 +40,8 @@ def test_losses_and_other_problems_are_reported_with_the_case_to_replay() -> Non
     assert "lost       1 PROBLEMS" in said
     assert "wrong      2 PROBLEMS" in said
     assert "survival at 0x7: gone" in said
-    assert "data and logs are kept in here/crash-test-1; to try again" in said
-    assert "--replay here/crash-test-1.json" in said
+    assert "data and logs are kept in here/nemesis-1; to try again" in said
+    assert "--replay here/nemesis-1.json" in said
 
 
 def test_runs_that_could_not_be_checked_are_reported() -> None:

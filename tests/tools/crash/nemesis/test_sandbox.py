@@ -10,7 +10,7 @@ import pytest
 from tools.crash.nemesis import sandbox
 from tools.crash.nemesis.case import NemesisCase
 from tools.crash.nemesis.sandbox import Sandbox
-from tools.harness.real_runs.faults import ENSEMBLE_KINDS, KINDS, NETWORK_KINDS
+from tools.harness.real_runs.faults import ENSEMBLE_KINDS, NETWORK_KINDS, SERVER_KINDS
 from zkstore.errors import ConfigError
 
 NEEDING_NOTHING = {"kill", "crash-point", "pause", "restart", "clock"}
@@ -36,7 +36,7 @@ def test_an_unprivileged_user_gets_the_kinds_that_need_no_privileges(tmp_path: P
 
 
 @pytest.mark.usefixtures("powerless")
-@pytest.mark.parametrize("kind", sorted(set(KINDS) - NEEDING_NOTHING - ENSEMBLE_KINDS | NETWORK_KINDS))
+@pytest.mark.parametrize("kind", sorted(set(SERVER_KINDS) - NEEDING_NOTHING - ENSEMBLE_KINDS | NETWORK_KINDS))
 def test_an_unavailable_kind_that_is_requested_by_name_is_refused_with_the_reason(kind: str, tmp_path: Path) -> None:
     with ExitStack() as stack, pytest.raises(ConfigError, match=f"{kind}: not available here .not permitted.; run"):
         Sandbox(NemesisCase(1, kinds=("kill", kind)), range(1, 5), tmp_path, stack)

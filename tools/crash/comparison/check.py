@@ -10,34 +10,33 @@ from __future__ import annotations
 
 import argparse
 import json
-import multiprocessing
 import shlex
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from tools.crash.comparison import libraries, table
 from tools.crash.comparison.clients import Suffered
 from tools.crash.comparison.faults import FAULTS
-from tools.crash.comparison.run import Results, Timing, lacking, run_faults
+from tools.crash.comparison.load import Results, Timing, lacking, run_faults
+from tools.crash.nemesis.parallel_runs import in_parallel
 from tools.harness import old_releases
-from tools.harness.command_line import clean_up_on_sigterm, subset_parser
+from tools.harness.command_line import subset_parser
 from tools.harness.servers import apache_ensemble, under_test
 from tools.harness.servers.under_test import ServerUnderTest, scratch
+from zkstore.errors import ConfigError
 
 
-def parser() -> argparse.ArgumentParser:
-    """Build the argument parser."""
-    arguments = argparse.ArgumentParser(description=__doc__)
+def add_flags(arguments: argparse.ArgumentParser) -> None:
+    """Add the flags of this load."""
     add, last = arguments.add_argument, old_releases.RELEASES[-1]
-    add("--only", type=subset_parser(FAULTS), default=tuple(FAULTS), help=f"any of {', '.join(FAULTS)}")
+    add("--kinds", type=subset_parser(FAULTS), default=tuple(FAULTS), help=f"any of {', '.join(FAULTS)}")
     add("--release", action="append", metavar="COMMIT", help=f"a release to compare with; repeatable (default {last})")
     apache_ensemble.add_version_command(arguments)
     add("--zkstore-command", type=shlex.split, help="command to run instead of this checkout; a zoo.cfg is appended")
     add("--seed", type=int, default=1, help="decides the clients' random choices (default 1)")
     add("--work-dir", type=Path, help="keep the servers' data and logs in this new directory")
-    add("--json", type=Path, metavar="FILE", help="write every client's figures to FILE")
-    return arguments
 
 
 def run_all(
@@ -50,18 +49,19 @@ def run_all(
     together = [name for name in names if not FAULTS[name].runs_alone]
     alone = [name for name in names if FAULTS[name].runs_alone]
     results = [Results() for _ in programs]
-    for part, processes in ((together, len(programs)), (alone, 1)):
-        if not part:
-            continue
-        jobs = [(program, part, timing, seed, home / f"{seed}-{number}") for number, program in enumerate(programs)]
-        with multiprocessing.get_context("spawn").Pool(processes, maxtasksperchild=1) as pool:
-            for result, more in zip(results, pool.starmap(run_faults, jobs, chunksize=1), strict=True):
-                result.version = result.version or more.version
-                result.suffered |= more.suffered
-                result.failures |= more.failures
-            pool.close()
-            pool.join()
+    for part, lanes in ((together, len(programs)), (alone, 1)):
+        jobs = [partial(_run_one, number, each, part, timing, seed, home) for number, each in enumerate(programs)]
+        for _, (number, more) in in_parallel(jobs if part else [], lanes):
+            results[number].version = results[number].version or more.version
+            results[number].suffered |= more.suffered
+            results[number].failures |= more.failures
     return results
+
+
+def _run_one(
+    number: int, program: ServerUnderTest, names: Sequence[str], timing: Timing, seed: int, home: Path
+) -> tuple[int, Results]:
+    return number, run_faults(program, names, timing, seed, home / f"{seed}-{number}")
 
 
 def _programs(options: argparse.Namespace, work: Path, skipped: list[str]) -> list[ServerUnderTest]:
@@ -78,18 +78,15 @@ def _programs(options: argparse.Namespace, work: Path, skipped: list[str]) -> li
     return programs
 
 
-def main(arguments: Sequence[str]) -> int:
+def compare(options: argparse.Namespace) -> int:
     """Run the comparison, and print the table."""
-    options, timing = parser().parse_args(arguments), Timing()
     if options.work_dir and options.work_dir.exists():
-        parser().error(f"{options.work_dir} exists already; name a new directory")
-    if options.json and not options.json.parent.is_dir():
-        parser().error(f"there is no directory {options.json.parent} for --json; create it")
-    clean_up_on_sigterm()
+        raise ConfigError(f"{options.work_dir} exists already; name a new directory")
+    timing = Timing()
     absent = lacking()
     skipped = [f"the client for {name} ({cure})" for name, cure in libraries.missing().items()]
-    skipped += [f"{name} (needs {FAULTS[name].needs})" for name in options.only if FAULTS[name].needs in absent]
-    names = [name for name in options.only if FAULTS[name].needs not in absent]
+    skipped += [f"{name} (needs {FAULTS[name].needs})" for name in options.kinds if FAULTS[name].needs in absent]
+    names = [name for name in options.kinds if FAULTS[name].needs not in absent]
     with scratch(None) as work:
         programs = _programs(options, work, skipped)
         rows: dict[str, dict[str, list[Suffered]]] = {name: {each.name: [] for each in programs} for name in names}

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tools.crash.comparison import cli, libraries, table
+from tools.crash import ensemble_cli
+from tools.crash.comparison import check, libraries, table
 from tools.crash.comparison.clients import ClientId, everybody
-from tools.crash.comparison.run import Results
+from tools.crash.comparison.load import Results
 from tools.crash.comparison.scene import NETWORK
 from tools.crash.comparison.table import MARGINS_TICKS, chance
 from tools.harness.servers import apache_ensemble, under_test
@@ -27,8 +28,8 @@ Compare = Callable[..., tuple[int, list[str]]]
 
 @pytest.fixture
 def compare(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Compare:
-    monkeypatch.setattr(cli, "lacking", set)
-    monkeypatch.setattr(cli, "clean_up_on_sigterm", lambda: None)
+    monkeypatch.setattr(check, "lacking", set)
+    monkeypatch.setattr(ensemble_cli, "clean_up_on_sigterm", lambda: None)
     monkeypatch.setattr(libraries, "missing", dict)
     monkeypatch.setattr(apache_ensemble, "server_program", lambda _: ServerUnderTest("Apache", []))
     monkeypatch.setattr(under_test, "release", lambda *_: ServerUnderTest("release", []))
@@ -41,8 +42,10 @@ def compare(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str])
                 return Results(failures=dict.fromkeys(names, "no leader"))
             return Results("3.9.3-abc", dict.fromkeys(names, suffered))
 
-        monkeypatch.setattr(cli, "run_all", lambda all, names, _, seed, __: [results(p.name, names, seed) for p in all])
-        code = cli.main(["--only", "leader-unplugged", "--release", "old", *flags])
+        monkeypatch.setattr(
+            check, "run_all", lambda all, names, _, seed, __: [results(p.name, names, seed) for p in all]
+        )
+        code = ensemble_cli.main(["--load", "comparison", "--kinds", "leader-unplugged", "--release", "old", *flags])
         return code, capsys.readouterr().out.splitlines()
 
     return run
@@ -102,7 +105,7 @@ def test_a_run_that_fails_confirms_no_mark_and_is_no_success(compare: Compare) -
 
 
 def test_what_is_missing_shows_in_the_last_line(compare: Compare, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cli, "lacking", lambda: {NETWORK})
+    monkeypatch.setattr(check, "lacking", lambda: {NETWORK})
     monkeypatch.setattr(libraries, "missing", lambda: {"kazoo": "pip install kazoo"})
     monkeypatch.setattr(apache_ensemble, "server_program", lambda _: None)
     code, lines = compare(lambda *_: 0)

@@ -1,26 +1,25 @@
-"""One nemesis run: start servers and clients, inject faults, heal, stop everything, and check the history."""
+"""The load `history`: the simulator's clients record every request under a plan of faults, and its checkers judge."""
 
 from __future__ import annotations
 
-import shutil
-import tempfile
 from collections.abc import Callable
 from contextlib import ExitStack, closing
-from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Any, Final, NamedTuple
+from typing import Final
 
 from tools.crash.nemesis import disk, timeline
-from tools.crash.nemesis.case import NemesisCase, NemesisOutcome, write_case
-from tools.crash.nemesis.fault_injection import FaultContext, FaultInjector
+from tools.crash.nemesis.case import NemesisCase
+from tools.crash.nemesis.fault_injection import FaultContext
 from tools.crash.nemesis.reconfig_client import ReconfigClient
+from tools.crash.nemesis.runner import Runner
 from tools.crash.nemesis.sandbox import Sandbox
 from tools.harness.checkers.check import Tolerances
 from tools.harness.checkers.history import Call
 from tools.harness.clients import reconfig
 from tools.harness.clients.workloads import Workload
 from tools.harness.command_line import Reporter
+from tools.harness.real_runs.faults import PROCESS_KINDS, FaultPace, plan_with_kinds
 from tools.harness.real_runs.run import RecordedRun
 from tools.harness.servers.ensemble import SYNC_LIMIT, EnsembleServer, RealEnsemble
 from tools.harness.servers.ensemble_under_test import srvr_line
@@ -29,129 +28,82 @@ from zkstore.model.acl import digest_id
 
 _TICK_MS: Final = 300
 _SETTINGS: Final = f"reconfigEnabled=true\nDigestAuthenticationProvider.superDigest={digest_id(reconfig.CREDENTIAL)}\n"
-_START_US_MAX: Final = 60_000_000
 _MEMBERS_US_MAX: Final = 60_000_000
 _SERVED_US_MAX: Final = 60_000_000
 _SLACK: Final = 20
 """Deadlines are extended by this multiple of the clients' worst scheduling delay, as a busy machine slows servers too.
 """
 _CONVERGE_US_MAX: Final = 60_000_000
-_PROGRESS_US: Final = 500_000
-_PRINT_EVERY: Final = 10
+_PROGRESS_US: Final = 5_000_000
 _QUERY_TIMEOUT_S: Final = 1.0
 
 
-class RunProgress(NamedTuple):
-    """A run's progress: faults injected, processes started and requests sent so far, and the current time."""
+CRASHES: Final = NemesisCase(
+    0,
+    servers=1,
+    for_ms=30_000,
+    kinds=("kill",),
+    think_us=10_000,
+    timeouts_ms=(1_000, 2_000),
+    calm_ms=2_000,
+    checkpoint_txns=150,
+    history_bytes_max=24 << 20,
+    pace=FaultPace(gap_ms=(5, 500), lasts_ms=(100, 1_000), down_ms=(0, 1)),
+    in_turn=True,
+    forks=True,
+)
+"""Many crashes in a short time, of a server that checkpoints, takes snapshots and purges its history often."""
 
-    struck: int
-    starts: int
-    calls: int
-    at_us: int
-
-
-ProgressCallback = Callable[[RunProgress], None]
-
-
-class RunResult(NamedTuple):
-    """A run's outcome, and where its files were kept.
-
-    Attributes:
-        directory: the servers' data and logs, or None if the run passed.
-        case_file: the case with its plan of faults, for replay, or None if the run passed.
-    """
-
-    outcome: NemesisOutcome
-    directory: Path | None
-    case_file: Path | None
-
-    def to_json(self) -> dict[str, Any]:
-        """Return the record that reports use."""
-        where = {"kept": self.directory and str(self.directory), "case_file": self.case_file and str(self.case_file)}
-        return {**self.outcome.to_json(), **where}
+ENSEMBLE_CRASHES: Final = NemesisCase(
+    0,
+    for_ms=30_000,
+    kinds=PROCESS_KINDS,
+    think_us=20_000,
+    calm_ms=6_000,
+    checkpoint_txns=300,
+    pace=FaultPace((300, 2_500), (200, 4_000), (0, 2_000)),
+)
 
 
-def run_and_keep(
-    case: NemesisCase, output: Path, name: str, tell: Reporter, on_progress: ProgressCallback | None = None
-) -> RunResult:
-    """Run a case, and keep its files in `output` if it fails. Raise ConfigError for unavailable kinds of faults."""
-    directory, case_file = output / f"{name}-{case.seed}", output / f"{name}-{case.seed}.json"
-    with tempfile.TemporaryDirectory(prefix="zkstore-nemesis-") as root:
-        # Skip the sparse disk images. Their content is copied from the mount points.
-        ignored = shutil.ignore_patterns("*.image")
-        keep = partial(shutil.copytree, root, directory, dirs_exist_ok=True, ignore=ignored)
-        outcome = run(case, Path(root), tell, keep, on_progress)
-    if not outcome.problems:
-        return RunResult(outcome, None, None)
-    write_case(case_file, outcome)
-    return RunResult(outcome, directory, case_file)
-
-
-def run(
-    case: NemesisCase,
-    root: Path,
-    tell: Reporter,
-    keep: Callable[[], object],
-    on_progress: ProgressCallback | None = None,
-) -> NemesisOutcome:
-    """Run a case in the empty directory `root`. Raise ConfigError for unavailable kinds of faults.
-
-    If the run fails, `keep` is called while all disks are still mounted. `on_progress` is called twice a second.
-    """
-    with ExitStack() as stack:
-        # An ensemble gets one spare server, for membership changes.
-        sandbox = Sandbox(case, range(1, case.servers + (2 if case.servers > 1 else 1)), root, stack)
-        outcome = Run(case, ensemble_of(case, sandbox, root, stack), sandbox, tell, on_progress).play()
-        if outcome.problems:
-            keep()
-        return outcome
-
-
-def ensemble_of(
-    case: NemesisCase,
-    sandbox: Sandbox,
-    root: Path,
-    stack: ExitStack,
-    kind: type[EnsembleServer] = EnsembleServer,
-    settings: str = "",
+def _ensemble_of(
+    case: NemesisCase, sandbox: Sandbox, root: Path, stack: ExitStack, kind: Callable[..., EnsembleServer]
 ) -> RealEnsemble:
-    """Return the servers of a case, not yet started. `stack` kills them on exit."""
+    settings = _SETTINGS
     if case.local_sessions:
         upgrades = str(case.upgrades_sessions).lower()
         settings += f"localSessionsEnabled=true\nlocalSessionsUpgradingEnabled={upgrades}\n"
     flags = ["--checkpoint-txns", str(case.checkpoint_txns), "--history-bytes-max", str(case.history_bytes_max)]
-    ensemble = RealEnsemble(
+    return RealEnsemble(
         root,
         case.servers,
         dict.fromkeys(sandbox.directories, flags),
         tick_ms=_TICK_MS,
-        settings=_SETTINGS + settings,
+        settings=settings,
         network=sandbox.namespaces,
         directories=sandbox.directories,
         fork_server=stack.enter_context(closing(ForkServer())) if case.forks else None,
         kind=kind,
     )
-    stack.callback(ensemble.kill)
-    return ensemble
 
 
-class Run(RecordedRun):
-    """A recorded run under the faults of a case."""
+class HistoryLoad(RecordedRun):
+    """The recording clients under the faults of a case."""
 
     def __init__(
         self,
         case: NemesisCase,
-        ensemble: RealEnsemble,
-        sandbox: Sandbox,
+        root: Path,
+        stack: ExitStack,
         tell: Reporter,
-        on_progress: ProgressCallback | None = None,
+        kind: Callable[..., EnsembleServer] = EnsembleServer,
     ) -> None:
+        # An ensemble gets one spare server, for membership changes.
+        sandbox = Sandbox(case, range(1, case.servers + (2 if case.servers > 1 else 1)), root, stack)
+        ensemble = _ensemble_of(case, sandbox, root, stack, kind)
         super().__init__(ensemble, local_sessions=case.local_sessions, upgrades=case.upgrades_sessions)
         self._case = case
-        self._on_progress = on_progress
-        self._reports = 0
         self._tell = tell
-        self._outcome = NemesisOutcome(case, sandbox.kinds)
+        self._began_us = 0
         changes_members = "members" in sandbox.kinds
         found = tuple(ensemble.servers if changes_members else ensemble.voters)
         self._reconfig_client: ReconfigClient | None = None
@@ -161,9 +113,11 @@ class Run(RecordedRun):
                 self._sockets, self._history, random, voters, ensemble.line, timeout_ms=case.timeouts_ms[-1]
             )
         self._context = FaultContext(
-            self._sockets, ensemble, sandbox, self._disturbed, self._is_served, self._ended, self._damage, tell
+            self._sockets, ensemble, sandbox, tell, self._disturbed, self._is_served, self._ended, self._damage
         )
-        self._injector = FaultInjector(self._context, self._reconfig_client)
+        self.runner = Runner(case, self._context, self._reconfig_client)
+        self._injector, self._outcome = self.runner.injector, self.runner.outcome
+        self._outcome.drawn = _drawn(case, sandbox.kinds)
         self._workload = Workload(
             self._sockets,
             self._history,
@@ -192,37 +146,18 @@ class Run(RecordedRun):
         self._logs.archive(server.server_id)
         disk.damage(server.directory, of_log, place_permille)
 
-    def play(self) -> NemesisOutcome:
-        """Start the servers, inject faults under load, let everything settle, and check the history."""
-        outcome, context = self._outcome, self._context
-        try:
-            for voter in self._ensemble.voters:
-                self.servers[voter].start()
-            self._run_until(_START_US_MAX, lambda: self._is_led() or bool(self._ensemble.unexpected_ends()))
-            for server in self._ensemble.unexpected_ends():
-                context.findings.append(f"server {server.server_id} does not start:\n{server.log_tail()}")
-            if not context.findings and not self._is_led():
-                context.findings.append(f"no leader within {_START_US_MAX // 1_000_000} s of the start")
-            if context.findings:
-                outcome.findings += context.findings
-                return outcome
-            began_us = self._sockets.now_us
-            self._work(began_us)
-            self._rest()
-        finally:
-            self._close()
-        outcome.timeline = timeline.from_history(
-            self._history, self._injector.injected, began_us, self._history.rested_us
-        )
-        self._check()
-        return outcome
+    def work(self) -> None:
+        """Inject faults under load, heal them, and let everything settle."""
+        self._began_us = self._sockets.now_us
+        self._work(self._began_us)
+        self._rest()
 
     def _work(self, began_us: int) -> None:
         self._workload.start()
         if self._reconfig_client is not None:
             self._reconfig_client.start()
         self._injector.watch()
-        self._report()
+        self._tell_progress()
         self._inject_faults(began_us)
         self._injector.heal()
         self._tell(f"{self._sockets.now_us / 1e6:8.3f} s  all faults healed")
@@ -260,14 +195,13 @@ class Run(RecordedRun):
         if not _have_converged(zxids):
             self._context.findings.append(f"the servers' final zxids differ: {zxids}")
 
-    def _check(self) -> None:
+    def check(self) -> None:
+        """Check the recorded history against the servers' logs."""
         history, outcome, servers = self._history, self._outcome, self.servers
-        outcome.struck = dict(self._injector.counts)
-        outcome.findings += self._context.findings
+        outcome.timeline = timeline.from_history(history, self._injector.injected, self._began_us, history.rested_us)
         outcome.late_us = self._sockets.late_us
         outcome.calls = history.calls_count
         outcome.answers = self._reply_count()
-        outcome.starts = sum(server.starts for server in servers.values())
         outcome.epochs = len(self._ensemble.leaders()) if self._case.servers > 1 else outcome.starts
         for server in servers.values():
             for role in server.roles:
@@ -299,21 +233,8 @@ class Run(RecordedRun):
 
     # --- querying the servers ---------------------------------------------------------------------
 
-    def _is_led(self) -> bool:
-        return self._ensemble.leader() is not None
-
     def _zxids(self) -> list[str | None]:
         return [srvr_line(self.servers[voter].address, "Zxid", _QUERY_TIMEOUT_S) for voter in self._ensemble.voters]
-
-    def _report(self) -> None:
-        if self._on_progress is not None:
-            starts = sum(server.starts for server in self.servers.values())
-            struck = sum(self._injector.counts.values())
-            self._on_progress(RunProgress(struck, starts, self._history.calls_count, self._sockets.now_us))
-        if self._reports % _PRINT_EVERY == 0:
-            self._tell_progress()
-        self._reports += 1
-        self._sockets.call_at(self._sockets.now_us + _PROGRESS_US, self._report)
 
     def _tell_progress(self) -> None:
         history = self._history
@@ -324,6 +245,13 @@ class Run(RecordedRun):
             f" {len(self._workload.actors)} clients connected, zxid {history.shown_zxid:#x},"
             f" leader {leader.server_id if leader is not None else 'none'}"
         )
+        self._sockets.call_at(self._sockets.now_us + _PROGRESS_US, self._tell_progress)
+
+
+def _drawn(case: NemesisCase, kinds: tuple[str, ...]) -> set[str]:
+    if case.plan is not None or case.load != "history" or not kinds:
+        return set(kinds)
+    return {kind for kind, _ in plan_with_kinds(case.seed, case.servers, case.for_ms, kinds, case.pace)}
 
 
 def _have_converged(zxids: list[str | None]) -> bool:

@@ -1,40 +1,42 @@
-"""Runs one fault after another on an ensemble, each with new clients."""
+"""The load `comparison`: one fault after another on an ensemble, each with new clients."""
 
 from __future__ import annotations
 
 import math
 import os
 import shutil
-import signal
 import socket
 import struct
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import cycle
 from pathlib import Path
 from random import Random
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 import trio
 
 from tools.bench.delays import Delays
 from tools.bench.measures.plan import progress
-from tools.crash.comparison import clients, distance, libraries
+from tools.crash.comparison import clients, libraries
 from tools.crash.comparison.clients import BUSY, DEAD, ONE_ADDRESS, ONE_SERVER, POLL_S, ClientId, Rivals, Suffered
 from tools.crash.comparison.faults import FAULTS
 from tools.crash.comparison.libraries import CONNECTED, EXPIRED, Create, Library, SessionLog
 from tools.crash.comparison.scene import DEVICES, DISKS, MOUNTS, NETWORK, SYNC_LIMIT, Scene
+from tools.crash.nemesis import distance
+from tools.crash.nemesis.case import NemesisCase
 from tools.crash.nemesis.disk import SmallFileSystem
 from tools.crash.nemesis.network import Namespaces
+from tools.crash.nemesis.program_server import ProgramServer
+from tools.crash.nemesis.runner import Runner
+from tools.crash.nemesis.sandbox import Sandbox
 from tools.harness import load
-from tools.harness.command_line import clean_up_on_sigterm
 from tools.harness.load_requests import EPHEMERAL, EXISTS, connect_request, create_request, read_request, request
 from tools.harness.real_runs.loads import hosts
-from tools.harness.servers.ensemble_under_test import SERVING_S_MAX, EnsembleUnderTest, srvr_line
-from tools.harness.servers.process import ENDS_WITH_PARENT
+from tools.harness.servers.ensemble_under_test import SERVING_S_MAX, srvr_line
 from tools.harness.servers.under_test import ServerUnderTest, ServerUnderTestError, scratch
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.records import ConnectRequest, ConnectResponse
@@ -85,8 +87,6 @@ def lacking() -> set[str]:
 
 def run_faults(program: ServerUnderTest, names: Sequence[str], timing: Timing, seed: int, home: Path) -> Results:
     """Run the faults in order, on one ensemble where that can be. This needs a process of its own."""
-    clean_up_on_sigterm()
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # The parent handles Ctrl-C, and then sends SIGTERM.
     load.raise_open_files_limit(4096)
     results, scene = Results(), None
     with libraries.installed() as installed, ExitStack() as servers:
@@ -103,8 +103,8 @@ def run_faults(program: ServerUnderTest, names: Sequence[str], timing: Timing, s
                     scene = _start(servers, program, [name], timing, home / name)
                 elif scene is None:
                     scene = _start(servers, program, sharing, timing, home / name)
-                leader = scene.ensemble.wait_until_serving() + 1
-                results.version = srvr_line(scene.ensemble.addresses[leader - 1], "Zookeeper version") or ""
+                leader = scene.runner.wait_until_serving()
+                results.version = srvr_line(scene.servers[leader].address, "Zookeeper version") or ""
                 one, other = (each for each in _IDS if each != leader)
                 ids = (one, leader, other) if name.startswith("follower") else (leader, one, other)
                 run = _FaultRun(name, scene._replace(ids=ids), fault.everybody(installed, timing.timeouts_ms), seed)
@@ -119,21 +119,24 @@ def run_faults(program: ServerUnderTest, names: Sequence[str], timing: Timing, s
 
 def _start(stack: ExitStack, program: ServerUnderTest, names: Sequence[str], timing: Timing, home: Path) -> Scene:
     needs = {FAULTS[name].needs for name in names}
-    network = stack.enter_context(closing(Namespaces(_IDS))) if needs & {NETWORK, DEVICES} else None
-    settings = {"tickTime": str(timing.tick_ms), "syncLimit": str(SYNC_LIMIT), "admin.enableServer": "false"}
+    case = NemesisCase(0, kinds=("partition",) if needs & {NETWORK, DEVICES} else ("kill",))
+    settings = {"tickTime": str(timing.tick_ms), "initLimit": "10", "syncLimit": str(SYNC_LIMIT)}
     settings["maxSessionTimeout"] = str(max(20 * timing.tick_ms, *timing.timeouts_ms))
     for setting in filter(None, (FAULTS[name].first_setting for name in names)):
         settings |= setting.in_zoo_cfg(timing.tick_ms / 1000)
-    program = replace(program, command=[*ENDS_WITH_PARENT, *program.command], settings={})
-    ensemble, disks = EnsembleUnderTest(program, home, settings, network=network), {}
-    for server_id, server in ensemble.servers.items() if DISKS in needs else ():
-        server.directory.parent.mkdir(parents=True)
-        disks[server_id] = Delays(server.directory.parent)
-        server.program = disks[server_id].preloaded(server.program)
-    volumes = {}
-    for server_id, server in ensemble.servers.items() if MOUNTS in needs else ():
-        volumes[server_id] = stack.enter_context(closing(SmallFileSystem(server.directory)))
-    return Scene(stack.enter_context(ensemble), _IDS, disks, volumes, timing.tick_ms / 1000)
+    home.mkdir(parents=True)
+    sandbox = Sandbox(case, _IDS, home, stack)
+    runner = Runner.of_program(program, settings, case, sandbox, home, lambda _: None)
+    servers, volumes = cast(dict[int, ProgramServer], runner.ensemble.servers), {}
+    for server_id, server in servers.items():
+        if DISKS in needs:  # strace would slow each program down in its own way.
+            (folder := home / f"{server_id}.delays").mkdir()
+            sandbox.delays[server_id] = Delays(folder)
+            server.under_test = sandbox.delays[server_id].preloaded(program)
+        if MOUNTS in needs:
+            volumes[server_id] = stack.enter_context(closing(SmallFileSystem(server.directory)))
+    stack.enter_context(closing(runner)).start()
+    return Scene(runner, servers, _IDS, volumes, timing.tick_ms / 1000)
 
 
 async def _until(holds: Callable[[], bool], failure: str) -> None:
@@ -150,7 +153,7 @@ class _FaultRun:
     def __init__(self, name: str, scene: Scene, everybody: Sequence[ClientId], seed: int) -> None:
         self._fault, self._scene, self._seed = FAULTS[name], scene, f"{name} {seed}"
         self._locks, self._writes = f"/{name}-locks", f"/{name}-writes"
-        self._addresses = [scene.ensemble.servers[server_id].address for server_id in scene.ids]
+        self._addresses = [scene.servers[server_id].address for server_id in scene.ids]
         self._ready = list(self._addresses)
         self._logs = {client: SessionLog() for client in everybody}
         self._live = [client for client in everybody if client.library != DEAD]
@@ -259,7 +262,7 @@ class _FaultRun:
                 tasks.start_soon(self._meanwhile, socks)
                 await self._fault.do(self._scene)
                 tasks.cancel_scope.cancel()
-            await trio.to_thread.run_sync(self._scene.ensemble.wait_until_serving)
+            await self._scene.leader()
             self._ready[:] = self._addresses
             healed_s = time.time()
             await trio.sleep(self._scene.tick_s)
