@@ -114,7 +114,14 @@ stage_damage() {
 }
 
 # real servers under faults of all kinds
-stage_nemesis() { prepare; tool test-ensemble --seed $first_seed --seconds $(size 90 600) --output build/failures; }
+stage_nemesis() {
+    prepare
+    tool test-ensemble --seed $first_seed --seconds $(size 90 600) --output build/failures
+    if $is_long; then
+        for load in crashes upgrades; do tool test-ensemble --load $load --seed $first_seed --minutes 5; done
+        tool test-ensemble --load recipes --seed $first_seed
+    fi
+}
 
 # every command beside running programs, on three servers with Curator, and drawn runs on one server
 stage_in-use() {
@@ -205,7 +212,7 @@ stage_migration() {
 }
 
 # the table of faults beside Apache ZooKeeper and the last release
-stage_faults() { prepare; tool compare-faults --json "build/release/$commit/faults.json"; }
+stage_faults() { prepare; tool test-ensemble --load comparison --json "build/release/$commit/faults.json"; }
 
 # 20 minutes of writes, in which latency, memory and disk use stay flat, and an ensemble's memory over a month's work
 stage_endurance() {
