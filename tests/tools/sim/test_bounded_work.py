@@ -24,7 +24,6 @@ def greedy_case() -> Case:
         drifts_ppm=(0,) * 3,
         is_grouped=False,
         weights=(),
-        older=(),
         local_sessions=False,
         has_operator=False,
         historians=0,

@@ -114,7 +114,7 @@ def _a_new_leader_that_gives_sessions_less_time(patch: Patch) -> None:
     [
         (_a_sync_that_asks_nobody, "sync", 8004),
         (_a_learner_that_does_not_tell_who_was_here, "expiry not early", 8010),
-        (_a_new_leader_that_gives_sessions_less_time, "expiry not early", 8005),
+        (_a_new_leader_that_gives_sessions_less_time, "expiry not early", 8037),
     ],
     ids=lambda value: value.__name__.strip("_") if callable(value) else "",
 )
