@@ -1,0 +1,88 @@
+"""The ACL of a znode that `put` or `push` creates, on a server with inheritAcl."""
+
+import pytest
+
+from tests.web.in_process import live_web_ui
+from zkstore.client import connect, digest_acl
+from zkstore.control.folders.new_acls import AclNeededError, acl_below, missing_parents
+from zkstore.model.acl import ALL, CREATE, OPEN_ACL, READ, READ_ACL, Acl
+
+pytestmark = pytest.mark.trio
+
+OWN = digest_acl("deploy", "pw")
+OWN_HIDDEN = digest_acl("deploy", "pw", "cdrw")
+OTHER = digest_acl("ops", "pw")
+NETWORK = (Acl(READ, "ip", "10.0.0.0/8"),)
+
+
+@pytest.fixture
+async def live(tmp_path):
+    async with live_web_ui(tmp_path / "data", inherit_acl=True) as running:
+        yield running
+
+
+@pytest.fixture
+async def client(live):
+    async with connect(f"127.0.0.1:{live.port}", auth=[("digest", b"deploy:pw")]) as opened:
+        yield opened
+
+
+@pytest.mark.parametrize("acl", [OPEN_ACL, OWN, OWN + OTHER, OWN_HIDDEN, NETWORK + OWN_HIDDEN])
+async def test_a_new_znode_gets_the_acl_of_its_parent(live, client, acl):
+    await client.create("/shop", acl=acl)
+    for path in ("/shop/first", "/shop/second"):
+        await client.create(path, acl=await acl_below(client, "/shop"))
+        assert live.stored_acl(path) == acl
+
+
+@pytest.mark.parametrize(
+    ("acl", "reason"),
+    [
+        (OWN + READ_ACL, "everybody could read it"),
+        ((*OTHER, Acl(READ | CREATE, "world", "anyone")), "everybody could read it"),
+        (digest_acl("deploy", "pw", "c"), "you may not read /shop"),
+        (OWN_HIDDEN + OTHER, "hides the digests"),
+        (OWN_HIDDEN + digest_acl("deploy", "next", "cdrw"), "hides the digests"),
+        ((*digest_acl("deploy", "another password"), Acl(READ | CREATE, "ip", "127.0.0.1")), "hides the digests"),
+    ],
+)
+async def test_a_doubtful_parent_needs_a_choice(client, acl, reason):
+    await client.create("/shop", acl=acl)
+    with pytest.raises(AclNeededError, match=f"below /shop needs --acl, because .*{reason}"):
+        await acl_below(client, "/shop")
+
+
+async def test_auth_is_not_used_if_it_would_add_a_second_login(client):
+    await client.create("/shop", acl=OWN_HIDDEN)
+    await client.add_auth("digest", b"guest:pw")
+    with pytest.raises(AclNeededError, match="hides the digests"):
+        await acl_below(client, "/shop")
+
+
+@pytest.mark.parametrize("acl", [OWN, OTHER])
+async def test_a_sibling_or_a_deleted_znode_with_another_acl_needs_a_choice(client, acl):
+    await client.create("/shop")
+    await client.create("/shop/new")
+    await client.create("/shop/.env", acl=acl)
+    assert await acl_below(client, "/shop/new") == OPEN_ACL
+    for parent, deleted in (("/shop", []), ("/shop/new", ["/shop/.env"])):
+        with pytest.raises(AclNeededError, match=r"/shop/\.env has another ACL"):
+            await acl_below(client, parent, deleted=deleted)
+
+
+async def test_the_servers_own_znodes_are_no_siblings(client):
+    acl = (*OWN, Acl(ALL, "ip", "127.0.0.1"))
+    await client.set_acl("/", acl)
+    assert await acl_below(client, "/") == acl
+
+
+async def test_a_chosen_open_acl_is_not_replaced_by_the_parents(live, client):
+    await client.create("/shop", acl=OWN)
+    await client.create("/shop/public", acl=await acl_below(client, "/shop", OPEN_ACL))
+    assert live.stored_acl("/shop/public") == OPEN_ACL
+
+
+async def test_missing_parents_end_at_the_first_that_exists_even_if_it_is_closed(client):
+    await client.create("/shop", acl=OTHER)
+    assert await missing_parents(client, "/shop/a/b/c") == ["/shop/a", "/shop/a/b"]
+    assert await missing_parents(client, "/new") == []

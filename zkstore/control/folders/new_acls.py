@@ -1,0 +1,115 @@
+"""Chooses the ACL of a znode that `put` or `push` creates.
+
+A new znode gets its parent's ACL. The user must name one where that could show the value to more clients than they
+expect: beside a znode with another ACL, or below a parent that everybody may read but not write. If the server hides
+the parent's digest, `auth` replaces it where that gives the same ACL.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import aclosing
+from functools import partial
+
+from zkstore.client.chroot import child_of, parent_of
+from zkstore.client.client import Client
+from zkstore.client.restoring.pipelining import pipelined
+from zkstore.errors import ClientError, NoAuthError, NoNodeError, UnimplementedError
+from zkstore.model import acl as acls
+from zkstore.model import paths
+from zkstore.model.acl import Acl, Identity
+
+
+class AclNeededError(ClientError):
+    """No ACL is safe to choose for a new znode."""
+
+    def __init__(self, parent: str, reason: str) -> None:
+        super().__init__(
+            f"a new znode below {parent} needs --acl, because {reason}. "
+            "With --acl auth::cdrwa, only your current logins may use it"
+        )
+
+
+async def missing_parents(client: Client, path: str) -> list[str]:
+    """Return the ancestors of `path` that do not exist, from the top down."""
+    missing: list[str] = []
+    while (path := parent_of(path)) != "/" and not await _exists(client, path):
+        missing.insert(0, path)
+    return missing
+
+
+async def _exists(client: Client, path: str) -> bool:
+    try:
+        return await client.exists(path) is not None
+    except NoAuthError:
+        return True
+
+
+async def acl_below(
+    client: Client, parent: str, given: tuple[Acl, ...] | None = None, *, deleted: Sequence[str] = ()
+) -> tuple[Acl, ...]:
+    """Return the ACL to send in the creates of new znodes below `parent`, which exists. Raises AclNeededError.
+
+    `given` is the user's choice. The znodes that the same txn has `deleted` count as siblings, because their values may
+    be moving here.
+    """
+    if given:
+        # With inheritAcl, a server would replace the plain open ACL with the parent's.
+        return acls.EXPLICIT_OPEN_ACL if given == acls.OPEN_ACL else given
+    try:
+        acl, _ = await client.get_acl(parent)
+        if acls.allows(acl, acls.READ, ()) and not acls.allows(acl, acls.WRITE, ()):
+            raise AclNeededError(parent, f"with the ACL of {parent}, everybody could read it")
+        siblings = [child_of(parent, name) for name in sorted(await client.children(parent))]
+    except NoAuthError:
+        raise AclNeededError(parent, f"you may not read {parent}") from None
+
+    others = [path for path in (*siblings, *deleted) if not paths.is_reserved(client._chroot.to_server(path))]
+    async with aclosing(pipelined(others, partial(_differs, client, acl))) as answers:
+        async for path, differs in answers:
+            if differs:
+                raise AclNeededError(parent, f"{path} has another ACL than {parent}")
+
+    if not any(map(_is_hidden, acl)):
+        return acl
+    same = with_auth(acl, await _identities(client))
+    if same is None:
+        raise AclNeededError(parent, f"the server hides the digests in the ACL of {parent} from you")
+    return same
+
+
+async def _differs(client: Client, acl: tuple[Acl, ...], path: str) -> bool:
+    try:
+        other, _ = await client.get_acl(path)
+    except NoNodeError:
+        return False
+    except NoAuthError:
+        return True
+    return set(other) != set(acl)
+
+
+async def _identities(client: Client) -> list[Identity]:
+    try:
+        return [Identity(scheme or "", user or "") for scheme, user in await client.who_am_i()]
+    except UnimplementedError:  # ZooKeeper before 3.7
+        return []
+
+
+def _is_hidden(entry: Acl) -> bool:
+    return entry.scheme == "digest" and entry.id.endswith(":x")
+
+
+def with_auth(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...] | None:
+    """Return `acl` with `auth` in place of its hidden digest, or None if that might be another ACL.
+
+    `identities` are as whoAmI shows them, so a digest is only a user name. The create itself proves that the password
+    is the same too, provided that no other entry would allow it.
+    """
+    hidden = [entry for entry in acl if _is_hidden(entry)]
+    visible = tuple(entry for entry in acl if not _is_hidden(entry))
+    logins = [identity for identity in identities if identity.scheme != "ip"]
+    if len(hidden) != 1 or logins != [Identity("digest", hidden[0].id.removesuffix(":x"))]:
+        return None
+    if visible and acls.allows(visible, acls.CREATE, identities):
+        return None
+    return tuple(Acl(entry.perms, "auth", "") if _is_hidden(entry) else entry for entry in acl)
