@@ -16,6 +16,7 @@ import pytest
 from tests import documented
 from tests.offline.backup.apache_server import require_apache
 from tools.harness.checkers.definitions import INVARIANTS
+from tools.harness.old_releases import RELEASES
 from tools.release import command_tables, manual_tables
 from tools.sim.exploration.leases import LEASE_SCENARIOS
 from tools.sim.exploration.scenarios import SCENARIOS
@@ -144,8 +145,7 @@ def test_the_guide_stays_short() -> None:
 
 
 def test_only_the_pages_about_versions_name_old_releases() -> None:
-    _, *old_releases = re.findall(r"(?m)^## (\d+\.\d+\.\d+)", manual.source("changes"))
-    assert old_releases
+    old_releases = [f"0.{minor}.0" for minor in range(1, len(RELEASES) + 1)]
     pages = {topic: manual.source(topic) for topic in manual.TOPICS if topic not in _PAGES_ABOUT_VERSIONS}
     pages["README"] = README.read_text()
     named = [

@@ -28,7 +28,6 @@ PARTS: Final = {
         "backup": "make a backup, once or on a schedule, and restore it; export and import",
         "upgrade": "upgrade or roll back without downtime",
         "migrate": "move from ZooKeeper to zkstore, with or without downtime",
-        "questions": "find the answer to a common question; translate etcd's terms",
     },
     "Reference: programs": {
         "clients": "connect with asyncio, trio, threads, kazoo, Java or the shell",
@@ -52,6 +51,7 @@ PARTS: Final = {
         "changes": "what each release changed, and what to do when you upgrade",
     },
     "Reference: operating": {
+        "questions": "find the answer to a common question; translate etcd's terms",
         "troubleshooting": "find the cause of an error message, and fix it",
         "alerts": "the meaning of each fault, warning and alert (alarm); the audit log",
         "metrics": "Prometheus metrics",
