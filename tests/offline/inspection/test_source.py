@@ -55,7 +55,7 @@ def test_the_info_of_a_directory(made: Made) -> None:
         assert info.clean.zxid == made.end
         assert info.holder == ""
         assert info.first_time_ms == START_MS
-        assert info.formats == {"directory": 1, "log": 4, "segment": 2, "image": 1}
+        assert info.formats == {"directory": 1, "log": 4, "segment": 2, "image": 2}
         assert 0 < info.log_used_bytes <= info.log_file_bytes < info.total_bytes
 
 
