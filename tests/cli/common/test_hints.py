@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
 from collections.abc import Callable
@@ -88,10 +87,13 @@ def test_tail_shows_the_last_txns(run: Run) -> None:
     assert run("inspect apache log --tail 5").splitlines() == run("inspect apache log").splitlines()[-5:]
 
 
-def test_obvious_synonyms_of_options_are_accepted(run: Run) -> None:
+def test_obvious_synonyms_of_options_are_accepted() -> None:
     assert parse_flags(["--port", "5"], "serve", None).client_port == "5"
-    assert run("inspect apache ls / --format csv") == run("inspect apache ls / --csv")
-    assert json.loads(run("backup apache a.zkb --format json"))["out"] == "a.zkb"
+
+
+@pytest.mark.parametrize("command", ["inspect apache ls /", "backup apache a.zkb"])
+def test_a_guess_at_an_option_for_the_format_leads_to_json(run: Run, command: str) -> None:
+    assert "did you mean --json?" in run(f"{command} --format json", 2)
 
 
 def test_a_test_server_accepts_synonyms_and_explains_what_it_lacks() -> None:

@@ -35,7 +35,7 @@ def repeatable(arguments: list[str], *, without: Collection[str]) -> list[str]:
         name, equals, _ = word.partition("=")
         if name == "--auth":
             kept += ["--auth", "..."]
-        if name in ("--auth", "--format") or name in without:
+        if name == "--auth" or name in without:
             if not equals:
                 next(words, None)
         elif word == "--":  # The caller appends options, so the paths after this must do without it.

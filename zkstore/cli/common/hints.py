@@ -110,6 +110,7 @@ _EQUIVALENT_OPTIONS: Final = {
     **dict.fromkeys(("repair", "fix"), ("--repair-to",)),
     **dict.fromkeys(("snapshot-every", "snapshot-period"), ("--snapshot-interval",)),
     **dict.fromkeys(("o", "out"), ("--output",)),
+    "format": ("--json",),
     "since": ("--from",),
     "until": ("--to", "--at"),
     "last": ("--tail",),

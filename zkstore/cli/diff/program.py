@@ -15,7 +15,7 @@ import trio
 
 from zkstore.cli.common import server_options
 from zkstore.cli.common.connecting import client_of
-from zkstore.cli.common.parsing import Parser, add_format_alias
+from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.screen import Screen, bar, path_text, size_text
 from zkstore.cli.common.verdict import Result, conclude
@@ -364,5 +364,4 @@ def _parser() -> Parser:
     output = parser.add_mutually_exclusive_group()
     output.add_argument("--csv", action="store_true", help=CSV_HELP)
     output.add_argument("--json", action="store_true", help="print JSON, one object on each line")
-    add_format_alias(output, "json")
     return parser
