@@ -35,7 +35,7 @@ from zkstore.server.config.sources import RawSetting
 from zkstore.storage import directory, history_archive
 from zkstore.storage.lock import holder_of
 
-logger = logging.getLogger("zkstore.cli.observe")  # Users' log settings may rely on this name.
+logger = logging.getLogger(__name__)
 
 _SHARED_SETTINGS: Final = re.compile(
     "tick_ms|init_limit|sync_limit|frame_bytes_max|session_timeout_ms_.*|quorum_tls.*"

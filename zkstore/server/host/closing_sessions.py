@@ -16,7 +16,7 @@ from zkstore.model.sessions import tombstones_in
 from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.replica import Replica
 
-logger = logging.getLogger("zkstore.server.member.closing_sessions")  # Users' logging configurations rely on this name.
+logger = logging.getLogger(__name__)
 
 _POLL_S: Final = 0.02
 # The wait ends after this many polls without progress. A limit in seconds could run out while this server is merely
