@@ -84,7 +84,7 @@ class Suspicion:
 
         It says nothing while this server is still dialling, or is writing a snapshot and so does not read its link.
         """
-        return learner.stage != DIALLING and (learner.is_established or not self._core.is_replacing_log)
+        return learner.stage is not DIALLING and (learner.is_established or not self._core.is_replacing_log)
 
     def _begin_ms(self, learner: Learner | None) -> int | None:
         """Return when this learner begins to suspect its leader unless it hears from it, or None if it never does."""

@@ -7,6 +7,7 @@ import pytest
 from tests.consensus.harness import make_chain, make_segment
 from tests.consensus.script import ENSEMBLE, LINK, LearnerScript, joining, new_epoch, proposal
 from zkstore.consensus import effects as fx
+from zkstore.consensus.learning.learner import Stage
 from zkstore.consensus.reasons import Verdict
 from zkstore.protocol import messages as m
 
@@ -113,7 +114,7 @@ def test_a_server_of_no_ensemble_belongs_to_the_leaders_before_it_answers(epoch:
     script.disk_step()
     assert bool(script.sent()) == (epoch == 4), "the promise is still to come"
     script.disk_all()
-    assert script.disk.ensemble_id == ENSEMBLE and script.role.stage == 3
+    assert script.disk.ensemble_id == ENSEMBLE and script.role.stage is Stage.SYNCING
 
 
 def test_segments_are_learned_and_acknowledged_once_on_disk() -> None:
