@@ -142,7 +142,6 @@ def _with_acls(plan: Plan, by_path: Mapping[bytes, tuple[Acl, ...]]) -> Plan:
             steps.append(step)
         elif step.verb is StepVerb.CREATE or path in unfinished:
             steps.append(step._replace(acl=by_path[path]))
-    omissions = [
-        each for each in plan.omissions if each.reason != planner.OTHER_ACL_STAYS
-    ]  # The user has asked for it.
+    # The user has asked for those ACLs to stay.
+    omissions = [each for each in plan.omissions if each.reason != planner.OTHER_ACL_STAYS]
     return plan._replace(changes=changes, steps=steps, omissions=omissions)
