@@ -52,9 +52,6 @@ def difference(before: dict[str, Znode], after: dict[str, Znode]) -> list[tuple[
 @settings(max_examples=trials(12), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(steps=st.lists(STEPS, min_size=10, max_size=20))
 def test_a_copy_equals_the_tree_and_its_changes_equal_the_log(address: str, kind: str, steps: list[Any]) -> None:
-    if kind != "stream":
-        steps = [step for step in steps if step[0] != "set_acl"]  # No watch fires for a new ACL.
-
     async def main() -> None:
         async with clients(address) as (writer, reader, dialler):
             for path in ("/m", "/m/a", "/m/a/x"):
@@ -142,8 +139,8 @@ def test_watches_retry_for_a_consistent_view_only_while_few_znodes_change(
     paths, read_due, done = [f"/{number}" for number in range(changing)], mirror_sources._WatchSource._read_due, count()
 
     async def main() -> None:
-        async def read_and_be_overtaken(source: Any) -> None:
-            await read_due(source)
+        async def read_and_be_overtaken(source: Any, *, checks_all: bool) -> None:
+            await read_due(source, checks_all=checks_all)
             multi = reader.transaction()
             for path in paths:
                 multi.set(path, b"")
@@ -159,6 +156,80 @@ def test_watches_retry_for_a_consistent_view_only_while_few_znodes_change(
             monkeypatch.setattr(mirror_sources._WatchSource, "_read_due", read_and_be_overtaken)
             async with reader.mirror("/") as mirror:
                 assert (next(done), len(mirror), mirror.is_of_one_moment) == (passes, changing + 1, False)
+
+    run(main)
+
+
+@pytest.mark.parametrize("kind", ["persistent"], indirect=True)
+@pytest.mark.parametrize("is_reader_early", [True, False])
+def test_half_a_multi_is_neither_last_nor_a_snapshot(
+    address: str, is_reader_early: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    read_due = mirror_sources._WatchSource._read_due
+    monkeypatch.setattr(mirror_sources, "_PASSES_MAX", 1)
+
+    async def main() -> None:
+        may_go_on, passes = anyio.Event(), count()
+
+        async def read_one_half_first(source: Any, *, checks_all: bool) -> None:
+            if next(passes):
+                await may_go_on.wait()
+                await read_due(source, checks_all=checks_all)
+            else:
+                await reader.sync("/")  # Both events have arrived by now.
+                late = source._due.pop("/b")
+                await read_due(source, checks_all=False)
+                source._due["/b"], source._consistent_zxid = late, None
+
+        async with clients(address) as (writer, reader, _):
+            await writer.transaction().create("/a", b"0").create("/b", b"0").commit()
+            async with reader.mirror("/") as mirror:
+                changes = mirror.changes()
+                monkeypatch.setattr(mirror_sources._WatchSource, "_read_due", read_one_half_first)
+                await writer.transaction().set("/a", b"1").set("/b", b"1").commit()
+                await until(lambda: not mirror.is_of_one_moment)
+                changes = changes if is_reader_early else mirror.changes()
+                may_go_on.set()
+                snapshot = await anext(mirror.snapshots())
+                assert [znode.data for znode in snapshot.znodes.values()] == [b"", b"1", b"1"]
+        copy, consistent = {}, []
+        async for change in changes:
+            copy[change.path] = change.znode.data
+            if change.is_last:
+                consistent.append(copy["/a"] + copy["/b"])
+        assert consistent == ([b"00", b"11"] if is_reader_early else [b"11"])
+
+    run(main)
+
+
+@pytest.mark.parametrize("kind", ["persistent"], indirect=True)
+def test_a_view_that_proves_consistent_without_another_change_still_gets_a_last_one(address: str) -> None:
+    async def main() -> None:
+        async with clients(address) as (writer, reader, _), reader.mirror("/") as mirror:
+            mirror._updater.is_of_one_moment = False
+            changes = mirror.changes()
+            await writer.set_acl("/", OPEN_ACL)
+            await mirror.sync()
+            assert (await anext(changes)).is_last
+
+    run(main)
+
+
+def test_snapshots_skip_to_the_newest_state_and_end_with_the_mirror(address: str) -> None:
+    async def main() -> None:
+        async with clients(address) as (writer, reader, _), reader.mirror("/m") as mirror:
+            snapshots = mirror.snapshots()
+            missing = await anext(snapshots)
+            assert (missing.znodes, missing.is_complete) == ({}, True)
+            await writer.create("/m", b"1")
+            await writer.set("/m", b"2")
+            await mirror.sync()
+            assert await anext(snapshots) == (await read_tree(writer, "/m"), mirror.zxid)
+            await writer.create("/elsewhere")
+            await mirror.sync()
+            await writer.set("/m", b"3")
+            assert (await anext(snapshots)).znodes["/m"].data == b"3"
+        assert [each async for each in snapshots] == []
 
     run(main)
 

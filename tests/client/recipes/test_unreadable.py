@@ -1,11 +1,11 @@
-"""Settings and groups whose znode becomes unreadable, by each means with which a mirror follows a server."""
+"""Mirrors, settings and groups whose znode becomes unreadable, by each means with which a mirror follows a server."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401
-from tests.client.recipes.mirror_steps import Dialler, run
+from tests.client.recipes.mirror_steps import Dialler, read_tree, run
 from tests.waiting import until
 from zkstore.client import OPEN_ACL, connect
 from zkstore.client.recipes import mirror_sources
@@ -133,5 +133,56 @@ def test_a_group_keeps_its_members_while_its_znode_is_closed(address: str) -> No
                 await until(lambda: sorted(group) == ["b", "c"] and not group.is_behind)
             told = sorted([(change.name, change.kind.value) async for change in changes])
             assert told == [("a", "created"), ("a", "deleted"), ("b", "created"), ("c", "created")]
+
+    run(main)
+
+
+@pytest.mark.parametrize("syncs", [True, False])
+def test_a_mirror_finds_what_happened_to_znodes_while_they_were_closed(
+    address: str, syncs: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mirror_sources, "_ACL_INTERVAL_S", 1000 if syncs else 0.01)
+    monkeypatch.setattr(mirror_sources, "_POLLED_PATHS_MAX", 2)
+
+    async def main() -> None:
+        async with clients(address) as (writer, reader, _):
+            for path in ("/set", "/dir", "/dir/deleted", "/other"):
+                await writer.create(path, b"old")
+            async with reader.mirror("/") as mirror:
+                for path in ("/set", "/dir/deleted"):
+                    await writer.set_acl(path, CLOSED)
+                await writer.set("/set", b"new")
+                await writer.delete("/dir/deleted")
+                await writer.create("/dir/created", acl=CLOSED)
+                await writer.set("/dir", b"new")
+                for path in ("/set", "/dir/created"):
+                    await writer.set_acl(path, OPEN_ACL)
+                tree = await read_tree(writer, "/")
+                await (mirror.sync() if syncs else until(lambda: mirror == tree))
+                assert mirror == tree
+
+    run(main)
+
+
+def test_a_snapshot_is_incomplete_if_a_multi_has_changed_a_closed_znode_too(
+    address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mirror_sources, "_ACL_INTERVAL_S", 1000)
+
+    async def main() -> None:
+        async with clients(address) as (writer, reader, _):
+            await writer.transaction().create("/a", b"0").create("/b", b"0").commit()
+            async with reader.mirror("/") as mirror:
+                snapshots = mirror.snapshots()
+                assert ((await anext(snapshots)).is_complete, await mirror.unreadable()) == (True, [])
+                await writer.set_acl("/a", CLOSED)
+                await writer.transaction().set("/a", b"1").set("/b", b"1").commit()
+                while (snapshot := await anext(snapshots)).znodes["/b"].data != b"1":
+                    pass
+                assert (list(snapshot.znodes), snapshot.is_complete) == (["/", "/b"], False)
+                assert await mirror.unreadable() == ["/a"]
+                await writer.set_acl("/", CLOSED)
+                await mirror.sync()
+                assert await mirror.unreadable() == ["/"]
 
     run(main)

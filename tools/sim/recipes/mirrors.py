@@ -151,7 +151,7 @@ class MirrorReader(Program):
             if change.kind is not ChangeKind.DELETED:
                 reported |= versions_of({change.path: change.znode})
                 self._check(change, reported[change.path] != before, "was reported before")
-            if change.is_last and self._has_streams:
+            if change.is_last:
                 self._check(
                     change, reported == versions_of(subtree.at(zxid)), f"leads to {reported}, which never existed"
                 )

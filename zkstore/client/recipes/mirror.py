@@ -1,15 +1,15 @@
-"""The mirror recipe: a live copy of a subtree as a mapping, and iterators over its changes.
+"""The mirror recipe: a live copy of a subtree as a mapping, and iterators over its changes and its states.
 
 `mirror_copy` holds the znodes. `mirror_sources` keeps them up to date, by the best means that each server offers.
 
-A reader is one such iterator: an instance of `Changes`.
+A reader is an instance of `Changes`.
 """
 
 from __future__ import annotations
 
 import logging
 import weakref
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
@@ -18,11 +18,19 @@ from typing import Final
 import anyio
 import anyio.lowlevel
 
-from zkstore.client.chroot import Chroot
+from zkstore.client.chroot import Chroot, child_of, parent_of
 from zkstore.client.mistakes import AsyncOnly, NotOpenError
 from zkstore.client.recipes import mirror_sources
-from zkstore.client.recipes.mirror_copy import Change, ChangeKind, LiveMapping, MirrorCopy, Znode, mark_last_changes
-from zkstore.client.recipes.protected import RecipeClient
+from zkstore.client.recipes.mirror_copy import (
+    Change,
+    ChangeKind,
+    LiveMapping,
+    MirrorCopy,
+    MirrorSnapshot,
+    Znode,
+    mark_last_changes,
+)
+from zkstore.client.recipes.protected import RecipeClient, children_or_empty
 from zkstore.client.retrying import SESSION_ERRORS
 from zkstore.client.session.session import Session
 from zkstore.client.session_lease import SessionLease
@@ -31,6 +39,7 @@ from zkstore.errors import (
     ConnectionLossError,
     MirrorOverflowError,
     NoAuthError,
+    NoNodeError,
     RequestError,
     SessionLostError,
     SystemFailureError,
@@ -193,8 +202,57 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         self._readers.add(reader)
         return reader
 
+    def snapshots(self) -> MirrorSnapshots:
+        """Iterate over consistent views of the subtree: the current one, and then the newest whenever it differs.
+
+        A slow reader skips views, and never pauses the mirror. A new Stat counts as a difference. The iterator waits
+        for the first copy, and ends when the mirror is closed.
+
+        With other servers than zkstore's, a view comes only when the mirror can keep up with the writes. From this call
+        on, the mirror asks for the Stat of every znode after each change, since no event reports an unreadable one.
+
+        Example:
+            async for snapshot in mirror.snapshots():
+                if snapshot.is_complete:
+                    reconfigure(snapshot.znodes)
+        """
+        self._entered()
+        self._updater.checks_each_change = True
+        return MirrorSnapshots(self)
+
+    async def unreadable(self) -> list[str]:
+        """Return the sorted paths that the mapping omits because you may not read them, without their descendants.
+
+        This asks the server about the children that the mapping lacks, and may raise ConnectionLossError.
+
+        Example:
+            for path in await mirror.unreadable():
+                log.warning("no right to read %s", path)
+        """
+        znodes = self.snapshot()
+        client = (await self._client.session_lease(is_patient=False)).client
+        shown = Counter(parent_of(path) for path in znodes if path != self.path)
+        omitted = [] if znodes else [self.path]
+        refused = []
+        for parent, znode in znodes.items():
+            if shown[parent] < znode.stat.num_children:
+                try:
+                    omitted += [child_of(parent, name) for name in await children_or_empty(client, parent)]
+                except NoAuthError:
+                    refused.append(parent)
+        for path in omitted:
+            try:
+                if path not in znodes:
+                    with suppress(NoNodeError):
+                        await client.get(path)  # Before 3.8.4, Apache lets everybody call `exists`.
+            except NoAuthError:
+                refused.append(path)
+        return sorted(refused)
+
     async def sync(self) -> None:
         """Wait until the mapping has everything that was committed before this call, across reconnects if necessary.
+
+        With other servers than zkstore's, this asks for the Stat of every znode, to find changes that fired no event.
 
         Example:
             await client.set("/config/limit", b"5")
@@ -325,11 +383,13 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         # `_lease` is None until the first copy. Readers exist that early only if the mirror was entered with no server.
         if self._lease is None:
             self._change_count += 1
-            changes = list(_initial(self._znodes, self.zxid)) if self._readers else []
+            changes = list(_initial(self._znodes, self.zxid, marks_last=False)) if self._readers else []
         self._lease = self._updater.lease
         self._change_count += len(changes)
-        if changes and self._readers:
-            data_bytes = sum([len(change.znode.data or b"") for change in mark_last_changes(changes)])
+        if self._readers:
+            if self.is_of_one_moment:
+                mark_last_changes(changes)
+            data_bytes = sum([len(change.znode.data or b"") for change in changes])
             size = data_bytes + _CHANGE_BYTES * len(changes)
             for reader in self._readers:
                 reader._add(changes, size)
@@ -361,11 +421,15 @@ class Changes:
 
     def __init__(self, mirror: Mirror) -> None:
         self._mirror = mirror
-        self._batch = _initial(mirror.snapshot(), mirror.zxid)
+        self._batch = _initial(mirror.snapshot(), mirror.zxid, marks_last=mirror.is_of_one_moment)
         self._batches: deque[tuple[list[Change], int]] = deque()
+        # The last change of an inconsistent view waits for the next update, which may need it to carry `is_last`.
+        self._withheld: Change | None = None
         self._unread_bytes = 0
         self._count = 0
         self._has_overflowed = self._is_closed = False
+        if not mirror.is_of_one_moment:
+            self._add(list(self._batch), size=0)
 
     def __aiter__(self) -> Changes:
         return self
@@ -388,6 +452,8 @@ class Changes:
                     f"over {UNREAD_BYTES_MAX >> 20} MiB of changes to {mirror.path} were unread while sync() kept the"
                     " mirror moving; call changes() again to start from what is there now"
                 )
+            elif mirror._is_closed and self._withheld is not None:
+                self._batch, self._withheld = iter([self._withheld]), None
             elif mirror._failure is not None and not self._is_closed:
                 raise mirror._failure
             elif self._is_closed or mirror._is_closed:
@@ -404,12 +470,22 @@ class Changes:
         """Stop reading, and discard unread changes."""
         self._is_closed = True
         self._batch = iter(())
+        self._withheld = None
         self._batches.clear()
         self._mirror._readers.discard(self)
         self._mirror._moved.notify()
         self._mirror._updater.notifier.notify()
 
     def _add(self, changes: list[Change], size: int) -> None:
+        mirror = self._mirror
+        if (withheld := self._withheld) is not None:
+            self._withheld = None
+            zxid = changes[0].zxid if changes else mirror.zxid
+            changes = [withheld._replace(zxid=zxid, is_last=mirror.is_of_one_moment and not changes), *changes]
+        if changes and not mirror.is_of_one_moment:
+            *changes, self._withheld = changes
+        if not changes:
+            return
         if self._unread_bytes > UNREAD_BYTES_MAX:
             self._has_overflowed = True
             self._unread_bytes = 0
@@ -419,8 +495,35 @@ class Changes:
             self._unread_bytes += size
 
 
-def _initial(znodes: dict[str, Znode], zxid: int) -> Iterator[Change]:
+class MirrorSnapshots:
+    """An iterator over the consistent views of a mirror; see `Mirror.snapshots`.
+
+    Example:
+        snapshot = await anext(mirror.snapshots())
+    """
+
+    def __init__(self, mirror: Mirror) -> None:
+        self._mirror = mirror
+        self._last: dict[str, Znode] | None = None
+
+    def __aiter__(self) -> MirrorSnapshots:
+        return self
+
+    async def __anext__(self) -> MirrorSnapshot:
+        mirror = self._mirror
+        await anyio.lowlevel.checkpoint()
+        while not mirror._is_closed:
+            if mirror.zxid >= 0 and mirror.is_of_one_moment and mirror._znodes != self._last:
+                self._last = mirror.snapshot()
+                return MirrorSnapshot(mirror.snapshot(), mirror.zxid)  # The caller may edit its dict.
+            await mirror._moved.wait()
+        if mirror._failure is not None:
+            raise mirror._failure
+        raise StopAsyncIteration
+
+
+def _initial(znodes: dict[str, Znode], zxid: int, *, marks_last: bool) -> Iterator[Change]:
     is_initial = is_exact = True
     for number, (path, znode) in enumerate(znodes.items(), 1):
-        is_last = number == len(znodes)
+        is_last = marks_last and number == len(znodes)
         yield Change(ChangeKind.CREATED, path, znode, zxid, is_initial, is_exact, is_last)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import math
 import struct
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
@@ -46,9 +47,10 @@ from zkstore.protocol.records import AddWatchRequest, PathRequest, PathWatchRequ
 from zkstore.protocol.responses import ChildrenResponse, DataResponse, StatResponse
 
 _POLL_INTERVAL_S: Final = 0.25
-# No server reports an unreadable znode's deletion, and no watch reports a new ACL, so `keeps_hidden` needs polling.
+# No server reports an unreadable znode's deletion, and no watch reports a new ACL, so both need polling.
 _HIDDEN_INTERVAL_S: Final = 0.5
 _ACL_INTERVAL_S: Final = 5.0
+_POLLED_PATHS_MAX: Final = 50  # A `_WatchSource` checks this many znodes in each interval, besides the top one.
 _READS_IN_FLIGHT_MAX: Final = 250
 _PASSES_MAX: Final = 4  # After this many passes of reads, a `_WatchSource` publishes even an inconsistent view.
 _DUE_MANY: Final = 100  # It publishes such a view earlier only if more paths than this have to be read again.
@@ -108,6 +110,8 @@ class MirrorUpdater:
         notifier: wakes the current source.
         lease: the session in which the copy is being updated. Zxids can be safely compared only within one session.
         unchecked_zxid: from this zxid on, it is not known whether a top znode that a stream omits is unreadable.
+        checked_zxid: up to this zxid, the copy also has the changes that fired no watch event.
+        checks_each_change: whether to look for such changes after each event.
     """
 
     def __init__(
@@ -128,7 +132,8 @@ class MirrorUpdater:
         self.lease: SessionLease | None = None
         self._wanted_lease: SessionLease | None = None
         self._wanted_zxid = -1
-        self.unchecked_zxid = math.inf
+        self.unchecked_zxid = self.checked_zxid = math.inf
+        self.checks_each_change = False
         self.is_current = False
         self.is_of_one_moment = True
         self._source: _Source | None = None
@@ -147,7 +152,8 @@ class MirrorUpdater:
 
     def has_reached(self, zxid: int) -> bool:
         """Return whether the copy, with its `is_unreadable`, is as of `zxid` or later."""
-        return zxid <= self.copy.zxid and (zxid < self.unchecked_zxid or not self.copy.lacks_top)
+        is_top_known = zxid < self.unchecked_zxid or not self.copy.lacks_top
+        return is_top_known and zxid <= min(self.copy.zxid, self.checked_zxid)
 
     def close(self) -> None:
         """Stop updating the copy."""
@@ -169,6 +175,7 @@ class MirrorUpdater:
         self.lease = lease
         source_class = _WatchSource if reply.code else _StreamSource
         self.unchecked_zxid = 0 if self.copy.keeps_hidden and not reply.code else math.inf
+        self.checked_zxid = -1 if reply.code else math.inf
         source = self._source = source_class(self, connections[0])
         session.stream_receivers[source.number] = source
         try:
@@ -390,6 +397,9 @@ class _WatchSource(_Source):
 
     An event arrives before any reply that shows its change. So if no event is pending when the last reply of a pass
     arrives, everything that was read is consistent at that zxid.
+
+    No event reports a new ACL, or any change of a znode while it is unreadable. The source finds those by comparing
+    Stats: a few at intervals, and all of them for a caller that waits.
     """
 
     def __init__(self, updater: MirrorUpdater, connection: int) -> None:
@@ -403,6 +413,9 @@ class _WatchSource(_Source):
         for path in updater.copy.znodes.keys() - {updater.copy.top}:
             self._children[parent_of(path)].add(path)
         self._consistent_zxid: int | None = None
+        self._unpolled: list[str] = []  # the paths that the current round of polls has yet to check
+        self._polled_s = anyio.current_time()
+        self._checked_zxid = -1  # the updater's `checked_zxid`, once `_found` is published
 
     async def run(self) -> None:
         updater = self._updater
@@ -414,18 +427,23 @@ class _WatchSource(_Source):
         await self._watch_all()
         passes = 0
         while not self.closed:
-            if updater.wanted_zxid > copy.zxid:  # An ACL change fires no event, so retry the unreadable znodes now.
-                self._due |= dict.fromkeys(self._refused, True)
-                self._due.setdefault(copy.top, False)
-            if not self._due or updater.is_held():
-                interval_s = _HIDDEN_INTERVAL_S if copy.is_hidden else _ACL_INTERVAL_S
-                timeout_s = interval_s if copy.keeps_hidden else None
-                if not await self._wait_for_work(is_held=bool(self._due), timeout_s=timeout_s):
-                    await self._check_acl()
+            is_wanted = updater.wanted_zxid > updater.checked_zxid
+            has_work = bool(self._due) or is_wanted
+            interval_s = _HIDDEN_INTERVAL_S if copy.is_hidden else _ACL_INTERVAL_S
+            poll_in_s = self._polled_s + interval_s - anyio.current_time()
+            if poll_in_s <= 0 and not passes:
+                await self._poll()
+                continue
+            if not has_work or updater.is_held():
+                if not await self._wait_for_work(is_held=has_work, timeout_s=max(0, poll_in_s)):
+                    await self._poll()
                 continue
             start_zxid = self._session.last_zxid
             passes += 1
-            await self._read_due()
+            checks_all = is_wanted or updater.checks_each_change or updater.checked_zxid < 0
+            await self._read_due(checks_all=checks_all)
+            if checks_all:
+                self._checked_zxid = start_zxid
             # If much of what was read has changed again, more passes would only delay the update, not make it
             # consistent.
             should_stop = passes >= _PASSES_MAX or len(self._due) > max(_DUE_MANY, len(self._found) // 2)
@@ -433,20 +451,43 @@ class _WatchSource(_Source):
                 self._publish_found(start_zxid)
                 passes = 0
 
-    async def _check_acl(self) -> None:
-        """Read the top znode again if its ACL may have changed.
+    async def _poll(self) -> None:
+        """Check the top znode and the next few others for changes that fired no event."""
+        self._polled_s = anyio.current_time()
+        paths = {self._copy.top}
+        if not self._copy.is_hidden:
+            self._unpolled = self._unpolled or [*self._children, *self._refused]
+            paths.update(self._unpolled[-_POLLED_PATHS_MAX:])
+            del self._unpolled[-_POLLED_PATHS_MAX:]
+        stale = await self._find_stale(paths, refused_children=Counter(map(parent_of, self._refused - {"/"})))
+        self._due |= stale
 
-        Apache sends no events for an unreadable znode, so it may also have changed in other ways meanwhile.
-        """
-        copy = self._copy
-        if not copy.is_hidden:
-            known = copy.znodes.get(copy.top)
-            reply = await self._stat_top()
-            if known is None and reply.code == NoNodeError.code:
-                return
-            if known and not reply.code and StatResponse.decode(reply.body).stat.aversion == known.stat.aversion:
-                return
-        self._due[copy.top] = True
+    async def _find_stale(self, paths: set[str], refused_children: Counter[str]) -> dict[str, bool]:
+        """Return the paths that must be read again, because they were refused or the server has another Stat."""
+        stale = dict.fromkeys(paths & self._refused, True)
+        asked = sorted(paths - self._refused)
+        for at in range(0, len(asked), _READS_IN_FLIGHT_MAX):
+            batch = asked[at : at + _READS_IN_FLIGHT_MAX]
+            bodies = [PathWatchRequest(self._updater.chroot.to_server(path), watch=False).encode() for path in batch]
+            requests = [PlannedRequest(Opcode.EXISTS, body, self._note_reply) for body in bodies]
+            replies = await self._session.request_all(requests, connection=self.connection)
+            for path, reply in zip(batch, replies, strict=True):
+                if not self._is_known(path, reply, refused_children[path]):
+                    stale[path] = True
+                    if reply.code and path != self._copy.top:
+                        stale[parent_of(path)] = True
+        return stale
+
+    def _is_known(self, path: str, reply: Reply, refused_count: int) -> bool:
+        """Return whether a reply to `exists` agrees with what was read, including the number of children."""
+        known = self._known(path)
+        if known is None or reply.code:
+            return known is None and reply.code == NoNodeError.code
+        stat = StatResponse.decode(reply.body).stat
+        return stat == known.stat and stat.num_children == len(self._children[path]) + refused_count
+
+    def _known(self, path: str) -> Znode | None:
+        return self._found[path] if path in self._found else self._copy.znodes.get(path)
 
     def _publish_found(self, start_zxid: int) -> None:
         """Merge the znodes that were read into the copy. The last pass began at `start_zxid`."""
@@ -460,6 +501,7 @@ class _WatchSource(_Source):
         copy.is_unreadable = copy.is_hidden
         self._found = {}
         updater.is_of_one_moment = self._consistent_zxid is not None
+        updater.checked_zxid = self._checked_zxid
         updater.is_current = not self._due
         updater.publish(changes)
 
@@ -525,9 +567,12 @@ class _WatchSource(_Source):
 
     # --- reading ----------------------------------------------------------------------------------
 
-    async def _read_due(self) -> None:
-        """Do one pass: read the paths that are due, and every new znode below them."""
+    async def _read_due(self, *, checks_all: bool) -> None:
+        """Do one pass: read the paths that are due, and every new znode below them. `checks_all` adds stale ones."""
         work, self._due = self._due, {}
+        if checks_all:
+            others = {self._copy.top, *self._children, *self._refused} - work.keys()
+            work = dict.fromkeys(work, True) | await self._find_stale(others, refused_children=Counter())
         while work and not self.closed:
             wanted = sorted(work.items())
             work = {}
@@ -549,8 +594,11 @@ class _WatchSource(_Source):
             yield PlannedRequest(Opcode.GET_CHILDREN, body, partial(self._note_read, PathWatch.CHILD, server_path))
         yield PlannedRequest(Opcode.GET_DATA, body, partial(self._note_read, PathWatch.DATA, server_path))
 
-    def _note_read(self, kind: PathWatch, path: bytes, code: int) -> None:
+    def _note_reply(self, code: int) -> None:
         self._consistent_zxid = None if self._due else self._session.last_zxid
+
+    def _note_read(self, kind: PathWatch, path: bytes, code: int) -> None:
+        self._note_reply(code)
         if not self._is_persistent:
             self._note(kind, path, code)
 
@@ -593,7 +641,7 @@ class _WatchSource(_Source):
             return {}
 
         znode = Znode(*DataResponse.decode(reply.body))
-        old = self._found[path] if path in self._found else self._copy.znodes.get(path)
+        old = self._known(path)
         is_new = old is None or old.stat.czxid != znode.stat.czxid
         if is_new:
             self._remove(path)
