@@ -69,7 +69,7 @@ def test_a_member_is_backed_up_to_its_last_commit_and_all_members_learn_of_it(
             with pytest.raises(NoAuthError):
                 client.set("/zookeeper/backup", b"1")
             leader_dir = ensemble.leader().data_dir
-            (leader_dir / backup_markers.SYNCED).unlink()  # An older release is asked at its client port.
+            (leader_dir / backup_markers.SYNCED).unlink()  # It is then asked at its client port.
             assert zkstore(["restore", str(leader_dir), str(tmp_path / "restored")]) == 0
             said = capsys.readouterr()
             assert "warning" not in said.err

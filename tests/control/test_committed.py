@@ -92,12 +92,15 @@ def test_a_stale_member_is_copied_only_for_a_rescue(
     assert backup_markers.read_last_backup(member.directory.root) is None
 
 
-def test_an_older_release_whose_log_lags_is_refused(member: Store, copy: Copy) -> None:
+@pytest.mark.parametrize(("committed_zxid", "reason"), [(LOGGED, "does not answer"), (LOGGED + 2, "2 txns behind")])
+def test_a_member_that_cannot_be_asked_to_sync_is_refused(
+    member: Store, copy: Copy, committed_zxid: int, reason: str
+) -> None:
     (member.directory.root / backup_markers.SYNCED).unlink()
-    backup_markers.write_committed(member.directory.root, LOGGED + 2)
+    backup_markers.write_committed(member.directory.root, committed_zxid)
     zxid, said = copy()
     assert not zxid
-    assert "2 txns behind" in said
+    assert reason in said
 
 
 @pytest.mark.usefixtures("member")
@@ -114,10 +117,10 @@ def test_an_uncommitted_txn_that_is_asked_for_is_copied_with_a_warning(copy: Cop
     assert f"what comes after {COMMITTED:#x} is not known to be committed" in warnings
 
 
-def test_a_member_that_does_not_say_what_it_commits_is_copied_whole_with_a_warning(member: Store, copy: Copy) -> None:
+def test_a_member_that_does_not_say_what_it_commits_is_rescued_whole_with_a_warning(member: Store, copy: Copy) -> None:
     (member.directory.root / backup_markers.COMMITTED).unlink()
     (member.directory.root / backup_markers.SYNCED).unlink()
-    zxid, warnings = copy()
+    zxid, warnings = copy("--allow-stale")
     assert zxid == LOGGED
     assert "is not known to be committed" in warnings
 

@@ -35,7 +35,6 @@ COMMIT_WAIT_S: Final = 5.0
 NO_QUORUM: Final = "this server cannot sync with a leader that has a quorum"
 STALE_ADVICE: Final = "Use another member (see `zkstore status`), or add --allow-stale to copy this one anyway"
 _NO_ANSWER: Final = "this server does not answer: it is frozen, starting or cut off, or its disk takes no writes"
-_CANNOT_ASK: Final = "this server is starting, and cannot be asked to sync yet"
 _POLL_S: Final = 0.05
 
 
@@ -51,7 +50,6 @@ class _SyncResult(NamedTuple):
 
     zxid: int | None = None
     failure: str | None = None
-    can_be_asked: bool = True
 
 
 def after_sync(data_dir: Path, reopen: Callable[[], Source], at: str | None) -> CopyPoint:
@@ -72,10 +70,6 @@ def after_sync(data_dir: Path, reopen: Callable[[], Source], at: str | None) -> 
         return CopyPoint(source, min(zxid, info.committed_zxid))
 
     info.report.add(Kind.STALE, stale)
-    # A server that cannot be asked is not known to be behind. Accept it, so that its scheduled backups keep working.
-    # A server without any txn is not accepted.
-    if not synced.can_be_asked and info.end.zxid >= max(needed_zxid, 1):
-        info.report.accepted.add(Kind.STALE)
     return CopyPoint(source, zxid if applied_zxid is None else _without_uncommitted(info, zxid))
 
 
@@ -125,8 +119,7 @@ def _polls() -> Iterator[None]:
 
 def _sync(data_dir: Path) -> _SyncResult:
     """Have the directory's server sync with its leader."""
-    has_marker = (data_dir / backup_markers.SYNCED).exists()
-    if has_marker:
+    if (data_dir / backup_markers.SYNCED).exists():
         before = backup_markers.read_synced(data_dir)
         has_begun = False
         with backup_markers.sync_requests(data_dir) as ask:
@@ -149,9 +142,7 @@ def _sync(data_dir: Path) -> _SyncResult:
         zxid = client_sync.sync_server_of(data_dir, COMMIT_WAIT_S)
     except TimeoutError:
         return _SyncResult(failure=_NO_ANSWER)
-    if zxid is None:
-        return _SyncResult(failure=_NO_ANSWER if has_marker else _CANNOT_ASK, can_be_asked=has_marker)
-    return _SyncResult(zxid)
+    return _SyncResult(failure=_NO_ANSWER) if zxid is None else _SyncResult(zxid)
 
 
 def _staleness(source: Source, needed_zxid: int, sync_failure: str | None) -> str | None:
