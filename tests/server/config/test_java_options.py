@@ -46,6 +46,22 @@ def test_the_root_loggers_level_is_used(tmp_path: Path, name: str, text: str, ex
     assert level(tmp_path) == expected
 
 
+@pytest.mark.parametrize(
+    ("name", "content", "cause"),
+    [
+        ("logback.xml", LOGBACK.format(root="WARN", threshold="INFO").encode("utf-16-le"), "byte-order mark"),
+        ("log4j.properties", "log4j.rootLogger=WARN".encode("utf-32"), "UTF-32"),
+        ("log4j.properties", rb"zookeeper.log.dir=C:\users", "four hexadecimal digits"),
+    ],
+)
+def test_a_malformed_file_is_named_in_a_warning(tmp_path: Path, name: str, content: bytes, cause: str) -> None:
+    (tmp_path / name).write_bytes(content)
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}")
+    config, [warning] = load(tmp_path / "zoo.cfg", {}, {})
+    assert config.log_level == "info"
+    assert warning.startswith(f"{tmp_path / name}:1: ") and cause in warning
+
+
 def test_jvm_options_provide_the_properties_that_the_file_refers_to(tmp_path: Path) -> None:
     environ = {"JVMFLAGS": "-Dzookeeper.root.logger=ERROR,CONSOLE"}
     assert level(tmp_path, environ) == "error"

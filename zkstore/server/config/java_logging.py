@@ -23,16 +23,22 @@ _XML_ROOT: Final = r"""<root\b[^>]*?\slevel\s*=\s*["']([^"']*)"""
 _XML_VALUE: Final = r"""<(?:property|variable)\b[^>]*?\sname\s*=\s*["']([^"']*)["'][^>]*?\svalue\s*=\s*["']([^"']*)"""
 
 
-def read_level(directory: Path | None, options: Mapping[str, str]) -> list[RawSetting]:
-    """Return the log level from a logging configuration in `directory` or else from `options`, if either has one."""
+def read_level(directory: Path | None, options: Mapping[str, str], notes: list[str]) -> list[RawSetting]:
+    """Return the log level from a logging configuration in `directory` or else from `options`, if either has one.
+
+    A malformed file should not prevent the start, so it only adds a warning to `notes`.
+    """
     for row in reversed(VARIABLES):  # A later row wins, so logback.xml is tried before log4j.properties.
         if directory is None or row.kind not in (Kind.LOGBACK, Kind.LOG4J):
             continue
         path = directory / row.name
-        parse = _logback if row.kind is Kind.LOGBACK else _log4j
         try:
-            root, values = parse(decoding.read(path))
-        except (OSError, ConfigError):  # Usually the file does not exist.
+            text = decoding.read(path)
+            root, values = _logback(text) if row.kind is Kind.LOGBACK else _log4j(text, path)
+        except OSError:  # Usually the file does not exist.
+            continue
+        except ConfigError as error:
+            notes.append(f"{error}. Its log level is ignored")
             continue
 
         values.update(options)
@@ -52,9 +58,9 @@ def _logback(text: str) -> tuple[str, dict[str, str]]:
     return "" if root is None else root[1], dict(re.findall(_XML_VALUE, text))
 
 
-def _log4j(text: str) -> tuple[str, dict[str, str]]:
+def _log4j(text: str, path: Path) -> tuple[str, dict[str, str]]:
     """Like `_logback`, for log4j.properties. Raises ConfigError."""
-    values = {each.key: each.value for each in properties.parse(text, "")}
+    values = {each.key: each.value for each in properties.parse(text, str(path))}
     return values.get("log4j.rootLogger", ""), values
 
 

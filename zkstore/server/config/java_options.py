@@ -81,7 +81,7 @@ def read(environ: Mapping[str, str], directories: Sequence[Path], *, is_kafka: b
     above_file = [option.setting for option in applied if option.key.startswith(_ABOVE_FILE)]
 
     values = {given.key: given.value for given in below_file}
-    level = java_logging.read_level(directories[-1] if directories else None, values)
+    level = java_logging.read_level(directories[-1] if directories else None, values, scripts.notes)
     notes = scripts.notes + _computed_options(scripts, variables)
     return JavaOptions(level + below_file, above_file, {each.key: each.value for each in applied}, unapplied, notes)
 
