@@ -20,10 +20,7 @@ from typing import Final
 from zkstore.provisioning.changes import Changes
 
 NAME: Final = "key-changes"
-"""The log's file name.
-
-The install.sh of release 0.6.0 checks a file of the same name, so outdated folders of that release are also refused.
-"""
+"""The log's file name, which install.sh knows too."""
 
 
 def record_edits(files: Changes, folders: Sequence[str]) -> None:

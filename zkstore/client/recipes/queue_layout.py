@@ -12,7 +12,7 @@
 
 One transaction increments an item's version and creates the claim for that version. So a claim's name is never reused,
 and an item is free once the claim for its version is gone. That alone keeps two consumers from taking one item. The
-cursor and the waiters only save requests. Release 0.3.0 knows only `items`, `claims` and `dead`, and can share a queue.
+cursor and the waiters only save requests.
 """
 
 from __future__ import annotations
