@@ -26,6 +26,7 @@ _SUGGESTIONS: Final = {
     **dict.fromkeys(("leader", "move-leader", "transfer", "handover"), "lead"),
     **dict.fromkeys(("balance", "shed"), "rebalance"),
     "flock": "lock",
+    **dict.fromkeys(("upload", "upconfig"), "push"),
     "completion": "--completion",
     **dict.fromkeys(("rejoin", "resync", "wipe"), "reset"),
     **dict.fromkeys(("compact", "compaction", "defrag", "vacuum"), "`scrub --compact`"),
@@ -55,6 +56,7 @@ _STOP: Final = (
     " its data directory while it runs"
 )
 _LOG: Final = "a server logs to stderr: start it with `2>> FILE`, or use `journalctl -u zkstore` under systemd"
+_PREVIEW: Final = "it only shows a preview, unless you add --apply"
 _SWEEP: Final = "to test your own program, use `zkstore sweep -- COMMAND`"
 _ONE_SUBTREE: Final = (
     "it always copies the whole tree. `zkstore inspect SOURCE tree /PATH` shows one subtree, and `zkstore restore` puts"
@@ -179,7 +181,11 @@ _MISSING_OPTIONS: Final[dict[str, dict[tuple[str, ...], str]]] = {
         ("o", "out", "output", "file", "to", "data-dir"): "name SOURCE and OUT without an option",
     },
     "restore": {("o", "out", "output", "dir", "data-dir"): "name the new directory after SOURCE, without an option"},
-    "undo": {("dry-run", "preview"): "it only shows a preview, unless you add --apply"},
+    "undo": {("dry-run", "preview"): _PREVIEW},
+    "push": {
+        ("dry-run", "preview", "diff"): _PREVIEW,
+        ("f", "force"): "if somebody else has written a file, it refuses, and offers an --overwrite ZXID",
+    },
 }
 """For each command, the options that have no equivalent, and the nearest way."""
 
