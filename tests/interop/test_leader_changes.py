@@ -16,7 +16,6 @@ from pathlib import Path
 
 import pytest
 from kazoo.security import make_digest_acl_credential
-from tools.crash.comparison.checkents import DEAD, LATE, LOST, OVERLAP, RELEASE, STRANDED, WAIT
 
 from tests.interop.curator import JARS
 from tests.interop.processes import run_zkstore
@@ -26,6 +25,7 @@ from tests.waiting import DEADLINE_MS, wait_until
 from tools.bench.delays import Delays
 from tools.crash.comparison import libraries
 from tools.crash.comparison.check import run_all
+from tools.crash.comparison.clients import DEAD, LATE, LOST, OVERLAP, RELEASE, STRANDED, WAIT
 from tools.crash.comparison.load import Timing
 from tools.crash.nemesis.network import Namespaces
 from tools.harness.servers import under_test
