@@ -32,6 +32,19 @@ def test_long_lists_are_capped_only_on_a_terminal_and_the_warnings_come_last(
     assert "begin again at version 0" in effects[-1] and effects[-1].endswith(": /t77")
 
 
+@pytest.mark.parametrize(
+    ("was", "data", "lines"),
+    [
+        (b"1", b"2", ["set /a 2  (is 1)"]),
+        (b"#\n" * 99 + b"n=1\n", b"#\n" * 99 + b"n=2\n", ["set /a", "@@ -99,2 +99,2 @@", "#", "-n=1", "+n=2"]),
+        (b"x" * 99 + b"1", b"x" * 99 + b"2", ["set /a", "- from byte 89: xxxxxxxxxx1", "+ from byte 89: xxxxxxxxxx2"]),
+    ],
+)
+def test_a_preview_shows_where_the_values_differ(capsys, was, data, lines):
+    planned_writes.print_steps([planner.SubtreeWrite(planner.StepVerb.SET, "/a", data=data, was=was)])
+    assert [line.strip() for line in capsys.readouterr().out.splitlines()] == lines
+
+
 def test_a_printed_command_has_neither_a_password_nor_a_replaced_option():
     given = ["data", "--at=1h ago", "--auth", "digest:me:secret", "--json", "--to", "zk1", "--at", "now"]
     assert finishing.repeatable(given, without=["--at"]) == ["data", "--auth", "...", "--to", "zk1"]

@@ -9,7 +9,7 @@ import pytest
 
 from tests.offline.inspection.command_line import run
 from tests.offline.inspection.directories import EPOCH, Made, make
-from zkstore.cli.inspect.history import data_difference
+from zkstore.cli.common.data_difference import data_difference
 
 
 @pytest.fixture(scope="module")
@@ -121,6 +121,17 @@ def test_without_a_log_only_the_znode_itself_is_known(made: Made) -> None:
         (b"\0\1", b"\xff", ["- 2 bytes  0x0001", "+ 1 byte  0xff"]),
         (b"x\na\ny\nz\n", b"x\nb\ny\nz\n", ["@@ -1,3 +1,3 @@", " x", "-a", "+b", " y"]),
         (b"a\r\n", b"a\n", ["  only line ends differ"]),
+        (b"x" * 99 + b"a", b"x" * 99 + b"b", ["- from byte 89: xxxxxxxxxxa", "+ from byte 89: xxxxxxxxxxb"]),
+        (
+            b"x\n" * 4000 + b"a",
+            b"x\n" * 4000 + b"b",
+            [sign + " from byte 7,990: " + "x\\n" * 5 + end for sign, end in ("-a", "+b")],
+        ),
+        (
+            f"{'é' * 70}é".encode(),
+            f"{'é' * 70}è".encode(),
+            [f"{sign} from byte 120: {'é' * 10}{end}" for sign, end in ("-é", "+è")],
+        ),
     ],
 )
 def test_data_differences_are_short(was: bytes | None, now: bytes | None, expected: list[str]) -> None:

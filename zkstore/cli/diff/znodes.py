@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from zkstore.cli.common.acl_format import acl_text, acl_value
+from zkstore.cli.common.data_difference import data_difference
 from zkstore.cli.common.screen import Screen, data_value, path_text, preview
-from zkstore.cli.inspect.history import data_difference
 from zkstore.model import record as records_
 from zkstore.offline.inspection.diff import Aspect, ZnodeDifference
 

@@ -6,17 +6,16 @@ A version of the kind FOUND is not a change. It is the state in which the znode 
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Iterator, Mapping
 from functools import partial
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from zkstore.cli.common import put_back
 from zkstore.cli.common.acl_format import acl_text, acl_value
+from zkstore.cli.common.data_difference import data_difference
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview, time_text
-from zkstore.cli.common.terminal import counted
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.context import Context
 from zkstore.cli.inspect.deleted import restore_command, server_of
@@ -26,7 +25,6 @@ from zkstore.consensus.membership import parse
 from zkstore.errors import ConfigError, StorageError
 from zkstore.history import deletions
 from zkstore.model import zxid as zxids
-from zkstore.model.escaping import is_text
 from zkstore.model.forgetting import ForgetTarget
 from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.origins import Origin
@@ -36,9 +34,6 @@ from zkstore.offline.inspection import znode_versions
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.znode_versions import ChangeKind, SessionLifetime, ZnodeVersion, blame
-
-_DIFF_LINES_MAX: Final = 12
-_DIFF_BYTES_MAX: Final = 20_000
 
 
 class _Position(NamedTuple):
@@ -197,26 +192,6 @@ def _detail(version: ZnodeVersion) -> Iterator[str]:
         yield f"+ {acl_text(version.acl)}"
     elif version.what is ChangeKind.DELETED and version.was:
         yield f"- {preview(version.was)}"
-
-
-def data_difference(was: bytes | None, now: bytes | None) -> Iterator[str]:
-    """Yield a short unified diff for multi-line text, and otherwise the old and the new value."""
-    if was == now:
-        yield "  the same data again"
-    elif was and now and b"\n" in was + now and len(was) + len(now) < _DIFF_BYTES_MAX and is_text(was) and is_text(now):
-        # The slice drops the diff's two header lines, `---` and `+++`.
-        lines = list(difflib.unified_diff(was.decode().splitlines(), now.decode().splitlines(), lineterm="", n=1))[2:]
-        if not lines:
-            yield "  only line ends differ"
-        yield from (line.replace("\r", "\\r") for line in lines[:_DIFF_LINES_MAX])
-        if len(lines) > _DIFF_LINES_MAX:
-            yield f"  and {counted(len(lines) - _DIFF_LINES_MAX, 'line')} more"
-    elif (was and not is_text(was)) or (now and not is_text(now)):
-        yield f"- {counted(len(was or b''), 'byte')}  {preview(was, 40)}"
-        yield f"+ {counted(len(now or b''), 'byte')}  {preview(now, 40)}"
-    else:
-        yield f"- {preview(was)}"
-        yield f"+ {preview(now)}"
 
 
 def _time(time_ms: int | None) -> str:
