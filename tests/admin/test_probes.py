@@ -8,7 +8,8 @@ import pytest
 
 from tests.admin.recorded_server import MemberOfThree, RecordedServer
 from tests.admin.route_calls import ask
-from zkstore.admin import probes
+from zkstore.admin import http_routes, probes
+from zkstore.net.http.messages import HttpError
 
 
 def hear(view: RecordedServer, path: str) -> tuple[int, str]:
@@ -35,6 +36,12 @@ def test_a_server_that_does_not_serve_is_alive_and_says_why(server: RecordedServ
     status, text = hear(server, "/ready")
     assert (status, json.loads(text)["details"]) == (503, {"role": "looking", "hasLeader": False})
     assert hear(server, "/livez") == (200, "ok\n")
+
+
+@pytest.mark.parametrize("path", ["/health", "/healthz"])
+def test_a_guessed_path_names_the_probes(path: str) -> None:
+    with pytest.raises(HttpError, match=f"nothing at {path}; /readyz says"):
+        http_routes._routes(RecordedServer()).find("GET", path)
 
 
 def test_an_options_request_gets_the_same_status() -> None:

@@ -4,12 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
+from typing import Final
 
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.server.health.judgement import judge
 from zkstore.server.view import ServerView
+
+ADVICE_BY_PATH: Final = dict.fromkeys(
+    ("/health", "/healthz", "/healthcheck", "/ping", "/status"),
+    "/readyz says whether this server can serve clients, and /livez whether it is alive",
+)
+"""The paths at which other servers have their health checks."""
 
 
 def routes(view: ServerView) -> Iterable[Route]:

@@ -157,6 +157,8 @@ def test_a_partition_of_servers_that_are_not_there_is_refused(tmp_path: Path) ->
     ensemble = Ensemble(3, tmp_path)
     with pytest.raises(ValueError, match="there is no server 7; there are 1, 2, 3"):
         ensemble.partition([1, 2], [7])
+    with pytest.raises(TypeError, match="each group is a list"):
+        ensemble.partition(ensemble.servers[1])
     ensemble.close()
 
 
