@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import argparse
-import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from socket import gethostname
 from typing import Any, BinaryIO, Final
 
-from zkstore.cli.common import credentials, server_options, terminal, tls_flags, tls_options
+from zkstore.cli.common import credentials, live_source, server_options, terminal, tls_flags
 from zkstore.cli.common.copying import SOURCE_HELP, add_allow_stale, open_for_copy, stale_text
 from zkstore.cli.common.parsing import Parser, byte_count, positive
 from zkstore.cli.common.progress import progress_to_stderr
@@ -21,7 +19,6 @@ from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client import connect_string
 from zkstore.common.clock import wall_ms
 from zkstore.errors import (
-    ConfigError,
     ConnectionLossError,
     DirectoryUnusableError,
     MovedOnError,
@@ -34,10 +31,7 @@ from zkstore.offline.backup.atomic_files import atomic_write, flush_for_reading_
 from zkstore.offline.backup.backup_writer import BackupSummary
 from zkstore.offline.backup.rotation import RetryError, Rotation, require_room
 from zkstore.offline.inspection.report import Report
-from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.storage import backup_markers
-from zkstore.storage.durable_files import disk_usage_bytes
-from zkstore.storage.lock import holder_of
 
 _EPILOG: Final = """\
 SOURCE is one of these:
@@ -80,11 +74,6 @@ examples:
   zkstore backup /var/lib/zkstore - | ssh vault 'cat > monday.zkb'
 """
 
-_ADDRESSES: Final = re.compile(
-    r"(?:[^/,:\s]+|\[[0-9A-Fa-f:.%\w]+\]):[0-9]+(?:,(?:[^/,:\s]+|\[[0-9A-Fa-f:.%\w]+\]):[0-9]+)*"
-)
-"""Matches one or more server addresses without a chroot, such as `zk1:2181,[::1]:2181`."""
-
 _UNRECORDED: Final = (
     "zkstore backup: the backup is complete, but the server could not be told, and may warn that its newest is old"
 )
@@ -92,8 +81,6 @@ _ATTEMPTS: Final = 3
 """How many times a backup is tried if the server purges the data that is about to be copied."""
 _RETRIES_FOR_ROOM: Final = 2
 """The extra attempts with --keep, whose rotation raises RetryError if the new backup did not fit on the disk."""
-
-_RoomCheck = Callable[[SourceInfo, int, int], None]
 
 
 def main(arguments: list[str]) -> int:
@@ -155,9 +142,7 @@ def _is_file_forgotten(options: argparse.Namespace) -> bool:
         return True
     if options.server is not None:
         return False
-    # A name with a time, such as `monday-14:00`, has the form of an address too. But no server has so low a port.
-    is_address = bool(_ADDRESSES.fullmatch(str(file))) and len(file.name.rpartition(":")[2]) > len("00")
-    return is_address or (file.is_dir() and any_source.identify(file).is_own)
+    return live_source.is_address(file) or (file.is_dir() and any_source.identify(file).is_own)
 
 
 def _back_up(options: argparse.Namespace, report: Report) -> Result:
@@ -229,36 +214,21 @@ def _output(path: Path, progress: Callable[[str], None]) -> Iterator[BinaryIO]:
 
 
 def _is_online(options: argparse.Namespace) -> bool:
-    return options.source is None or (not options.source.exists() and bool(_ADDRESSES.fullmatch(str(options.source))))
+    source: Path | None = options.source
+    return source is None or (not source.exists() and bool(live_source.ADDRESSES.fullmatch(str(source))))
 
 
-def _room_check(file: Path, rotation: Rotation | None) -> _RoomCheck:
+def _room_check(file: Path, rotation: Rotation | None) -> live_source.RoomCheck:
     """Return the check before each block, which keeps the backup out of the space that its server needs."""
     if rotation is not None:
         return rotation.before_block
     return (lambda *_: None) if str(file) == "-" else partial(require_room, file.parent)
 
 
-def _beside_local_server(check: _RoomCheck) -> _RoomCheck:
-    """Show `check` the local server's data directory, which a client's connection does not reveal."""
-    from zkstore.control import local_servers
-
-    path = next((server.data_dir for server in local_servers.running()), None)
-    if path is None or not (holder := holder_of(path)):  # The server has stopped, or has mounts of its own.
-        return check
-    used_bytes = disk_usage_bytes(path)
-
-    def check_there(info: SourceInfo, block_bytes: int, tree_bytes: int) -> None:
-        check(replace(info, path=path, holder=holder, total_bytes=used_bytes), block_bytes, tree_bytes)
-
-    return check_there
-
-
 def _write(
     options: argparse.Namespace, report: Report, rotation: Rotation | None, progress: Callable[[str], None]
 ) -> BackupSummary:
-    if options.auth.is_from_flag or (tls_flags.are_given(options) and tls_options.from_arguments(options).is_on):
-        raise StorageError("--auth and TLS are for a running server, HOST:PORT", where=options.source)
+    live_source.refuse_login_for_files(options.source, options)
     with open_for_copy("backup", options, report, must_be_current=bool(rotation)) as (source, zxid):
         if options.history and source.info.is_apaches and source.info.has_segments:
             advice = "Leave out --history. To keep the history, keep these files: zkstore also opens an archive of them"
@@ -280,41 +250,21 @@ def _write(
 def _write_remote(
     options: argparse.Namespace, report: Report, rotation: Rotation | None, progress: Callable[[str], None]
 ) -> BackupSummary:
-    from zkstore.cli.common.connecting import client_of  # A backup of a directory does not need the client.
-    from zkstore.control import remote_backup
-
-    if options.log_directory is not None:
-        raise StorageError("--log-directory is for a data directory, not for a running server", advice="Leave it out")
-    servers: str = options.server
-    if chroot := connect_string.parse(servers).chroot:
-        raise ConfigError(f"a backup has the whole tree; name the servers without {chroot}")
-
-    client = client_of(servers, options, timeout_ms=30_000, connect_timeout_ms=10_000, read_only=options.allow_stale)
-    on_block = _room_check(options.file, rotation)
+    check = _room_check(options.file, rotation)
     if options.finds_server:
-        on_block = _beside_local_server(on_block)
-    tls = tls_flags.tls_context(options)
-    job = remote_backup.RemoteBackup(client, servers, options.at, options.history, options.allow_stale, on_block, tls)
+        check = live_source.beside_local_server(check)
+    job = live_source.job_for(options, options.at, check, with_history=options.history)
     output = _output(options.file, progress)
     if rotation is not None:
-        output = rotation.add(lambda: (client.server or connect_string.parse(servers).addresses[0]).host, progress)
-    try:
-        written, has_passwords, of_server, unrecorded = remote_backup.write(job, output, progress)
-    except (StorageError, ConfigError):
-        raise
-    except ZkStoreError as error:
-        raise StorageError(f"{servers}: {credentials.explain(error)}") from error
+        first_address = connect_string.parse(job.servers).addresses[0]
+        output = rotation.add(lambda: (job.client.server or first_address).host, progress)
+    result = live_source.write(job, output, progress)
 
-    report.include(of_server)
-    if not has_passwords and written.sessions:
-        terminal.print_error(
-            "zkstore backup: sessions have other passwords in this backup, because only the user super (see `zkstore"
-            " manual security`) may see the real ones. After a restore, clients cannot resume these sessions, and their"
-            " ephemerals expire"
-        )
-    if unrecorded is not None:
-        terminal.print_error(f"{_UNRECORDED}: {unrecorded}")
-    return written
+    report.include(result.report)
+    live_source.warn_of_other_passwords("backup", result)
+    if result.unrecorded is not None:
+        terminal.print_error(f"{_UNRECORDED}: {result.unrecorded}")
+    return result.written
 
 
 def _summary(out: str, written: BackupSummary) -> dict[str, Any]:
@@ -347,7 +297,7 @@ def _parser() -> Parser:
         type=Path,
         nargs="?",
         metavar="SOURCE",
-        help=f"{SOURCE_HELP}; or HOST:PORT (default: your local server)",
+        help=f"{SOURCE_HELP} (default: your local server)",
     )
     parser.add_argument("file", metavar="FILE", help="the new file, - for standard output, or the directory of --keep")
     parser.add_argument("--at", metavar="ZXID|TIME", help="back up the tree as of this zxid or time (default: now)")

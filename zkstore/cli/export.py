@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkstore.apache.conversion import EXPORT_SKIPPED_EPOCHS
-from zkstore.cli.common import terminal
-from zkstore.cli.common.copying import SOURCE_HELP, add_allow_stale, open_for_copy, stale_text
+from zkstore.cli.common import live_source, server_options, terminal
+from zkstore.cli.common.copying import SOURCE_HELP, add_allow_stale, open_for_copy, open_server_for_copy, stale_text
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
@@ -28,6 +28,7 @@ from zkstore.storage.log_metadata import Epochs
 
 _EPILOG: Final = """\
 SOURCE is anything that `zkstore inspect` opens. A zkstore server may be running on it.
+HOST:PORT of a running server is read through a temporary backup, with the rights and the login of `zkstore backup`.
 A running member must sync with its leader first. If it cannot, or its log lags, the command fails and says how far
 behind it is. --allow-stale exports the member's data anyway.
 
@@ -62,8 +63,15 @@ def main(arguments: list[str]) -> int:
 
 def _export(options: argparse.Namespace, report: Report) -> Result:
     progress = progress_to_stderr("zkstore export")
-    with open_for_copy("export", options, report, is_extract=options.format == "sqlite") as (source, zxid):
-        if options.format == "sqlite":
+    is_sqlite = options.format == "sqlite"
+    if live_source.is_address(options.source):
+        login = server_options.login_at(str(options.source), options)
+        opened = open_server_for_copy("export", login, report, is_extract=is_sqlite, with_history=is_sqlite)
+    else:
+        live_source.refuse_login_for_files(options.source, options)
+        opened = open_for_copy("export", options, report, is_extract=is_sqlite)
+    with opened as (source, zxid):
+        if is_sqlite:
             value = _write_sqlite(options, source, zxid, progress)
         else:
             # While it is read, `content` notes the znodes whose data `zkstore forget` has replaced with a placeholder.
@@ -175,4 +183,5 @@ def _parser() -> Parser:
     add_allow_stale(parser)
     parser.add_log_directory()
     parser.add_json()
+    server_options.add_login_arguments(parser)
     return parser

@@ -37,6 +37,11 @@ from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
 
 _RESCUE_ADVICE: Final = "Name another member. To copy this one anyway, back up its directory with --allow-stale"
+_HISTORY_ADVICE: Final = "Log in as super with --auth-file, or leave out --history"
+_TEMPORARY_HISTORY_ADVICE: Final = (
+    "Log in as super with --auth-file. If one earlier tree is enough, save it with `zkstore backup --at`, and name that"
+    " file"
+)
 _APACHE_ADVICE: Final = "Back up an observer of it (`zkstore manual observe`), or the files of a stopped member"
 
 
@@ -121,7 +126,10 @@ class RemoteSource:
 
 
 class RemoteBackup(NamedTuple):
-    """What to back up. `client` is not open yet, and `servers` are its addresses as the user has named them."""
+    """What to back up. `client` is not open yet, and `servers` are its addresses as the user has named them.
+
+    A backup that `is_temporary` is deleted after use, so the server must not count it as its newest.
+    """
 
     client: Client
     servers: str
@@ -130,6 +138,7 @@ class RemoteBackup(NamedTuple):
     allows_stale: bool
     before_block: Callable[[SourceInfo, int, int], None]
     tls: ssl.SSLContext | None = None
+    is_temporary: bool = False
 
 
 class RemoteResult(NamedTuple):
@@ -169,7 +178,7 @@ async def _write(
             raise errors.StorageError(
                 "history contains session passwords, so only the user super may copy it (`zkstore manual security`)",
                 where=job.servers,
-                advice="Log in as super with --auth-file, or leave out --history",
+                advice=_TEMPORARY_HISTORY_ADVICE if job.is_temporary else _HISTORY_ADVICE,
             )
 
         zxid = None if job.at is None else await client.history.resolve(time_parsing.with_zone(job.at))
@@ -206,7 +215,7 @@ async def _write(
         # `complete` closes the output. Only then may the server be told that it has a backup.
         await trio.to_thread.run_sync(complete)
         try:
-            if job.at is None and not report.findings:
+            if job.at is None and not report.findings and not job.is_temporary:
                 await client.history.report_backup(written.zxid)
         except errors.ZkStoreError as error:
             return RemoteResult(written, history.sees_all, report, error)

@@ -112,6 +112,10 @@ def test_without_a_log_only_the_znode_itself_is_known(made: Made) -> None:
     assert "before history begins" in out
 
 
+MANY_LINES = b"\n" * 7000 + b"0123456789"
+WIDE = "ö".encode() * 70
+
+
 @pytest.mark.parametrize(
     ("was", "now", "expected"),
     [
@@ -122,16 +126,8 @@ def test_without_a_log_only_the_znode_itself_is_known(made: Made) -> None:
         (b"x\na\ny\nz\n", b"x\nb\ny\nz\n", ["@@ -1,3 +1,3 @@", " x", "-a", "+b", " y"]),
         (b"a\r\n", b"a\n", ["  only line ends differ"]),
         (b"x" * 99 + b"a", b"x" * 99 + b"b", ["- from byte 89: xxxxxxxxxxa", "+ from byte 89: xxxxxxxxxxb"]),
-        (
-            b"x\n" * 4000 + b"a",
-            b"x\n" * 4000 + b"b",
-            [sign + " from byte 7,990: " + "x\\n" * 5 + end for sign, end in ("-a", "+b")],
-        ),
-        (
-            f"{'é' * 70}é".encode(),
-            f"{'é' * 70}è".encode(),
-            [f"{sign} from byte 120: {'é' * 10}{end}" for sign, end in ("-é", "+è")],
-        ),
+        (MANY_LINES + b"a", MANY_LINES + b"b", ["- from byte 7,000: 0123456789a", "+ from byte 7,000: 0123456789b"]),
+        (WIDE + b"\xc3\xa9", WIDE + b"\xc3\xa8", ["- from byte 120: ööööööööööé", "+ from byte 120: ööööööööööè"]),
     ],
 )
 def test_data_differences_are_short(was: bytes | None, now: bytes | None, expected: list[str]) -> None:

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Final
 
+from zkstore.cli.common import live_source
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.control.committed import (
@@ -32,7 +33,7 @@ from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.offline.inspection.uncommitted import warn_of_uncommitted
 
-SOURCE_HELP: Final = "a data directory, snapshot or backup, zkstore's or Apache's, or an archive of one"
+SOURCE_HELP: Final = "a data directory, snapshot or backup, zkstore's or Apache's, or an archive of one; or HOST:PORT"
 _CURRENT_ADVICE: Final = (
     "See `zkstore status`. In an emergency, back up to a file, without --keep and with --allow-stale"
 )
@@ -91,6 +92,23 @@ def open_for_copy(
         if source.report.has(Kind.STALE):
             source.report.require()  # Raises unless all findings are accepted.
         warn_of_uncommitted(source.info, zxid)
+        yield CopyPoint(source, zxid)
+
+
+@contextmanager
+def open_server_for_copy(
+    command: str, login: argparse.Namespace, report: Report, *, is_extract: bool, with_history: bool
+) -> Iterator[CopyPoint]:
+    """Like `open_for_copy`, for the running server `login.server`. It is read through a temporary backup."""
+    progress = progress_to_stderr(f"zkstore {command}")
+    keeps_sessions = "" if is_extract else command
+    with live_source.opened(login, progress, with_history=with_history, keeps_sessions=keeps_sessions) as (source, _):
+        report.include(source.report)
+        if login.allow_stale:
+            source.report.accepted.add(Kind.STALE)
+        zxid = source.resolve_or_newest(login.at if with_history else None)
+        if not is_extract:
+            source.prepare_copy(zxid)
         yield CopyPoint(source, zxid)
 
 

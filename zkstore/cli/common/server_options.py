@@ -61,13 +61,7 @@ def add_arguments(
         metavar="HOST:PORT,...",
         help=f"client addresses{chroot_text} (default: {VARIABLE}, or the profile's{default_text})",
     )
-    group.add_argument(
-        "--profile",
-        metavar="PATH",
-        help=f"a client's folder from `zkstore init`, with servers and login (default: {profiles.VARIABLE})",
-    )
-    credentials.add_argument(group)
-    tls_flags.add_arguments(group)
+    _add_login(group)
 
     def complete(options: argparse.Namespace) -> None:
         if is_positional and options.servers:
@@ -83,6 +77,36 @@ def add_arguments(
         options.servers = [] if options.server is None else [options.server]
 
     parser.after_parsing.append(complete)
+
+
+def add_login_arguments(parser: Parser) -> None:
+    """Add the options for logging in, to a command whose source may be a server's address. See `login_at`."""
+    _add_login(parser.add_argument_group("login, if the source is a running server"))
+
+
+def _add_login(group: argparse._ActionsContainer) -> None:
+    group.add_argument(
+        "--profile",
+        metavar="PATH",
+        help=f"a client's folder from `zkstore init`, with servers and login (default: {profiles.VARIABLE})",
+    )
+    credentials.add_argument(group)
+    tls_flags.add_arguments(group)
+
+
+def login_at(servers: str, options: argparse.Namespace) -> argparse.Namespace:
+    """Return a copy of the options for `servers`, completed by the variables and the profile. Raises ConfigError."""
+    login = argparse.Namespace(**vars(options) | {"server": servers})
+    _fill_in(login, "", has_chroot=False)
+    return login
+
+
+def no_login_at(servers: str, options: argparse.Namespace) -> argparse.Namespace:
+    """Return a copy of the options for `servers`, without the login and the TLS files, which are for other servers."""
+    unset = dict.fromkeys(("profile", "ca", "cert", "key", "properties"))
+    return argparse.Namespace(
+        **vars(options) | unset | {"server": servers, "auth": credentials.Identities(), "tls": False}
+    )
 
 
 def _fill_in(options: argparse.Namespace, default: str, has_chroot: bool) -> None:

@@ -46,7 +46,7 @@ class Context(NamedTuple):
 
 
 def _for_next_page(words: Iterator[str], asked_ms: int) -> Iterator[str]:
-    """Yield the words of the command line, without --limit and --after.
+    """Yield the words of the command line, without --limit, --after and a password.
 
     A time such as "2h ago" is made absolute, so that the next page shows the same tree whenever it is requested.
     """
@@ -55,6 +55,10 @@ def _for_next_page(words: Iterator[str], asked_ms: int) -> Iterator[str]:
         if name in _TIME_OPTIONS:
             moment = time_parsing.to_absolute(value if equals else next(words, ""), asked_ms)
             yield from [f"{name}={moment}"] if equals else [name, moment]
+        elif name == "--auth":  # The output may go to a log.
+            yield from [name, "..."]
+            if not equals:
+                next(words, None)
         elif name not in ("--limit", "--after"):
             yield word
         elif not equals:

@@ -44,7 +44,13 @@ class _Backup(NamedTuple):
     freed_bytes: int  # the space that deleting it frees
 
 
-def require_room(directory: Path, info: SourceInfo, block_bytes: int, tree_bytes: int) -> None:
+def require_room(
+    directory: Path,
+    info: SourceInfo,
+    block_bytes: int,
+    tree_bytes: int,
+    advice: str = "Write it to another disk, or to - for standard output",
+) -> None:
     """Raise DiskFullError if the block would take space that the source's server needs."""
     space = DiskSpace.at(directory)
     if _runs_beside(directory, info) and space.free_bytes - block_bytes < space.needed_bytes(tree_bytes):
@@ -52,7 +58,7 @@ def require_room(directory: Path, info: SourceInfo, block_bytes: int, tree_bytes
             f"the backup would take space that the server on this disk needs: {space}, and"
             f" {mib_text(space.needed_bytes(tree_bytes))} must stay free",
             where=directory,
-            advice="Write it to another disk, or to - for standard output",
+            advice=advice,
         )
 
 

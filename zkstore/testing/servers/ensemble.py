@@ -165,9 +165,7 @@ class Ensemble:
         server id.
         """
         if any(isinstance(group, Server | int) for group in groups):
-            raise TypeError(
-                "each group is a list of servers, as in partition([ensemble.leader()], ensemble.followers())"
-            )
+            raise TypeError("each group is a list, as in partition([ensemble.leader()], ensemble.followers())")
         sides = [{self._id_of(server) for server in group} for group in groups]
         for number, server in self.servers.items():
             reached = next((side for side in sides if number in side), {number})
