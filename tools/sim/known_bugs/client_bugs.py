@@ -259,7 +259,11 @@ def misses_the_gap(patches: Patches) -> None:
         if link.copy.zxid >= 0:
             self._due.clear()
 
+    async def trust_all_but_the_top(self: Any, *_: object, **__: object) -> dict[str, bool]:
+        return {self._copy.top: False}
+
     original = patches.set(mirror_sources._WatchSource, "__init__", begin)
+    patches.set(mirror_sources._WatchSource, "_find_stale", trust_all_but_the_top)
 
 
 CLIENT_MUTANTS = tuple(value for value in list(globals().values()) if isinstance(value, Mutant))

@@ -453,7 +453,6 @@ class _WatchSource(_Source):
 
     async def _poll(self) -> None:
         """Check the top znode and the next few others for changes that fired no event."""
-        self._polled_s = anyio.current_time()
         paths = {self._copy.top}
         if not self._copy.is_hidden:
             self._unpolled = self._unpolled or [*self._children, *self._refused]
@@ -461,6 +460,7 @@ class _WatchSource(_Source):
             del self._unpolled[-_POLLED_PATHS_MAX:]
         stale = await self._find_stale(paths, refused_children=Counter(map(parent_of, self._refused - {"/"})))
         self._due |= stale
+        self._polled_s = anyio.current_time()  # Count from the end, or a slow server would get nothing but polls.
 
     async def _find_stale(self, paths: set[str], refused_children: Counter[str]) -> dict[str, bool]:
         """Return the paths that must be read again, because they were refused or the server has another Stat."""
