@@ -96,7 +96,7 @@ KEYWORDS: Final = {
     "basics": "watch transaction multi chroot acl",
     "recipes": "lock election queue semaphore counter",
     "recipes-details": "barrier",
-    "sharing": "mirror discovery push",
+    "sharing": "mirror discovery push follow",
     "frameworks": "django fastapi celery gunicorn gevent",
     "test-servers": "testing test pytest fixture failpoint",
     "web-ui": "page web ui browser link",
