@@ -1,8 +1,9 @@
 """The planner of `push`, against a model of a server on which a program also writes."""
 
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.trials import trials
 from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.control.folders import listing
@@ -12,6 +13,7 @@ from zkstore.model.stat import Stat
 TOP = "/shop"
 DELETING = Choices(deletes=True)
 
+many = settings(max_examples=trials(600))
 values = st.sampled_from([b"", b"1", b"2"])
 # A name decides whether it is a file or a folder, except for `x`, so that most pushes are accepted.
 files = st.dictionaries(st.sampled_from("abx"), values, max_size=2)
@@ -87,6 +89,7 @@ def stored(wanted):
     return {path: each if isinstance(each, bytes) else listing.encode(each) for path, each in wanted.items()}
 
 
+@many
 @given(histories, folders, st.booleans())
 def test_an_accepted_push_stores_the_folder_and_a_second_one_writes_nothing(history, folder, overwrites):
     server, wanted = Server(history), wanted_of(folder)
@@ -96,6 +99,7 @@ def test_an_accepted_push_stores_the_folder_and_a_second_one_writes_nothing(hist
         assert (again.writes, again.is_refused) == ([], False)
 
 
+@many
 @given(histories, folders)
 def test_no_write_of_a_program_is_lost_without_overwrite(history, folder):
     server, wanted = Server(history), wanted_of(folder)
@@ -107,6 +111,7 @@ def test_no_write_of_a_program_is_lost_without_overwrite(history, folder):
         assert after.get(path) == before[path] or is_empty_folder_value
 
 
+@many
 @given(histories, folders)
 def test_nothing_is_deleted_without_delete(history, folder):
     server = Server(history)
@@ -115,6 +120,7 @@ def test_nothing_is_deleted_without_delete(history, folder):
     assert before <= server.tree.keys()
 
 
+@many
 @given(histories, folders)
 def test_the_txn_names_every_znode_of_the_folder_once(history, folder):
     wanted = wanted_of(folder)
@@ -123,6 +129,7 @@ def test_the_txn_names_every_znode_of_the_folder_once(history, folder):
     assert planned.is_refused or sorted(named) == sorted(wanted)
 
 
+@many
 @given(histories, folders)
 def test_the_offered_zxid_is_the_least_that_ends_all_conflicts(history, folder):
     tree, wanted = Server(history).tree, wanted_of(folder)
@@ -132,6 +139,7 @@ def test_the_offered_zxid_is_the_least_that_ends_all_conflicts(history, folder):
         assert plan(wanted, tree, DELETING._replace(overwrite_zxid=zxid - 1)).conflicts
 
 
+@many
 @given(st.lists(folders, max_size=5))
 def test_pushes_alone_leave_exactly_the_last_folder_unless_a_name_changes_its_kind(pushed):
     server, last = Server(), {}
@@ -143,6 +151,7 @@ def test_pushes_alone_leave_exactly_the_last_folder_unless_a_name_changes_its_ki
         assert server.values() == stored(last)
 
 
+@many
 @given(histories, folders, st.booleans())
 def test_without_listings_nothing_is_deleted_and_values_change_only_with_overwrite(history, folder, overwrites):
     server, wanted = Server(history), wanted_of(folder)

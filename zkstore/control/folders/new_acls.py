@@ -61,11 +61,11 @@ async def acl_below(
         acl, _ = await client.get_acl(parent)
         if acls.allows(acl, acls.READ, ()) and not acls.allows(acl, acls.WRITE, ()):
             raise AclNeededError(parent, f"with the ACL of {parent}, everybody could read it")
-        siblings = [child_of(parent, name) for name in sorted(await client.children(parent))]
+        siblings = [child_of(parent, name) for name in await client.children(parent)]
     except NoAuthError:
         raise AclNeededError(parent, f"you may not read {parent}") from None
 
-    others = [path for path in (*siblings, *deleted) if not paths.is_reserved(client._chroot.to_server(path))]
+    others = [path for path in sorted({*siblings, *deleted}) if not paths.is_reserved(client._chroot.to_server(path))]
     async with aclosing(pipelined(others, partial(_differs, client, acl))) as answers:
         async for path, differs in answers:
             if differs:
