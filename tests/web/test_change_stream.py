@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -10,9 +11,10 @@ import trio
 
 from tests.waiting import DEADLINE_S
 from tests.web.in_process import ApiCaller, LiveWebUi, live_web_ui
+from zkstore.client import SessionState
 from zkstore.history.access import HistoryAccess
 from zkstore.model import apply
-from zkstore.model.acl import ALL, Acl
+from zkstore.model.acl import ALL, Acl, digest_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
 from zkstore.net.http.events import ServerSentEvent
@@ -131,3 +133,18 @@ async def test_a_write_after_the_end_of_its_session_begins_another(tmp_path: Pat
         (client,) = live.web_ui.sessions._clients.values()
         await client.close()
         assert await browser.order("create", path="/b", data=b"") == {"path": "/b"}
+
+
+async def test_a_write_begins_another_session_before_its_client_has_learnt_of_the_end(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data", super_digest=digest_id(b"super:pw")) as live:
+        await live.browser().order("create", path="/a", data=b"")
+        assert live.web_ui.sessions is not None
+        ((visitor, client),) = live.web_ui.sessions._clients.items()
+        ended_id, states = client.session_id, client.states()
+        operator = await live.browser_of("super")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(partial(operator.order, "end_session", session=hex(ended_id)))
+            assert [await states.receive(), await states.receive()] == [SessionState.CONNECTED, SessionState.SUSPENDED]
+            successor = await live.web_ui.sessions.client(visitor, ("127.0.0.1", 1), "127.0.0.1")
+        assert successor.session_id != ended_id
+        await successor.create("/b")
