@@ -98,11 +98,12 @@ stage_power-cuts() {
     tool test-power-cuts --seed $first_seed --images 2000 --jobs "$(nproc)" --output build/failures
 }
 
-# a crash and an error at each failpoint
+# a crash at each failpoint; with --long, also an error and a delay
 stage_failpoints() {
     prepare
-    for action in $(size "crash fail" "crash fail delay"); do
-        tool test-failpoints --action $action --output build/failures
+    for action in $(size crash "crash fail delay"); do
+        # A trial waits for most of its time.
+        tool test-failpoints --action $action --parallel $((3 * $(nproc))) --output build/failures
     done
 }
 
