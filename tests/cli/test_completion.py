@@ -22,6 +22,9 @@ echo "${COMPREPLY[@]}"
     [
         ("res", "restore reset"),
         ("serve --data-dir new --tick", "--tick-ms"),
+        ("wa", "watch"),
+        ("tree /app --da", "--data"),
+        ("put /a 1 --ser", "--server"),
         ("inspect data seg", "segments"),
         ("inspect data du --fo", "--fold"),
     ],

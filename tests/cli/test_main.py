@@ -20,7 +20,7 @@ def test_help_names_every_command_and_gives_an_example(
     text = capsys.readouterr().out
     for name in cli.COMMANDS:
         assert f"\n  {name} " in text
-    assert "zkstore shell create /hello world" in text
+    assert "zkstore put /hello world" in text
 
 
 def test_without_a_command_the_help_comes_with_the_exit_code_of_wrong_usage(
@@ -76,7 +76,7 @@ def test_an_unknown_command_is_refused_in_one_line(capsys: pytest.CaptureFixture
         ("-v", "--version?"),
         ("start", "serve?"),
         ("zkCli.sh", "shell?"),
-        ("get", "`shell get`?"),
+        ("stat", "`shell stat`?"),
         ("deleteall", "`shell deleteall`?"),
     ],
 )

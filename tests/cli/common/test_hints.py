@@ -46,7 +46,7 @@ def run(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.
         ("snapshot list", "zkstore inspect DIR snapshots"),
         ("config set log-level debug", "restart the server"),
         ("config", "`zkstore shell config`"),
-        ("tree /app", "`shell tree` for a running server, or `inspect DIR tree`"),
+        ("list /app", "ls for znodes"),
         ("restart --rolling", "--ok-to-stop"),
         ("repair data", "--repair-to NEWDIR"),
         ("resume", "choose from serve"),

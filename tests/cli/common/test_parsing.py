@@ -6,13 +6,13 @@ from importlib import import_module
 
 import pytest
 
-from zkstore.cli.main import COMMANDS
+from zkstore.cli.main import COMMANDS, main
 
 
 def complaint(capsys: pytest.CaptureFixture[str], command: str, *arguments: str) -> list[str]:
     """The lines that `zkstore COMMAND ARGUMENTS` says of wrong usage."""
     try:
-        code = import_module(COMMANDS[command][0]).main(list(arguments))
+        code = main([command, *arguments])
     except SystemExit as leaving:
         code = leaving.code
     assert code == 2

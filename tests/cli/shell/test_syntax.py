@@ -57,9 +57,9 @@ def test_a_negative_number_is_a_word_and_after_two_dashes_everything_is() -> Non
 @pytest.mark.parametrize(
     ("name", "arguments", "message"),
     [
-        ("create", ["-p", "/a/b"], "create each missing parent first"),
+        ("create", ["-p", "/a/b"], "`put` creates missing parents"),
         ("get", ["-q", "/a"], "Unrecognized option: -q"),
-        ("get", ["/a", "--json"], "put it before the command: zkstore shell --json get"),
+        ("get", ["/a", "--json"], "give it to `zkstore shell` when you start it"),
         ("set", ["/a", "---"], "put -- before it, or use --file"),
         ("get", ["-sq", "/a"], "Unrecognized option: -sq"),
         ("get", ["-s=1", "/a"], "Unrecognized option: -s=1"),

@@ -39,8 +39,10 @@ _SUGGESTIONS: Final = {
     **dict.fromkeys(("dump", "convert"), "export"),
     **dict.fromkeys(("wal", "txns"), "`inspect DIR log`"),
     **{name: f"`inspect DIR {name}`" for name in ("find", "grep", "du", "segments", "blame", "history")},
-    "tree": "`shell tree` for a running server, or `inspect DIR tree` for its files",
-    "list": "`shell ls` for znodes, or `inspect DIR snapshots`",
+    **dict.fromkeys(("rm", "del", "remove"), "`shell delete`"),
+    "cat": "get",
+    "set": "put, or `shell set`",
+    "list": "ls for znodes, or `inspect DIR snapshots`",
     "load": "`restore` for a backup, or `import` for JSON lines",
     "compare": "diff",
     "wait": "`status --wait 1m`",
@@ -62,6 +64,20 @@ _ONE_SUBTREE: Final = (
     "it always copies the whole tree. `zkstore inspect SOURCE tree /PATH` shows one subtree, and `zkstore restore` puts"
     " one back with --subtree. To leave znodes out, filter the lines of `zkstore export --format jsonl SOURCE -`"
 )
+
+_COPY: Final = (
+    "`zkstore get --raw FROM | zkstore put TO --file -` copies a value, and `zkstore restore HOST:PORT --subtree FROM"
+    " --as TO --to HOST:PORT` a subtree"
+)
+_TXN: Final = "`zkstore push` writes a folder of files in one txn; for other txns, see `zkstore manual multi`"
+
+MISSING_SHELL_COMMANDS: Final = {
+    **dict.fromkeys(("cp", "copy"), _COPY),
+    **dict.fromkeys(("mv", "rename"), f"a znode cannot be renamed. {_COPY}"),
+    **dict.fromkeys(("multi", "txn"), _TXN),
+    "edit": "use the web UI (`zkstore link`), or `zkstore get --raw PATH > FILE` and `zkstore put PATH --file FILE`",
+}
+"""What users try on znodes that no command of the shell does, and the nearest way."""
 
 _MISSING_COMMANDS: Final = {
     ("stop", "shutdown", "down"): _STOP,
@@ -195,7 +211,7 @@ EXTRA_ARGUMENTS: Final = {"crash-test": _SWEEP}
 
 def for_command(name: str, commands: Collection[str], shell_commands: Collection[str]) -> str:
     """Return the advice for the unknown command `name`."""
-    if way := _look_up(name, _MISSING_COMMANDS):
+    if way := _look_up(name, _MISSING_COMMANDS) or MISSING_SHELL_COMMANDS.get(name):
         return way
     if near := _SUGGESTIONS.get(name) or (f"`shell {name}`" if name in shell_commands else _mistyped(name, commands)):
         return f"did you mean {near}?"

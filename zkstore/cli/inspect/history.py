@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from zkstore.cli.common import put_back
 from zkstore.cli.common.acl_format import acl_text, acl_value
-from zkstore.cli.common.data_difference import data_difference as data_difference
+from zkstore.cli.common.data_difference import data_difference
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview, time_text
 from zkstore.cli.inspect.arguments import path_of

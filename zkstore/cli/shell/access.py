@@ -47,7 +47,7 @@ async def _addauth(shell: Shell, line: CommandLine) -> CommandResult:
     scheme = line.word(0)
     credential = data_of(line.words[1]) if len(line.words) > 1 else None
     await shell.client.add_auth(scheme, credential)
-    shell.added_logins.append((scheme, credential or b""))
+    shell.added_logins.append((scheme, credential))
     return CommandResult()
 
 
@@ -59,7 +59,7 @@ def _without_own_password(shell: Shell, scheme: str, full_id: str) -> str:
     """
     user, colon, digest = full_id.partition(":")
     logins = [*shell.settings.auth, *shell.added_logins]
-    credentials = {credential.decode(errors="replace").removesuffix(":") for _, credential in logins}
+    credentials = {credential.decode(errors="replace").removesuffix(":") for _, credential in logins if credential}
     return NO_USER + colon + digest if scheme == _DIGEST and user in credentials else full_id
 
 

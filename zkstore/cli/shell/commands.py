@@ -6,7 +6,7 @@ from contextlib import suppress
 from shlex import quote
 from typing import TYPE_CHECKING, Final, cast
 
-from zkstore.cli.shell import access, formatting, help_pages, membership, quotas, watches, znodes
+from zkstore.cli.shell import access, formatting, help_pages, membership, put, quotas, watches, znodes
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import HISTORY_LINES, Shell
 from zkstore.cli.shell.syntax import FILE, Command, CommandLine, UsageError, split
@@ -19,7 +19,15 @@ if TYPE_CHECKING:
 
 _SIMILARITY_CUTOFF: Final = 0.7
 # What to suggest for commands that do not exist here.
-_REPLACEMENTS: Final = {"rmr": "deleteall", "ls2": "ls -s", "leaders": "locks", "exists": "stat"}
+_REPLACEMENTS: Final = {
+    "rmr": "deleteall",
+    "ls2": "ls -s",
+    "leaders": "locks",
+    "exists": "stat",
+    "cat": "get",
+    "mkdir": "create",
+    **dict.fromkeys(("rm", "del", "remove"), "delete"),
+}
 
 
 async def _connect(shell: LiveShell, line: CommandLine) -> CommandResult:
@@ -103,6 +111,7 @@ COMMANDS: Final[dict[str, Command]] = {
     command.name: command
     for command in (
         *znodes.COMMANDS,
+        put.COMMAND,
         *access.COMMANDS,
         *watches.COMMANDS,
         *quotas.COMMANDS,
@@ -140,7 +149,8 @@ def is_one_shot(words: list[str]) -> bool:
         return False
     sets_many_acls = command.name == "setAcl" and "-R" in line.flags
     deletes_in_steps = command.name == "deleteall" and bool(line.flags or line.values)
-    return not (command.needs_live_shell or sets_many_acls or deletes_in_steps or "-w" in line.flags)
+    watches_znodes = "-w" in line.flags or "--data" in line.flags
+    return not (command.needs_live_shell or sets_many_acls or deletes_in_steps or watches_znodes)
 
 
 def _find_command(name: str) -> Command:
@@ -148,6 +158,10 @@ def _find_command(name: str) -> Command:
         return COMMANDS[name]
     import difflib  # only needed after a typo
 
+    from zkstore.cli.common.hints import MISSING_SHELL_COMMANDS
+
+    if way := MISSING_SHELL_COMMANDS.get(name):
+        raise UsageError(f"Command not found {name}; {way}")
     near = next((known for known in COMMANDS if known.lower() == name.lower()), None)
     near = near or next(iter(difflib.get_close_matches(name, COMMANDS, n=1, cutoff=_SIMILARITY_CUTOFF)), None)
     near = _REPLACEMENTS.get(name, near)

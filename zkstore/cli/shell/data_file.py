@@ -8,7 +8,7 @@ from typing import Final
 
 from zkstore.cli.common.credentials import STDIN_NAMES
 from zkstore.cli.shell.shell import Shell
-from zkstore.cli.shell.syntax import FILE, UsageError, data_of
+from zkstore.cli.shell.syntax import FILE, CommandLine, UsageError, data_of
 from zkstore.errors import ClientError
 from zkstore.model.escaping import escape_line
 
@@ -16,6 +16,11 @@ from zkstore.model.escaping import escape_line
 _BYTES_MAX: Final = 128 << 20
 _READ_BYTES: Final = 1 << 20
 _INTERRUPT_S: Final = 0.02
+
+
+async def data_of_line(shell: Shell, line: CommandLine) -> bytes:
+    """Return a command's data: its second word, or the content of its file."""
+    return await read(shell, line.values[FILE]) if FILE in line.values else data_of(line.word(1))
 
 
 async def read(shell: Shell, name: str) -> bytes:

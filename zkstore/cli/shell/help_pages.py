@@ -31,11 +31,13 @@ class HelpPage(NamedTuple):
         summary: what it does, in a few words.
         example: a command line that works as written, given that its paths exist.
         options: the description of each option.
+        details: what else a user must know, in lines that fit a terminal.
     """
 
     summary: str
     example: str
     options: Mapping[str, str] = {}
+    details: str = ""
 
 
 PAGES: Final[Mapping[str, HelpPage]] = {
@@ -67,7 +69,19 @@ PAGES: Final[Mapping[str, HelpPage]] = {
         "set /app/config 'count=1'",
         {**_STAT, **_VERSION, "-b": "the data is given in base64", **_FILE},
     ),
-    "stat": HelpPage("show versions, times and counts", "stat /app/config", {**_WATCH, **_AT}),
+    "put": HelpPage(
+        "set a znode, or create it",
+        "put /app/db/host db1.example.com",
+        {**_FILE, "--acl": "the ACL of new znodes, as scheme:id:perms,...; an existing znode keeps its own"},
+        "Missing parents are created in the same txn. New znodes get the ACL of their\n"
+        "parent; where that may be more open than you expect, --acl is required.",
+    ),
+    "stat": HelpPage(
+        "show versions, times and counts",
+        "stat /app/config",
+        {**_WATCH, **_AT},
+        "No server sends a TTL to clients. `zkstore inspect HOST:PORT stat PATH` shows it.",
+    ),
     "ls": HelpPage(
         "list a znode's children", "ls -R /app", {**_STAT, **_WATCH, "-R": "include the whole subtree", **_AT}
     ),
@@ -80,7 +94,11 @@ PAGES: Final[Mapping[str, HelpPage]] = {
             "--dry-run": "only count the znodes, and name the live ephemerals among them",
         },
     ),
-    "tree": HelpPage("draw a znode and all below it", "tree /app --depth 2", {"--depth": "how many levels to draw"}),
+    "tree": HelpPage(
+        "draw a znode and all below it",
+        "tree /app --depth 2",
+        {"--depth": "how many levels to draw", "--data": "show the values too, as of one moment"},
+    ),
     "locks": HelpPage("show who holds, leads and waits", "locks /app", _SEARCH),
     "services": HelpPage("show the instances of services", "services /app", _SEARCH),
     "getEphemerals": HelpPage("list this session's ephemerals", "getEphemerals /app"),
@@ -119,8 +137,14 @@ PAGES: Final[Mapping[str, HelpPage]] = {
     ),
     "watch": HelpPage(
         "print changes until Ctrl-C",
-        'watch -R /app --from "2h ago"',
-        {"-R": "include the whole subtree", "--from": "start in the past: give a zxid, a time, or how long ago"},
+        "watch -R /app --data",
+        {
+            "-R": "include the whole subtree",
+            "--data": "show the current values, and then each new one",
+            "--from": "start in the past: give a zxid, a time, or how long ago",
+        },
+        "It goes on after a lost connection or session, and reports what has changed\n"
+        "meanwhile. (reread) marks a change before which values may have been skipped.",
     ),
     "printwatches": HelpPage("switch printing of events on or off", "printwatches off"),
     "listquota": HelpPage("show a subtree's quota and usage", "listquota /app"),
@@ -188,7 +212,8 @@ def explanation(command: Command) -> str:
     page = PAGES[command.name]
     width = max(map(len, page.options), default=0)
     options = [f"\t{option:<{width}}  {what}" for option, what in page.options.items()]
-    return "\n".join([_usage(command), f"\t{page.summary}", *options, f"example: {page.example}"])
+    details = page.details.splitlines()
+    return "\n".join([_usage(command), f"\t{page.summary}", *options, *details, f"example: {page.example}"])
 
 
 def explanation_value(command: Command) -> dict[str, object]:

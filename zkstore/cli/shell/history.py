@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import CommandLine, UsageError
-from zkstore.errors import HistoryError, NoNodeError, RequestError
+from zkstore.errors import HistoryError, NoNodeError, RequestError, SessionExpiredError, SessionLostError
 from zkstore.model.stat import Stat
 
 if TYPE_CHECKING:
@@ -71,9 +72,16 @@ async def watch(shell: LiveShell, line: CommandLine, path: str) -> None:
     """Print the events since `--from`, then live events until interrupted."""
     if "-R" not in line.flags:
         raise UsageError(f"{FROM} always covers the whole subtree; add -R")
+    if "--data" in line.flags:
+        raise UsageError(f"{FROM} cannot be combined with --data; `get PATH {AT} ZXID` shows the value of an event")
     after_zxid = await _zxid(shell, line.values[FROM], path)
     if not (await shell.client.history.facts()).sees_all:
         shell.print_error("only the user super sees events of znodes that no longer exist (`zkstore manual security`)")
     from zkstore.client.resumable_watch import ResumableWatch  # Imports trio, which most commands avoid.
 
-    await ResumableWatch(shell.client, path, after_zxid, shell.print_event).run()
+    async with shell.renewing_client() as client:
+        resumable = ResumableWatch(client, path, after_zxid, shell.print_event)
+        while True:
+            await client.session_lease()
+            with suppress(SessionLostError, SessionExpiredError):  # The next run goes on after the last event.
+                await resumable.run()

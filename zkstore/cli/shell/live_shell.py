@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import suppress
+from collections.abc import Iterable
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from math import inf
 from typing import Final
 
@@ -60,6 +61,7 @@ class LiveShell(Shell):
         self.watch: _NotifyingWatch = _NotifyingWatch()
         self._nursery = nursery
         self.prints_states = prints_states
+        self._is_single_command = not prints_states
         self.last_status: int | None = None
         """The exit status of the last command that ran to its end."""
         self._given_up_s = inf
@@ -70,6 +72,12 @@ class LiveShell(Shell):
 
     def live_client(self) -> Client:
         return self.client
+
+    def renewing_client(self) -> AbstractAsyncContextManager[Client]:
+        """Return the client, or a second one if more commands follow: they must notice that their session has ended."""
+        if self._is_single_command:
+            return nullcontext(self.client)
+        return self._new_client([*self.settings.auth, *self.added_logins])
 
     # --- the connection -----------------------------------------------------------------------------
 
@@ -89,6 +97,7 @@ class LiveShell(Shell):
         """Close any current session and open a new one. Raises ConnectionLossError, AuthFailedError or ConfigError."""
         await self.close()
         self.servers = servers
+        self.added_logins.clear()  # They were for the last session, and perhaps for other servers.
         self._client = await self._nursery.start(self._run_client)
 
     async def close(self) -> None:
@@ -104,14 +113,7 @@ class LiveShell(Shell):
         release = self._release = trio.Event()
         released = self._released = trio.Event()
         watch = self.watch = _NotifyingWatch()
-        client = connect(
-            self.servers,
-            timeout_ms=self.settings.timeout_ms,
-            connect_timeout_ms=self._connect_timeout_ms(),
-            read_only=self.settings.read_only,
-            auth=self.settings.auth,
-            dial=dial_tcp if self.settings.tls is None else dial_tls(self.settings.tls),
-        )
+        client = self._new_client(self.settings.auth)
         self._nursery.start_soon(self._report_slow_connect, client)
         try:
             async with client:
@@ -122,6 +124,16 @@ class LiveShell(Shell):
         finally:
             watch.close()
             released.set()
+
+    def _new_client(self, logins: Iterable[tuple[str, bytes | None]]) -> Client:
+        return connect(
+            self.servers,
+            timeout_ms=self.settings.timeout_ms,
+            connect_timeout_ms=self._connect_timeout_ms(),
+            read_only=self.settings.read_only,
+            auth=logins,
+            dial=dial_tcp if self.settings.tls is None else dial_tls(self.settings.tls),
+        )
 
     def _connect_timeout_ms(self) -> float | None:
         """Return how long to try to connect, or None for the client's default.

@@ -10,7 +10,7 @@ from zkstore.cli.common import credentials, server_options, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.tls_flags import tls_context
 from zkstore.cli.shell import java_login
-from zkstore.cli.shell.commands import execute, is_offline, is_one_shot
+from zkstore.cli.shell.commands import COMMANDS, execute, is_offline, is_one_shot
 from zkstore.cli.shell.shell import INTERRUPTED, NeedsLiveShellError, Settings, Shell
 from zkstore.client import connect_string
 from zkstore.client.chroot import Chroot
@@ -23,7 +23,7 @@ _EXAMPLES = """\
 examples:
   zkstore shell -server 127.0.0.1:2181 ls /
   zkstore shell -server zk1:2181,zk2:2181/app get -s /config
-  zkstore shell --json stat / | jq .numChildren
+  zkstore shell stat / --json | jq .numChildren
   zkstore shell set /config --file app.yml
   zkstore shell get /config --raw > app.yml
   echo 'create /a hello' | zkstore shell
@@ -36,11 +36,36 @@ examples:
 def main(arguments: list[str]) -> int:
     """Run the shell. Return 0 for success, 1 if the command failed, or 2 for wrong usage."""
     parser = _parser()
-    options = parser.parse(arguments)
+    options = parser.parse(_with_options_first(parser, arguments))
     if options.command[:1] == ["--"]:  # argparse keeps the end-of-options marker in a REMAINDER argument.
         del options.command[0]
     if options.auth.has_read_input and not options.command:
         parser.error("--auth-file - uses up standard input; give the command as an argument, or name a file")
+    return run(options)
+
+
+def _with_options_first(parser: Parser, arguments: list[str]) -> list[str]:
+    """Move the program's options from behind the command to its front, where argparse looks for them."""
+    arities = option_arities(parser)
+    at = 0
+    while at < len(arguments) and arguments[at].startswith("-") and arguments[at] != "--":
+        at += 1 + arities.get(arguments[at], 0)
+    if at >= len(arguments) or arguments[at] not in COMMANDS:
+        return arguments
+    own, others = COMMANDS[arguments[at]].separate(arguments[at + 1 :], arities)
+    if others and arities.get(others[-1]):  # Its value is missing, and must not be the command's name.
+        return [*arguments[:at], *others]
+    return [*arguments[:at], *others, arguments[at], *own]
+
+
+def option_arities(parser: Parser) -> dict[str, int]:
+    """Return how many values each long option takes. Single letters, and --help, belong to the shell's commands."""
+    actions = parser._option_string_actions
+    return {name: int(action.nargs != 0) for name, action in actions.items() if len(name) > 2 and name != "--help"}
+
+
+def run(options: argparse.Namespace) -> int:
+    """Run `options.command`, or the commands on standard input, with the options of `add_arguments`."""
     try:
         tls = tls_context(options)
     except ConfigError as error:
@@ -110,14 +135,9 @@ def add_server_arguments(parser: Parser, is_online: Callable[[argparse.Namespace
     )
 
 
-def _parser() -> Parser:
-    parser = Parser(
-        "shell",
-        "A shell for ZooKeeper's znodes: the commands, options and output of zkCli.sh, and some more.",
-        epilog=_EXAMPLES,
-        usage="[options] [COMMAND ARGUMENTS...]",
-    )
-    add_server_arguments(parser, lambda options: options.command[:1] != ["help"])
+def add_arguments(parser: Parser, is_online: Callable[[argparse.Namespace], bool] = lambda _: True) -> None:
+    """Add the options that apply to all of the shell's commands."""
+    add_server_arguments(parser, is_online)
     parser.add_argument(
         "-r", "--read-only", dest="read_only", action="store_true", help="accept a read-only server that has no quorum"
     )
@@ -131,6 +151,16 @@ def _parser() -> Parser:
     parser.add_argument(
         "--json", dest="as_json", action="store_true", help="one line of JSON for each result and event"
     )
+
+
+def _parser() -> Parser:
+    parser = Parser(
+        "shell",
+        "A shell for ZooKeeper's znodes: the commands, options and output of zkCli.sh, and some more.",
+        epilog=_EXAMPLES,
+        usage="[options] [COMMAND ARGUMENTS...]",
+    )
+    add_arguments(parser, lambda options: options.command[:1] != ["help"])
     parser.add_argument(
         "command",
         metavar="COMMAND ARGUMENTS",

@@ -14,6 +14,7 @@ from zkstore.errors import ClientError
 
 if TYPE_CHECKING:
     import ssl
+    from contextlib import AbstractAsyncContextManager
 
     from zkstore.client import Watch
     from zkstore.client.client import Client
@@ -67,7 +68,7 @@ class Shell:
         self.history: list[str] = []
         self.prints_watches = True
         self.quitting = False
-        self.added_logins: list[tuple[str, bytes]] = []
+        self.added_logins: list[tuple[str, bytes | None]] = []
         self.watch: Watch | None = None
         self._client = client
 
@@ -85,6 +86,10 @@ class Shell:
 
     def live_client(self) -> Client:
         """Return the client of a `LiveShell`, which has an event loop. This class raises NeedsLiveShellError."""
+        raise NeedsLiveShellError
+
+    def renewing_client(self) -> AbstractAsyncContextManager[Client]:
+        """Return a client for a recipe, which replaces a lost session. This class raises NeedsLiveShellError."""
         raise NeedsLiveShellError
 
     # --- output -------------------------------------------------------------------------------------

@@ -6,8 +6,9 @@ Options may appear anywhere among the words. Invalid input raises `UsageError`, 
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from zkstore.cli.shell.formatting import CommandResult
@@ -38,14 +39,11 @@ _LEGACY_ARGUMENTS: Final = {"-w": re.compile("watch|true|1", re.IGNORECASE), "-v
 _ACL_SEPARATOR: Final = r"(?<!\\),(?!\s*[\w.]+\s*=)"
 """Matches a comma between ACL entries. A comma after a backslash or before `name=` (`CN=a,O=b`) is part of an id."""
 
-_PROGRAM_OPTIONS: Final = {
-    **dict.fromkeys(("--json", "--tls", "--read-only", "--wait"), ""),
-    **dict.fromkeys(("-server", "--server"), " HOST:PORT"),
-    **dict.fromkeys(("--auth-file", "--ca", "--cert", "--key"), " FILE"),
-    "--profile": " FOLDER",
-    "--timeout": " DURATION",
-}
-"""The options of `zkstore shell` itself that users put after the command, with a placeholder for their values."""
+_PROGRAM_OPTIONS: Final = (
+    *("--json", "--tls", "--read-only", "--wait", "--timeout", "-server", "--server"),
+    *("--profile", "--auth-file", "--auth", "--ca", "--cert", "--key"),
+)
+"""The options of `zkstore shell` itself that users try at its prompt."""
 
 _PERMS: Final = {"r": 1, "w": 2, "c": 4, "d": 8, "a": 16}
 
@@ -146,6 +144,36 @@ class Command(NamedTuple):
         self._check_words(line)
         return line
 
+    def separate(
+        self, arguments: list[str], arities: Mapping[str, int], *, takes_unknown: bool = False
+    ) -> tuple[list[str], list[str]]:
+        """Split the words after the command's name into its own, and the options of the program with their values.
+
+        `arities` says how many values each of those options has. With `takes_unknown`, the program also gets the long
+        options that nobody knows.
+        """
+        own: list[str] = []
+        others: list[str] = []
+        word_count = 0
+        rest = iter(arguments)
+        for argument in rest:
+            name, equals, _ = argument.partition("=")
+            is_unknown = name.startswith("--") and name not in (*self.flags, *self.value_options, *arities)
+            # A script's `put /a "$VALUE"` must never name a server or a file, so there only a bare option counts.
+            may_be_data = word_count == self.binary_word and FILE not in own
+            if argument == "--":
+                own += [argument, *rest]
+            elif argument in self.value_options or argument in self.list_options:
+                own += [argument, *islice(rest, 1)]
+            elif argument in arities:
+                others += [argument, *islice(rest, arities[argument])]
+            elif not may_be_data and ((equals and name in arities) or (takes_unknown and is_unknown)):
+                others.append(argument)
+            else:
+                own.append(argument)
+                word_count += not argument.startswith("-") or bool(_NUMBER.fullmatch(argument))
+        return own, others
+
     def _with_empty_data(self, line: CommandLine) -> CommandLine:
         """Insert an empty word for the data that a file holds, so that an ACL has its usual place."""
         if not line.words:
@@ -205,12 +233,12 @@ class Command(NamedTuple):
 
     def _advice(self, option: str) -> str:
         """Return the end of the message about an unknown option."""
-        if option in _PROGRAM_OPTIONS:
-            return f"; put it before the command: zkstore shell {option}{_PROGRAM_OPTIONS[option]} {self.name} ..."
         if self.name == "create" and option in ("-p", "--parents"):
-            return "; create each missing parent first, as in zkCli.sh"
+            return "; `put` creates missing parents"
         if FILE in self.value_options and option.startswith("--"):
             return f"; if this is data, put -- before it, or use {FILE}"
+        if option in _PROGRAM_OPTIONS:
+            return "; give it to `zkstore shell` when you start it"
         return ""
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from zkstore.cli.shell import history
+from zkstore.cli.common import terminal
+from zkstore.cli.shell import formatting, history
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path
@@ -42,18 +43,23 @@ async def _removewatches(shell: LiveShell, line: CommandLine) -> CommandResult:
 
 
 async def _watch(shell: LiveShell, line: CommandLine) -> CommandResult:
-    """Print events until interrupted. This uses a separate Watch, so that `printwatches off` does not silence it."""
-    mode = AddWatchMode.PERSISTENT_RECURSIVE if "-R" in line.flags else AddWatchMode.PERSISTENT
+    """Print changes until interrupted, even after `printwatches off`."""
     path = check_path(line.word(0))
+    is_recursive = "-R" in line.flags
+    with_data = "--data" in line.flags
     if history.FROM in line.values:
         await history.watch(shell, line, path)
         return CommandResult()
-    from zkstore.client import Watch  # Imports trio, which most commands avoid.
+    from zkstore.control.lasting_watch import LastingWatch, Report  # Imports trio, which most commands avoid.
 
-    with Watch() as watch:
-        await shell.client.add_watch(path, mode, watch=watch)
-        async for event in watch:
-            shell.print_event(event)
+    def tell(report: Report) -> None:
+        if shell.settings.as_json:
+            shell.print_value(formatting.report_value(report, with_data=with_data))
+        else:
+            terminal.print_text(formatting.report_text(report, with_data=with_data))
+
+    async with shell.renewing_client() as client:
+        await LastingWatch(client, path, tell, shell.print_error, is_recursive=is_recursive, with_data=with_data).run()
     return CommandResult()
 
 
@@ -88,9 +94,9 @@ COMMANDS = (
     ),
     Command(
         "watch",
-        "[-R] path [--from zxid|time]",
+        "[-R] path [--data] [--from zxid|time]",
         _watch,
-        flags=("-R",),
+        flags=("-R", "--data"),
         value_options=(history.FROM,),
         min_words=1,
         max_words=1,

@@ -14,7 +14,7 @@ from zkstore.cli.common.terminal import RAW_AT_TERMINAL, can_redraw, clear_statu
 from zkstore.cli.shell import data_file, formatting, history
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
-from zkstore.cli.shell.syntax import FILE, Command, CommandLine, UsageError, check_path, data_of, parse_acl
+from zkstore.cli.shell.syntax import FILE, Command, CommandLine, UsageError, check_path, parse_acl
 from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
 from zkstore.client.watch_table import EventReceiver
@@ -33,10 +33,6 @@ def join(parent: str, name: str) -> str:
     return f"/{name}" if parent == "/" else f"{parent}/{name}"
 
 
-async def _data(shell: Shell, line: CommandLine) -> bytes:
-    return await data_file.read(shell, line.values[FILE]) if FILE in line.values else data_of(line.word(1))
-
-
 async def _create(shell: Shell, line: CommandLine) -> CommandResult:
     container, ephemeral, sequential = (flag in line.flags for flag in ("-c", "-e", "-s"))
     ttl_ms = line.duration_ms("-t") if "-t" in line.values else None
@@ -49,7 +45,7 @@ async def _create(shell: Shell, line: CommandLine) -> CommandResult:
     # A sequential path may end with a slash, because the server appends the number.
     if not sequential:
         check_path(path)
-    data = await _data(shell, line) if len(line.words) > 1 else None
+    data = await data_file.data_of_line(shell, line) if len(line.words) > 1 else None
     created = await shell.client.create(
         path,
         data,
@@ -101,11 +97,11 @@ async def _get(shell: Shell, line: CommandLine) -> CommandResult:
         shown = formatting.data_text(data)
     if "-s" in line.flags:
         shown += "\n" + formatting.stat_block(stat)
-    return CommandResult(shown, {"path": path, **formatting.data_value(data), "stat": formatting.stat_value(stat)})
+    return CommandResult(shown, formatting.znode_value(path, data, stat))
 
 
 async def _set(shell: Shell, line: CommandLine) -> CommandResult:
-    data = await _data(shell, line)
+    data = await data_file.data_of_line(shell, line)
     if "-b" in line.flags:
         if FILE in line.values:
             data = b"".join(data.split())  # The program `base64` breaks its output into lines.
@@ -136,7 +132,7 @@ async def _ls(shell: Shell, line: CommandLine) -> CommandResult:
     elif "-R" in line.flags:
         closed: list[str] = []
         paths = await subtree(shell.client, path, watch=shell.watch if "-w" in line.flags else None, closed=closed)
-        return CommandResult("\n".join(map(on_a_line, paths)), paths, failure=_refusals(closed))
+        return CommandResult("\n".join(map(on_a_line, paths)), paths, failure=formatting.refusals(closed))
     else:
         names, stat = await shell.client.children_and_stat(path, watch=shell.watch if "-w" in line.flags else None)
     shown = f"[{', '.join(map(on_a_line, names))}]"
@@ -200,10 +196,6 @@ def _batches(paths: list[str]) -> Iterator[list[str]]:
     clear_status()
 
 
-def _refusals(closed: list[str]) -> str:
-    return "\n".join(formatting.error_line(NoAuthError(path)) for path in closed)
-
-
 async def _delete(shell: Shell, line: CommandLine) -> CommandResult:
     await shell.client.delete(check_path(line.word(0)), version=line.number("-v", default=-1))
     return CommandResult()
@@ -245,6 +237,10 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
     depth = line.number("--depth", 1 << 30)  # The default is deeper than any tree.
     if depth < 0:
         raise UsageError("--depth takes a number from 0 up")
+    if "--data" in line.flags:
+        from zkstore.cli.shell import tree_data  # Imports trio, which most commands avoid.
+
+        return await tree_data.draw(shell, path, depth)
 
     root: dict[str, formatting.DrawnTree] = {}
     closed: list[str] = []
@@ -259,7 +255,8 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
         drawn = below
         if depth:
             level = await children_of_each(shell.client, list(below), closed=closed)
-    return CommandResult("\n".join(formatting.tree_lines(path, root)), {path: root}, failure=_refusals(closed))
+    text = "\n".join(formatting.tree_lines(path, root))
+    return CommandResult(text, {path: root}, failure=formatting.refusals(closed))
 
 
 async def _get_ephemerals(shell: Shell, line: CommandLine) -> CommandResult:
@@ -347,7 +344,7 @@ COMMANDS = (
         min_words=1,
         max_words=1,
     ),
-    Command("tree", "[path] [--depth N]", _tree, value_options=("--depth",), max_words=1),
+    Command("tree", "[path] [--depth N] [--data]", _tree, flags=("--data",), value_options=("--depth",), max_words=1),
     Command("getEphemerals", "[path]", _get_ephemerals, max_words=1),
     Command("getAllChildrenNumber", "path", _get_all_children_number, min_words=1, max_words=1),
     Command("sync", "path", _sync, min_words=1, max_words=1),

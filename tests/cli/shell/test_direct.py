@@ -1,0 +1,125 @@
+"""`get`, `put`, `ls`, `tree` and `watch`, with and without the word `shell`."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from zkstore.cli.main import main
+from zkstore.client import connect_blocking
+from zkstore.testing.servers import Server
+
+ANN = "--auth digest:ann:secret"
+
+
+@pytest.fixture
+def server(tmp_path, monkeypatch):
+    with Server(tmp_path / "data", history_enabled="true") as server:
+        monkeypatch.setenv("ZKSTORE_SERVER", server.address)
+        yield server
+
+
+@pytest.fixture
+def run(server, capfd):
+    def run(line, code=0):
+        try:
+            exit_code = main(shlex.split(line))
+        except SystemExit as leaving:
+            exit_code = leaving.code
+        out, errors = capfd.readouterr()
+        assert exit_code == code, errors
+        return out + errors if code else out
+
+    return run
+
+
+def test_put_creates_a_deep_key_in_one_txn_and_then_sets_it(run, tmp_path):
+    assert json.loads(run("put /a/b/c 1 --json"))["created"] == ["/a", "/a/b", "/a/b/c"]
+    assert len({each["stat"]["czxid"] for each in json.loads(run("tree /a --data --json"))}) == 1
+    (tmp_path / "file").write_text("x\ny\n")
+    assert json.loads(run(f"put /a/b/c --file {tmp_path}/file --json"))["created"] == []
+    assert run("get /a/b/c --raw") == "x\ny\n"
+
+
+def test_put_opens_nothing(run):
+    run(f"put /private/a 1 --acl auth::cdrwa {ANN}")
+    run(f"put /private/b/c 2 {ANN}")
+    for line in ("ls /private", "ls /private/b", "get /private/b/c", "put /private/a 3"):
+        assert "Insufficient permission" in run(line, 1)
+    run(f"put /private/a 4 --acl auth::cdrwa {ANN}")
+    run(f"shell create /shown '' world:anyone:r,auth::cdrwa {ANN}")
+    assert "needs --acl" in run(f"put /shown/key secret {ANN}", 1)
+    assert "everybody may read it" in run(f"put /shown secret --acl auth::cdrwa {ANN}", 1)
+    assert run("tree /shown --data") == "/shown\n"
+
+
+def test_tree_shows_values_and_names_what_it_cannot_read(run):
+    for words in ("/a/b-2 two", "/a/b/c 'x\ny'", "/a top"):
+        run(f"put {words}")
+    assert run("tree /a --data") == "/a  top\n├── b\n│   └── c  x\\ny\n└── b-2  two\n"
+    run(f"put /a/b/secret 1 --acl auth::cdrwa {ANN}")
+    assert run("tree /a --data --depth 1") == "/a  top\n├── b\n└── b-2  two\n"
+    assert run("tree /a --data", 1).endswith("two\nInsufficient permission : /a/b/secret\n")
+    assert run("tree /none --data", 1) == "Node does not exist: /none\n"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "get /a --json --server {}",
+        "get --server={} --json /a",
+        "--json -server {} get /a",
+        "shell get /a --server {} --json",
+        "shell --server {} get --json -s /a",
+    ],
+)
+def test_options_may_come_before_or_after_the_command(run, server, monkeypatch, line):
+    run("put /a -- --json")
+    monkeypatch.setenv("ZKSTORE_SERVER", "127.0.0.1:1")
+    assert json.loads(run(line.format(server.address)))["data"] == "--json"
+
+
+@pytest.mark.parametrize("command", ["put", "shell put", "shell create", "shell set"])
+@pytest.mark.parametrize("value", ["--server=127.0.0.1:1", "--auth-file=/none", "--file=/none"])
+def test_a_value_never_names_a_server_or_a_file(run, command, value):
+    assert "put -- before it" in run(f"{command} /a {value}", 2)
+
+
+@pytest.mark.parametrize(
+    ("line", "way"),
+    [
+        ("shell rm /a", "did you mean delete?"),
+        ("del /a", "`shell delete`"),
+        ("shell cp /a /b", "zkstore put TO --file -"),
+        ("shell multi", "zkstore push"),
+        ("shell edit /a", "--file FILE"),
+        ("shell get /a --server", "expected one argument"),
+        ("get /a --endpoints x", "did you mean --server?"),
+        ("put /a", "an argument is missing"),
+    ],
+)
+def test_a_guess_leads_to_the_way(run, line, way):
+    assert way in run(line, 2)
+
+
+@pytest.mark.parametrize(("flags", "extra"), [("--data", {"data": "2"}), ("-R --from 1", {})])
+def test_watch_goes_on_in_a_new_session_until_ctrl_c(server, flags, extra):
+    with connect_blocking(server.address) as client:
+        client.create("/a", b"1")
+        command = [sys.executable, "-m", "zkstore", "watch", "/a", "--json", *flags.split()]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as watch:
+            try:
+                assert json.loads(watch.stdout.readline())["path"] == "/a"
+                (session_id,) = set(server.sessions) - {client.session_id}
+                server.expire(session_id)
+                zxid = client.set("/a", b"2").mzxid
+                event = {"type": "NodeDataChanged", "path": "/a", "zxid": zxid}
+                assert json.loads(watch.stdout.readline()) == event | extra
+            finally:
+                watch.send_signal(signal.SIGINT)
+        assert watch.returncode == 0

@@ -1,0 +1,182 @@
+"""A watch that goes on after a lost connection or session, with zkstore and with Apache."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from tests.offline.backup.apache_server import ApacheServer, require_apache
+from tests.waiting import DEADLINE_S
+from zkstore.client import connect, dial_tcp
+from zkstore.control import lasting_watch
+from zkstore.control.lasting_watch import LastingWatch
+from zkstore.model.acl import ALL, Acl
+from zkstore.testing.servers import Server
+
+PRIVATE = [Acl(ALL, "digest", "owner:aaaaaaaaaaaaaaaaaaaaaaaaaaa=")]
+
+
+@pytest.fixture
+def server(tmp_path):
+    with Server(tmp_path / "data") as server:
+        yield server
+
+
+@pytest.fixture(params=["mirror", "events"])
+def has_mirror(request, monkeypatch):
+    if request.param == "events":
+        monkeypatch.setattr("zkstore.protocol.mirror.DETECTION_PATH", b"/zookeeper/./unknown")
+    return request.param == "mirror"
+
+
+class Watcher:
+    """A running watch of /a, whose client connects only while `may_connect` is set."""
+
+    def __init__(self):
+        self.lines = []
+        self.may_connect = trio.Event()
+        self.may_connect.set()
+
+    async def dial(self, *arguments):
+        await self.may_connect.wait()
+        return await dial_tcp(*arguments)
+
+    def tell(self, report):
+        kind = report.type.name.removeprefix("NODE_").lower() if report.type else "exists"
+        data = f"={report.data.decode()}" if report.data and self.with_data else ""
+        self.lines.append(f"{kind} {report.path}{data}{' (reread)' * report.is_reread}")
+
+    async def take(self, count):
+        while len(self.lines) < count:
+            await trio.sleep(0.01)
+        lines = self.lines.copy()
+        self.lines.clear()
+        return lines
+
+    @asynccontextmanager
+    async def away(self, cut):
+        self.may_connect = trio.Event()
+        await trio.to_thread.run_sync(cut, self.client.session_id)
+        while self.client.state.is_connected:
+            await trio.sleep(0.01)
+        yield
+        self.may_connect.set()
+
+
+@asynccontextmanager
+async def watching(address, *, is_recursive, with_data=False, paths=("/a",)):
+    watcher = Watcher()
+    watcher.with_data = with_data
+    with trio.fail_after(DEADLINE_S):
+        async with connect(address) as writer, connect(address, dial=watcher.dial) as watcher.client:
+            for path in paths:
+                await writer.create(path, b"0")
+            watch = LastingWatch(
+                watcher.client, "/a", watcher.tell, watcher.lines.append, is_recursive=is_recursive, with_data=with_data
+            )
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(watch.run)
+                while not watch._has_begun:
+                    await trio.sleep(0.01)
+                yield writer, watcher
+                nursery.cancel_scope.cancel()
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("is_recursive", [False, True])
+async def test_a_connected_watch_tells_the_same_as_a_persistent_watch(server, has_mirror, is_recursive):
+    async with watching(server.address, is_recursive=is_recursive) as (writer, watcher):
+        for _ in range(20):
+            await writer.transaction().set("/a", b"1").create("/a/b").set("/a/b", b"1").delete("/a/b").commit()
+        await writer.delete("/a")
+        below = ["created /a/b", "data_changed /a/b", "deleted /a/b"] if is_recursive else ["children_changed /a"] * 2
+        expected = ["data_changed /a", *below] * 20 + ["deleted /a"]
+        assert await watcher.take(len(expected)) == expected
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("loss", ["disconnect", "expire"])
+@pytest.mark.parametrize("is_recursive", [False, True])
+async def test_values_from_the_time_without_a_connection_are_told(server, has_mirror, is_recursive, loss):
+    async with watching(server.address, is_recursive=is_recursive, with_data=True) as (writer, watcher):
+        assert await watcher.take(1) == ["exists /a=0"]
+        async with watcher.away(getattr(server, loss)):
+            await writer.set("/a", b"1")
+            await writer.set("/a", b"2")
+        expected = ["data_changed /a=1", "data_changed /a=2"] if has_mirror else ["data_changed /a=2 (reread)"]
+        assert await watcher.take(len(expected)) == expected
+        await writer.set("/a", b"3")
+        assert await watcher.take(1) == ["data_changed /a=3"]
+
+
+async def check_a_gap_in_a_subtree(address, cut):
+    async with watching(address, is_recursive=True, paths=["/a", "/a/gone", "/a/new", "/a/same"]) as (writer, watcher):
+        await writer.set("/a/same", b"1")
+        assert await watcher.take(1) == ["data_changed /a/same"]
+        await watcher.client.sync()
+        async with watcher.away(cut):
+            await writer.transaction().delete("/a/gone").delete("/a/new").create("/a/new").create("/a/new/x").commit()
+        gap = ["deleted /a/new", "deleted /a/gone", "created /a/new", "created /a/new/x"]
+        assert await watcher.take(4) == [f"{line} (reread)" for line in gap]
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("has_mirror", ["events"], indirect=True)
+async def test_a_reread_tells_only_what_the_events_have_not(server, has_mirror):
+    await check_a_gap_in_a_subtree(server.address, server.expire)
+
+
+@pytest.mark.thorough
+@pytest.mark.trio
+async def test_a_restart_of_apache_leaves_no_gap(tmp_path):
+    require_apache()
+    apache = ApacheServer(tmp_path)
+    apache.start()
+    try:
+        async with watching(apache.hosts, is_recursive=False, with_data=True) as (writer, watcher):
+            assert await watcher.take(1) == ["exists /a=0"]
+            async with watcher.away(lambda _: (apache.kill(), apache.start())):
+                await writer.retry(writer.set, "/a", b"1")
+                await writer.create("/a/b")
+            assert await watcher.take(2) == ["data_changed /a=1 (reread)", "children_changed /a (reread)"]
+    finally:
+        apache.kill()
+
+
+@pytest.mark.trio
+async def test_a_watch_of_one_znode_copies_no_children_and_misses_none(server):
+    async with watching(server.address, is_recursive=False) as (writer, watcher):
+        await writer.create("/a/secret", acl=PRIVATE)
+        assert await watcher.take(1) == ["children_changed /a"]
+        assert not watcher.client._session.stream_receivers
+        async with watcher.away(server.disconnect):
+            await writer.create("/a/b")
+        assert await watcher.take(1) == ["children_changed /a (reread)"]
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("paths", [["/a"], ["/a", "/a/x", "/a/y", "/a/z"]], ids=["growing", "large"])
+async def test_a_large_subtree_is_not_copied_and_its_gaps_are_told(server, has_mirror, monkeypatch, paths):
+    monkeypatch.setattr(lasting_watch, "ZNODES_MAX", 3)
+    async with watching(server.address, is_recursive=True, paths=paths) as (writer, watcher):
+        for number in range(30):
+            await writer.create(f"/a/{number}")
+        assert await watcher.take(30) == [f"created /a/{number}" for number in range(30)]
+        for cut in (server.disconnect, server.expire):
+            async with watcher.away(cut):
+                await writer.set("/a", b"1")
+            (line,) = await watcher.take(1)
+            assert line.startswith("changes may be missing")
+        assert not watcher.client._session.stream_receivers
+
+
+@pytest.mark.trio
+async def test_a_znode_that_an_acl_hides_is_not_called_deleted(server, has_mirror):
+    async with watching(server.address, is_recursive=True, paths=["/a", "/a/b", "/a/b/c"]) as (writer, watcher):
+        async with watcher.away(server.disconnect):
+            await writer.set_acl("/a/b", PRIVATE)
+        assert await watcher.take(1) == ["you may not read /a/b, so changes at and below that may be missing"]
+        await writer.set("/a", b"1")
+        assert await watcher.take(1) == ["data_changed /a"]

@@ -1,0 +1,342 @@
+"""A watch that lasts across lost connections and sessions, and reports what has changed meanwhile.
+
+While it can, it follows a mirror, to which a zkstore server sends every version, also those from the time without a
+connection. A mirror copies a whole subtree, so with other servers, or once that is more than the watch may read, it
+uses a persistent watch. It then remembers each znode's Stat, and reads the znodes again after each reconnect.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+import trio
+
+from zkstore.client.chroot import child_of, parent_of
+from zkstore.client.client import Client
+from zkstore.client.recipes.mirror import Mirror
+from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
+from zkstore.client.reply_errors import error_for
+from zkstore.client.restoring.preview import listed
+from zkstore.client.retrying import TRANSIENT_ERRORS
+from zkstore.client.session.frames import PlannedRequest
+from zkstore.client.transaction import in_batches
+from zkstore.client.watch_table import WatchEvent
+from zkstore.client.watching import Watch
+from zkstore.errors import ClientError, NoAuthError, NoNodeError, NotReadOnlyError, WatchOverflowError
+from zkstore.model.paths import is_at_or_below
+from zkstore.model.stat import Stat
+from zkstore.model.watches import EventType
+from zkstore.protocol import mirror as wire
+from zkstore.protocol.opcodes import AddWatchMode, Opcode
+from zkstore.protocol.records import PathWatchRequest
+from zkstore.protocol.responses import DataResponse, StatResponse
+
+ZNODES_MAX = 10_000
+"""A watch without data keeps no copy of a larger subtree."""
+
+_POLL_INTERVAL_S: Final = 0.2
+_READS_IN_FLIGHT_MAX: Final = 100
+_EVENT_TYPES: Final = {
+    ChangeKind.CREATED: EventType.NODE_CREATED,
+    ChangeKind.CHANGED: EventType.NODE_DATA_CHANGED,
+    ChangeKind.DELETED: EventType.NODE_DELETED,
+}
+
+
+class Report(NamedTuple):
+    """One change.
+
+    Attributes:
+        type: None for a znode that was there at the start, which only a watch with data reports.
+        data: the new value, if the watch is with data and the change has one.
+        is_reread: whether the change was found by comparing, so that others before it may be missing.
+    """
+
+    type: EventType | None
+    path: str
+    zxid: int
+    data: bytes | None = None
+    is_reread: bool = False
+
+
+class LastingWatch:
+    """Calls `tell` with each change of `top` and its list of children, or of its subtree. `warn` gets the rest."""
+
+    def __init__(
+        self,
+        client: Client,
+        top: str,
+        tell: Callable[[Report], None],
+        warn: Callable[[str], None],
+        *,
+        is_recursive: bool,
+        with_data: bool,
+    ) -> None:
+        self._client = client
+        self._top = top
+        self._tell = tell
+        self._warn = warn
+        self._is_recursive = is_recursive
+        self._with_data = with_data
+        self._znodes_max = math.inf if with_data else ZNODES_MAX
+        self._stats: dict[str, Stat] | None = None  # what has been told; None at first, and if that would be too much
+        self._watch: Watch | None = None
+        self._has_begun = False
+        self._connection = -1  # the connection whose events follow on what has been told
+        self._told_zxid = 0  # Events up to this zxid are not told, because a mirror or a read has covered them.
+
+    async def run(self) -> None:
+        """Run until cancelled. Raises RequestError, and ClientError if the client ends."""
+        client = self._client
+        await client.session_lease()  # From now on, the client replaces a lost session.
+        if await client.retry(self._suits_mirror, tries_max=None):
+            await self._follow_mirror()
+        while True:
+            try:
+                await self._follow_events()
+            except (*TRANSIENT_ERRORS, WatchOverflowError):
+                await trio.sleep(_POLL_INTERVAL_S)
+                await client.session_lease()
+
+    async def _is_too_large(self) -> bool:
+        if self._is_recursive and not self._with_data:
+            with suppress(NoNodeError, NoAuthError):
+                return await self._client.descendant_count(self._top) + 1 > self._znodes_max
+        return False
+
+    async def _add_watch(self) -> Watch:
+        mode = AddWatchMode.PERSISTENT_RECURSIVE if self._is_recursive else AddWatchMode.PERSISTENT
+        self._watch = await self._client.add_watch(self._top, mode)
+        return self._watch
+
+    def _warn_of_unreadable(self, paths: Collection[str]) -> None:
+        if paths:
+            names = listed([path.encode() for path in sorted(paths)])
+            self._warn(f"you may not read {names}, so changes at and below that may be missing")
+
+    # --- by a mirror ------------------------------------------------------------------------------
+
+    async def _suits_mirror(self) -> bool:
+        detection = PathWatchRequest(wire.DETECTION_PATH, watch=False).encode()
+        if (await self._client._sender.request(Opcode.EXISTS, detection)).code:
+            return False
+        try:
+            stat = await self._client.exists(self._top)
+        except NoAuthError:
+            return False
+        return not await self._is_too_large() if self._is_recursive else not (stat and stat.num_children)
+
+    async def _follow_mirror(self) -> None:
+        """Tell a mirror's changes until it holds too much. Then set the watch, which takes over without a gap."""
+        client = self._client
+        async with client.mirror(self._top) as mirror:
+            changes = mirror.changes()
+            self._has_begun = True
+            start_zxid = self._told_zxid = mirror.zxid
+            if self._is_recursive:
+                self._warn_of_unreadable(await client.retry(mirror.unreadable, tries_max=None))
+            while not self._has_outgrown(mirror, start_zxid):
+                change = None
+                with trio.move_on_after(_POLL_INTERVAL_S):  # A child that the client may not read brings no change.
+                    change = await anext(changes)
+                if change is not None:
+                    await self._tell_change(change, mirror)
+            await client.retry(self._add_watch, tries_max=None)
+            self._connection = client.connections
+            await mirror.sync()
+        async for change in changes:
+            await self._tell_change(change, mirror)
+
+        if not self._is_recursive:
+            top = mirror.get(self._top)
+            self._stats = {self._top: top.stat} if top else {}
+            if top and top.stat.pzxid > max(self._told_zxid, top.stat.czxid):
+                self._tell(Report(EventType.NODE_CHILDREN_CHANGED, self._top, top.stat.pzxid))
+        self._told_zxid = mirror.zxid
+
+    def _has_outgrown(self, mirror: Mirror, start_zxid: int) -> bool:
+        if self._is_recursive:
+            return len(mirror) > self._znodes_max
+        top = mirror.get(self._top)
+        return top is not None and bool(top.stat.num_children or top.stat.pzxid > max(start_zxid, top.stat.czxid))
+
+    async def _tell_change(self, change: Change, mirror: Mirror) -> None:
+        kind, path, (data, stat), zxid = change[:4]
+        if path != self._top and not self._is_recursive:
+            if parent_of(path) == self._top and kind is not ChangeKind.CHANGED and not change.is_initial:
+                self._told_zxid = zxid
+                self._tell(Report(EventType.NODE_CHILDREN_CHANGED, self._top, zxid, is_reread=not change.is_exact))
+        elif change.is_initial:
+            if self._with_data:
+                self._tell(Report(None, path, stat.mzxid, data))
+        elif kind is not ChangeKind.DELETED:
+            # A mirror also calls a znode created when a new ACL reveals it.
+            self._tell(Report(_EVENT_TYPES[kind], path, zxid, data, not change.is_exact or stat.mzxid != zxid))
+        elif await self._is_deleted(change, mirror):
+            self._tell(Report(EventType.NODE_DELETED, path, zxid, is_reread=not change.is_exact))
+
+    async def _is_deleted(self, change: Change, mirror: Mirror) -> bool:
+        """Return whether a znode that has left the mirror is deleted, and not just hidden by a new ACL."""
+        path = above = change.path
+        while above != self._top and (above := parent_of(above)) not in mirror:
+            pass
+        if above != path and above in mirror and mirror[above].stat.pzxid >= change.zxid:
+            return True
+        found, refused = await self._client.retry(self._read, [path], tries_max=None)
+        self._warn_of_unreadable(refused)
+        return not refused and (path not in found or found[path].stat.czxid != change.znode.stat.czxid)
+
+    # --- by a persistent watch --------------------------------------------------------------------
+
+    async def _follow_events(self) -> None:
+        """Tell the events of one watch. Raises if a request or the watch fails."""
+        client = self._client
+        watch = self._watch or await self._add_watch()
+        events: list[WatchEvent] = []
+        while True:
+            # No await comes between a read and this line, so each change that `_stats` has is told before a reread.
+            with suppress(trio.WouldBlock, ClientError):
+                while self._connection == client.connections:
+                    events.append(watch.receive_nowait())
+            if watch.closed and not events:
+                self._watch = None
+                self._connection = -1
+                return
+            if self._connection != client.connections:
+                await self._reread()
+            elif events:
+                await self._tell_events(events)
+                events = []
+            else:
+                with trio.move_on_after(_POLL_INTERVAL_S):  # A reconnect sends no event.
+                    events.append(await watch.receive())
+
+    async def _tell_events(self, events: list[WatchEvent]) -> None:
+        # Before 3.9, Apache's events have the zxid -1.
+        events = [event for event in events if not 0 < event.zxid <= self._told_zxid]
+        if not self._with_data:
+            for event in events:
+                self._tell(Report(event.type, event.path, event.zxid))
+        if self._stats is None:
+            return
+        connection, self._connection = self._connection, -1  # If the read fails, a reread must take its place.
+        zxids = {event.path: event.zxid for event in events}
+        found, refused = await self._read(list(zxids))
+        if connection != self._client.connections:
+            return
+        self._connection = connection
+        gone = {path: zxid for path, zxid in zxids.items() if path not in found and path not in refused}
+        for report in self._update(self._stats, found, gone):
+            if self._with_data:
+                self._tell(report)
+        if len(self._stats) > self._znodes_max:
+            self._stats = None
+
+    async def _reread(self) -> None:
+        """Read all znodes, and tell how they differ from what has been told."""
+        client = self._client
+        is_first = not self._has_begun
+        connection = client.connections
+        with suppress(NotReadOnlyError):
+            await client.sync()
+        zxid = client._session.last_zxid
+        is_too_large = await self._is_too_large()
+        found, refused = ({}, []) if is_too_large else await self._read_all()
+        if is_first and self._with_data and self._top in refused:
+            raise NoAuthError(self._top)
+        self._warn_of_unreadable(refused)
+
+        self._connection = connection
+        self._has_begun = True
+        if self._stats is not None and not is_too_large:
+            self._told_zxid = zxid
+            hidden = [path.encode() for path in refused]
+            absent = self._stats.keys() - found.keys()
+            gone = {path: zxid for path in absent if not any(is_at_or_below(path.encode(), top) for top in hidden)}
+            for report in self._update(self._stats, found, gone):
+                self._tell(report._replace(is_reread=True))
+            return
+
+        self._told_zxid = 0
+        self._stats = None if is_too_large else {path: znode.stat for path, znode in found.items()}
+        if not is_first:
+            self._warn(
+                f"changes may be missing: the watch was interrupted, and it keeps no copy of more than {ZNODES_MAX:,}"
+                " znodes to compare with. With --data it does"
+            )
+        elif self._with_data:
+            for path, (data, stat) in sorted(found.items()):
+                self._tell(Report(None, path, stat.mzxid, data))
+
+    def _update(self, stats: dict[str, Stat], found: Mapping[str, Znode], gone: Mapping[str, int]) -> list[Report]:
+        """Bring `stats` up to date, and return the changes. `gone` has the missing znodes, each with a zxid."""
+        deleted = {path: zxid for path, zxid in gone.items() if path in stats}
+        for path, (_, stat) in found.items():
+            # After a wipe, czxids repeat, so compare the ctime too.
+            if (old := stats.get(path)) and (old.czxid, old.ctime_ms) != (stat.czxid, stat.ctime_ms):
+                deleted[path] = stat.czxid
+        for path in deleted:
+            del stats[path]
+        news = [report for path in sorted(found) for report in self._differences(path, stats.get(path), found[path])]
+        stats.update((path, znode.stat) for path, znode in found.items())
+        deletes = [Report(EventType.NODE_DELETED, path, deleted[path]) for path in sorted(deleted, reverse=True)]
+        # A new znode comes at its czxid, and so before its children.
+        return deletes + sorted(news, key=lambda each: _order(each, found[each.path].stat))
+
+    def _differences(self, path: str, old: Stat | None, znode: Znode) -> Iterator[Report]:
+        data, new = znode
+        if old is None:
+            yield Report(EventType.NODE_CREATED, path, new.mzxid, data, is_reread=new.version != 0)
+        elif new.mzxid != old.mzxid:
+            yield Report(EventType.NODE_DATA_CHANGED, path, new.mzxid, data, is_reread=new.version != old.version + 1)
+        steps = new.cversion - (old.cversion if old else 0)
+        if steps and not self._is_recursive:
+            yield Report(EventType.NODE_CHILDREN_CHANGED, path, new.pzxid, is_reread=steps != 1)
+
+    async def _read_all(self) -> tuple[dict[str, Znode], list[str]]:
+        """Like `_read`, for all znodes that are watched."""
+        found: dict[str, Znode] = {}
+        refused: list[str] = []
+        level = [self._top]
+        while level:
+            znodes, closed = await self._read(level)
+            found |= znodes
+            refused += closed
+            parents = [path for path, znode in znodes.items() if self._is_recursive and znode.stat.num_children]
+            level = []
+            for batch in in_batches(parents, len, _READS_IN_FLIGHT_MAX):
+                for parent, names in zip(batch, await self._client.children_of(batch), strict=True):
+                    if isinstance(names, list):
+                        level += [child_of(parent, name) for name in names]
+                    elif isinstance(names, NoAuthError):
+                        refused.append(parent)
+                    elif not isinstance(names, NoNodeError):
+                        raise names
+        return found, refused
+
+    async def _read(self, paths: list[str]) -> tuple[dict[str, Znode], list[str]]:
+        """Return the znodes that exist, with their data only if the watch needs it, and the paths that are refused."""
+        client = self._client
+        opcode = Opcode.GET_DATA if self._with_data else Opcode.EXISTS
+        found = {}
+        refused = []
+        for batch in in_batches(paths, len, _READS_IN_FLIGHT_MAX):
+            bodies = (PathWatchRequest(client._chroot.to_server(path), watch=False).encode() for path in batch)
+            replies = await client._sender.request_all([PlannedRequest(opcode, body) for body in bodies])
+            for path, reply in zip(batch, replies, strict=True):
+                if not reply.code and self._with_data:
+                    found[path] = Znode(*DataResponse.decode(reply.body))
+                elif not reply.code:
+                    found[path] = Znode(None, StatResponse.decode(reply.body).stat)
+                elif reply.code == NoAuthError.code:
+                    refused.append(path)
+                elif reply.code != NoNodeError.code:
+                    raise error_for(reply.code, path)
+        return found, refused
+
+
+def _order(report: Report, stat: Stat) -> int:
+    return stat.czxid if report.type is EventType.NODE_CREATED else report.zxid
