@@ -17,6 +17,7 @@ from zkstore import manual
 from zkstore.client import BlockingClient, Client
 
 _TYPES = """
+import tomllib
 from typing import Literal, assert_type
 
 from zkstore.client import BlockingWatch, Client, Stat, connect, connect_blocking
@@ -26,10 +27,15 @@ async def main() -> None:
     async with await connect("zk") as client, client.setting("/a", int | None, default=None) as limit:
         assert_type(limit.value, int | None)
         await client.setting("/a", Literal["on", "off"], default="on").set("off")
+        assert_type(client.setting("/a", int).value, int)
+        assert_type(client.setting("/a", int | None).value, int | None)
+        assert_type(client.setting("/a", dict[str, int], parse=tomllib.loads).value, dict[str, int])
 
 with connect_blocking("zk") as blocking:
     assert_type(blocking.setting("/a", float | None, default=None).value, float | None)
     assert_type(blocking.setting("/a", dict[str, int], default={}).value, dict[str, int])
+    assert_type(blocking.setting("/a", int, validate=lambda count: count > 0).value, int)
+    assert_type(blocking.setting("/a", list[str] | None, default=None, parse=tomllib.loads).value, list[str] | None)
     assert_type(blocking.retry(blocking.get, "/a", watch=BlockingWatch(print)), tuple[bytes | None, Stat])
 """
 

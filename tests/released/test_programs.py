@@ -41,7 +41,15 @@ INTENDED: dict[str, list[Change]] = {
                     for change in ("enlarge", "add_hook", "move_hooks")
                 ]
             },
-        )
+        ),
+        Change(
+            "the setting uses its default",
+            {
+                "sharing": [
+                    "the stored value of /shop/workers is invalid: validate refuses 0; the setting uses its default"
+                ]
+            },
+        ),
     ]
 }
 """The differences from each release. Only those from the last release count, so none is excused for ever."""

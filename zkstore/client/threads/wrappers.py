@@ -182,7 +182,7 @@ class OpenableWrapper(BlockingWrapper[A]):
         """Open this object, as `with` does. It stays open until you call `close()`, or the client closes.
 
         If you passed `wait=False` to `connect_blocking`, this returns even without a connection, and the object catches
-        up once there is one.
+        up once there is one. Only a required setting waits for a server even then.
         """
         loop = self._loop
         loop.check_caller()
@@ -190,7 +190,7 @@ class OpenableWrapper(BlockingWrapper[A]):
             raise RuntimeError(f"{self!r} was used before; ask the client for a new one")
         block = self._new_block()
         try:
-            if loop.client._session.waits:
+            if loop.client._session.waits or self._needs_server():
                 block.enter(deadline_in(None))
             else:
                 block.begin()
@@ -226,13 +226,17 @@ class OpenableWrapper(BlockingWrapper[A]):
             block.leave(is_failed=True)
             raise
 
+    def _needs_server(self) -> bool:
+        """Return whether the object has nothing to show without a server, so that `open` must wait for one."""
+        return False
+
     def _new_block(self) -> OpenBlock[Any]:
         client = self._loop_thread.client
         manager = cast("AbstractAsyncContextManager[A]", self._object)
 
         @asynccontextmanager
         async def once_connected() -> AsyncIterator[None]:
-            if not client._session.waits:
+            if not client._session.waits and not self._needs_server():
                 await client.session_lease()
             async with manager:
                 yield
@@ -303,10 +307,14 @@ class LiveWrapper(OpenableWrapper[A]):
         """Return the async object's content, in the form of `_fallback`."""
         raise NotImplementedError
 
+    def _inherit(self, parents: A) -> None:
+        """A hook that is called in a forked child with the parent's async object, before the child's is entered."""
+
     def _recreated(self) -> Self:
         wrapper = super()._recreated()
         if (block := self._block) is not None:
             wrapper._fallback = self._content() if block.is_entered else self._fallback
+            wrapper._inherit(self._object)
             wrapper._block = wrapper._new_block()
             wrapper._block.unattended = block.unattended
             if block.is_leaving:
