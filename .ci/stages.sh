@@ -85,11 +85,11 @@ stage_seeds() {
     fi
 }
 
-# each scenario of consensus and leases, searched to its end, and each planted bug
+# small scenarios of consensus and leases, searched to their end, and each planted bug; with --long, all scenarios
 stage_searches() {
     prepare
-    test_part searches -rP
     ZKSTORE_COMPILED=false .venv/bin/python -m pytest tests/tools/sim/exploration
+    if $is_long; then test_part searches -rP; fi
 }
 
 # a power cut at each sync of every load
