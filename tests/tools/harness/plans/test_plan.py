@@ -8,6 +8,9 @@ import pytest
 from tools.harness.plans import faults as fx
 from tools.harness.plans import plan as planning
 from tools.harness.plans.case import Case
+from tools.harness.plans.failover import CLEAN_CHANGES
+from tools.harness.plans.rolling import ROLLING_ONLY
+from tools.harness.plans.typical import SICK_DISK
 
 
 def test_a_seed_determines_its_case() -> None:
@@ -30,6 +33,12 @@ def test_plans_cover_every_kind_of_fault_in_time_order() -> None:
         times = [fault.at_ms for fault in case.faults]
         assert times == sorted(times)
         assert case.clients
+
+
+def test_added_disk_faults_end_the_promises_that_hold_for_one_kind_of_fault_alone() -> None:
+    cases = [planning.make(seed, is_rare=True) for seed in range(30)]
+    assert {case.plan for case in cases} == {ROLLING_ONLY, SICK_DISK, CLEAN_CHANGES}
+    assert {planning.with_disk_faults(case).plan for case in cases} == {"random"}
 
 
 def test_some_voters_weigh_more_than_others_and_some_ensembles_have_an_operator() -> None:
