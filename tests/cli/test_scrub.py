@@ -73,7 +73,7 @@ def test_a_compaction_repairs_first_and_shows_before_and_after(
         assert main(["scrub", "--compact", server.address]) == 0
         shown = " ".join(capsys.readouterr().out.split())
         assert "repaired (log)" in shown and "before after log" in shown and "history from zxid 0x0" in shown
-        assert shown.endswith("compacted 1 of 1 server")
+        assert "nothing can be freed" in shown and shown.endswith("compacted 1 of 1 server")
     assert main(["verify", str(server.data_dir)]) == 0
 
 

@@ -73,18 +73,24 @@ def test_a_lock_holder_and_a_writer_notice_nothing(
 def test_a_server_that_ends_during_a_copy_keeps_its_writes_and_locks(
     start_server: StartServer, connect: Connect, folder: str, how: signal.Signals
 ) -> None:
-    server = start_server("--admin-enabled=true", "--admin-port=0")
+    server = start_server("--admin-enabled=true", "--admin-port=0", "--history-bytes-max=1M")
     client = connect(server)
     fill(client, 20)
     assert client.Lock("/lock").acquire()
     copy = server.data_dir / folder / REWRITE_TEMP_NAME
     version = 0
+
+    def bloat_and_compact() -> int:
+        for number in range(60):
+            client.set(f"/large/{number % 20}", VALUE)
+        return main(["scrub", "--compact", server.hosts])
+
     with ThreadPoolExecutor() as pool:
-        command = pool.submit(main, ["scrub", "--compact", server.hosts])
+        command = pool.submit(bloat_and_compact)
         while not copy.exists():
             if command.done():  # A busy machine can miss the moment.
                 assert command.result() == 0
-                command = pool.submit(main, ["scrub", "--compact", server.hosts])
+                command = pool.submit(bloat_and_compact)
             version = client.set("/large", b"").version
         server.send(how)
         assert server.wait() == (0 if how == signal.SIGTERM else -how)

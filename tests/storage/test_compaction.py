@@ -17,7 +17,7 @@ from tests.storage.sample_stores import running, set_free_space
 from zkstore.errors import DamageError, DiskFullError, GivenUpError, StorageError
 from zkstore.offline.inspection.source import open_source
 from zkstore.storage import compaction, scrub, tree_image
-from zkstore.storage.compaction import compact
+from zkstore.storage.compaction_plan import Plan, Planner
 from zkstore.storage.damage import Part, Place
 from zkstore.storage.lmdb_env import Environment
 from zkstore.storage.lmdb_rewrite import REWRITE_TEMP_NAME, rewrite_image
@@ -26,6 +26,7 @@ from zkstore.storage.store import Store
 
 MIB = 1 << 20
 Bloated = tuple[Store, History]
+EVERY_STEP = Plan(rewrites_checkpoint=True, takes_snapshot=True, rewrites_log=True, log_room_bytes=MIB)
 COPIES = pytest.mark.parametrize("folder", ["tree", "log"])
 
 
@@ -60,6 +61,16 @@ def bloated(tmp_path: Path) -> Iterator[Bloated]:
 
 def no_pause() -> None:
     pass
+
+
+def planned(store: Store) -> Plan:
+    return Planner(store, None, no_pause).plan(store.history_bytes_max)
+
+
+def compact(store: Store, pause: Callable[[], None], plan: Plan | None = None) -> None:
+    plan = plan or planned(store)
+    compaction.require_room(store, plan)
+    compaction.compact(store, plan, pause)
 
 
 def during_copy(folder: Path, action: Callable[[], object]) -> Callable[[], None]:
@@ -103,7 +114,7 @@ def test_a_learner_and_an_inspection_read_on_through_a_compaction(bloated: Bloat
         readers = [store.log.read(0), source.segments(0, history.tree.zxid)]
         view = source.view(history.tree.zxid)
         assert [next(reader) for reader in readers] == [history.segments[0]] * 2
-        compact(store, no_pause)
+        compact(store, no_pause, EVERY_STEP)
         assert [list(reader) for reader in readers] == [history.segments[1:]] * 2
         assert dict(view.znodes()) == dict(history.tree.records.items())
 
@@ -168,15 +179,18 @@ def test_nothing_is_purged_without_room_and_the_missing_space_is_enough(tmp_path
             assert store.log.used_bytes() <= MIB
 
 
-def test_a_leader_needs_room_for_its_whole_log_only_while_a_learner_lags(tmp_path: Path) -> None:
-    with disks.small_disk(tmp_path, 24) as disk, bloated_store(disk / "data") as (store, history):
-        ballast = disks.fill(disk)
-        os.truncate(ballast, ballast.stat().st_size - 5 * MIB)
-        store.needed_zxid = 0
-        with pytest.raises(DiskFullError, match="nothing was purged"):
-            compact(store, no_pause)
-        store.needed_zxid = history.tree.zxid - 1
-        compact(store, no_pause)
+def test_the_log_that_a_learner_needs_is_not_copied_in_vain(bloated: Bloated) -> None:
+    store, history = bloated
+    store.needed_zxid = 0
+    assert planned(store)[:4] == (False, True, False, False)
+    store.needed_zxid = history.tree.zxid - 1
+    assert planned(store)[:4] == (False, True, True, True)
+
+
+def test_a_second_compaction_finds_nothing_to_do(bloated: Bloated) -> None:
+    store, _ = bloated
+    compact(store, no_pause)
+    assert planned(store) == Plan()
 
 
 @COPIES
@@ -189,7 +203,7 @@ def test_a_disk_that_fills_during_a_copy_loses_nothing(
         store.append(history.fill(6, bytes(900_000)))  # The tree is copied in two batches.
         history.checkpoint(store)
         with pytest.raises(DiskFullError, match="filled up meanwhile" if not look_interval_s else "no space left"):
-            compact(store, during_copy(disk / "data" / folder, lambda: disks.fill(disk)))
+            compact(store, during_copy(disk / "data" / folder, lambda: disks.fill(disk)), EVERY_STEP)
         (disk / "ballast").unlink()
 
 
@@ -222,53 +236,39 @@ def test_nothing_is_purged_while_a_repair_is_due(small: Store, fault: str) -> No
     else:
         small.directory.format.unlink()
     with pytest.raises(GivenUpError, match="its repair comes first"):
-        compact(small, no_pause)
+        compact(small, no_pause, EVERY_STEP)
     assert small.history() == before
 
 
 def test_a_disk_that_reports_no_size_is_not_full(small: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     small.history_bytes_max = 1
     set_free_space(monkeypatch, 0, total_bytes=0)
-    compact(small, no_pause)
+    compact(small, no_pause, EVERY_STEP)
     assert small.log.start.zxid > 0
 
 
-@pytest.mark.parametrize("with_checkpoint", [False, True])
-@pytest.mark.parametrize("is_over_budget", [False, True])
-def test_each_copy_of_the_tree_needs_room_with_a_margin(
-    small: Store, monkeypatch: pytest.MonkeyPatch, with_checkpoint: bool, is_over_budget: bool
-) -> None:
-    small.history_bytes_max = small.history().used_bytes - is_over_budget
-    needed_bytes = (64 + 17 * (1 + with_checkpoint + is_over_budget)) * MIB  # 64 MiB stay free for writes.
+@pytest.mark.parametrize("plan", [Plan(tree_room_bytes=16 * MIB), Plan(added_bytes=6 * MIB, log_room_bytes=10 * MIB)])
+def test_the_copies_need_room_with_a_margin(small: Store, monkeypatch: pytest.MonkeyPatch, plan: Plan) -> None:
+    needed_bytes = (64 + 17) * MIB  # 64 MiB stay free for writes.
     set_free_space(monkeypatch, needed_bytes)
-    compaction.require_room(small, 16 * MIB, with_checkpoint=with_checkpoint)
+    compaction.require_room(small, plan)
     set_free_space(monkeypatch, needed_bytes - 1)
     with pytest.raises(DiskFullError, match=" 2 MiB are missing"):
-        compaction.require_room(small, 16 * MIB, with_checkpoint=with_checkpoint)
-
-
-def test_a_lag_within_the_budget_needs_no_extra_room(small: Store, monkeypatch: pytest.MonkeyPatch) -> None:
-    _, lacking = small.log.read(0)
-    small.needed_zxid, small.history_bytes_max = lacking.prev_zxid, len(lacking.data)
-    set_free_space(monkeypatch, 64 * MIB + 150_000)
-    compaction.require_room(small, 0)
-    small.history_bytes_max -= 1
-    with pytest.raises(DiskFullError):
-        compaction.require_room(small, 0)
+        compaction.require_room(small, plan)
 
 
 def test_a_copy_that_lacks_the_last_segment_replaces_nothing(small: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     before, put = list(small.log.read(0)), SegmentTable.put
     monkeypatch.setattr(SegmentTable, "put", lambda table, segments, key: put(table, segments[:-1], key))
     with pytest.raises(StorageError, match=r"the old file stays.*its segments end at"):
-        compact(small, no_pause)
+        compact(small, no_pause, EVERY_STEP)
     assert list(small.log.read(0)) == before
 
 
 def test_damage_that_was_copied_is_blamed_on_the_original(small: Store) -> None:
     overwrite(small.checkpoint.path / "data.mdb", b"precious", b"previous")
     with pytest.raises(DamageError) as raised:
-        compact(small, no_pause)
+        compact(small, no_pause, EVERY_STEP)
     assert REWRITE_TEMP_NAME not in str(raised.value)
 
 

@@ -24,8 +24,9 @@ Ctrl-C, the servers continue to scrub. For a stopped server or a backup, use `zk
 
 --compact also gives disk space back. After its scrub, a server purges the history that exceeds zkstore.historyBytesMax,
 which you cannot undo. It then replaces its checkpoint and its log by verified copies without free pages, while it
-serves clients. If the copies would not fit, it purges nothing, and says how much space is missing. The servers take
-turns; after Ctrl-C, only the current one continues.
+serves clients. If nothing can be freed, it writes nothing, and says what would free space. If the copies would not fit,
+it purges nothing, and says how much space is missing. The servers take turns; after Ctrl-C, only the current one
+continues.
 
 On a server's machine, you need no address and no login. From elsewhere, name the servers, whose HTTP ports must be open
 (admin.serverAddress), and log in as super.
@@ -39,6 +40,10 @@ examples:
 """
 _TIMEOUT_MS: Final = 10_000
 _POLL_INTERVAL_S: Final = 0.25
+_RESULT_FIELDS: Final = ("before", "after", "advice")
+_NOT_SMALLER: Final = (
+    "the files are no smaller. To free space, delete znodes or lower zkstore.historyBytesMax, and compact again"
+)
 
 
 def main(arguments: list[str]) -> int:
@@ -101,7 +106,7 @@ def _compact(client: AdminClient, options: argparse.Namespace) -> Outcome:
     reports = []
     obstacle = ""
     for name, port in ports.items():
-        report: dict[str, Any] = {"server": name, "found": [], "unrepaired": [], "before": None, "after": None}
+        report: dict[str, Any] = {"server": name, "found": [], "unrepaired": [], **dict.fromkeys(_RESULT_FIELDS)}
         obstacle = obstacle or _other_compaction(client, ports)
         if reason := obstacle or _why_unable(client, port):
             report["failure"] = f"not compacted: {reason}"
@@ -155,11 +160,14 @@ def _compact_one(client: AdminClient, name: str, port: AdminPort | str) -> dict[
     finally:
         terminal.clear_status()
     failure = f"not compacted: {result['failure']}" if result["failure"] else None
-    return {**_damage_since(begun, status), "failure": failure, "before": result["before"], "after": result["after"]}
+    report = {**_damage_since(begun, status), "failure": failure, **{key: result.get(key) for key in _RESULT_FIELDS}}
+    if not failure and report["after"] and report["after"]["total_bytes"] >= report["before"]["total_bytes"]:
+        report["advice"] = report["advice"] or _NOT_SMALLER
+    return report
 
 
 def _usage_lines(report: dict[str, Any]) -> Iterator[str]:
-    """Yield a table of the sizes and the reach of history, before and after a compaction."""
+    """Yield a table of the sizes and the reach of history, before and after a compaction, and any advice."""
     usages = report["before"], report["after"]
     if None in usages:
         return
@@ -173,6 +181,8 @@ def _usage_lines(report: dict[str, Any]) -> Iterator[str]:
     for label, before, after in rows:
         yield f"  {label:<17} {before:>26} {after:>26}"
     yield f"  history may take {mib_text(report['after']['history_bytes_max'])} (zkstore.historyBytesMax)"
+    if report["advice"]:
+        yield f"  {report['advice']}"
 
 
 def _time_text(time_ms: int | None) -> str:

@@ -2,19 +2,19 @@
 
 An LMDB file reuses its free pages, but never shrinks. Each copy is verified, and has the same content as the file that
 it replaces (see `lmdb_rewrite`). So a crash at any point loses only the history that exceeded the budget.
+`compaction_plan` decides which steps are worth doing.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from contextlib import closing
-from itertools import accumulate
 from typing import Final
 
 from zkstore.common import system
 from zkstore.errors import DiskFullError, GivenUpError
-from zkstore.storage import disk_space, missing_files, snapshots, tree_image
+from zkstore.storage import disk_space, missing_files
+from zkstore.storage.compaction_plan import Plan
 from zkstore.storage.disk_space import DiskSpace
 from zkstore.storage.durable_files import storage_errors
 from zkstore.storage.lmdb_file.scan import Pause
@@ -27,42 +27,34 @@ _LOOK_INTERVAL_S: Final = 0.02
 _GROWTH_BYTES_MIN: Final = 256 << 20  # The log may always grow by this much during a compaction.
 
 
-def compact(store: Store, pause: Pause, before_purge: Callable[[], None] | None = None) -> None:
+def compact(store: Store, plan: Plan, pause: Pause, before_purge: Callable[[], None] | None = None) -> None:
     """Compact a store whose files have passed a scrub. Appends may continue, but no checkpoint or purge may run.
 
-    Raises DamageError, DiskFullError, GivenUpError and StorageError, and leaves no unfinished copy behind.
+    The caller has called `require_room`, and has updated the checkpoint if the plan says so. Raises DamageError,
+    DiskFullError, GivenUpError and StorageError, and leaves no unfinished copy behind.
     """
-    require_room(store, _checkpoint_bytes(store))
     pause = _Watch(store, pause)
     pause()
     if before_purge is not None:
         before_purge()
     _purge(store, pause)
-    # The log is purged only up to a snapshot. A needless snapshot would take space, and could displace history.
-    if _is_over_budget(store):
+    if plan.rewrites_checkpoint:  # This comes first, because a snapshot's pages are as full as the checkpoint's.
+        rewrite_checkpoint(store.checkpoint, pause)
+    if plan.takes_snapshot:  # The log is purged only up to a snapshot.
         store.take_snapshot()
         _purge(store, pause)
-    if store.checkpoint_mark is not None:
-        rewrite_checkpoint(store.checkpoint, pause)
-    store.log.rewrite(lambda segment: segment, dict, pause)
+    if plan.rewrites_log:
+        store.log.rewrite(lambda segment: segment, dict, pause)
 
 
-def require_room(store: Store, tree_bytes: int, *, with_checkpoint: bool = False) -> None:
-    """Raise DiskFullError, which says how much is missing on each disk, unless a compaction fits beside new writes.
-
-    `tree_bytes` is the size of one copy of the tree. `with_checkpoint` adds room to update the checkpoint first.
-    """
+def require_room(store: Store, plan: Plan) -> None:
+    """Raise DiskFullError, which says how much is missing on each disk, unless a compaction fits beside new writes."""
     directory = store.directory
-    log_bytes = _kept_log_bytes(store)
-    added_bytes = tree_bytes if with_checkpoint else 0
-    if _is_over_budget(store):
-        added_bytes += tree_bytes  # for a snapshot
-
-    needs = {directory.root: added_bytes + tree_bytes, directory.log: log_bytes}
+    needs = {directory.root: plan.tree_room_bytes, directory.log: plan.log_room_bytes}
     lacks = []
     with storage_errors(directory.root):
         if disk_space.shares_space(directory.root, directory.log):
-            needs[directory.log] += added_bytes
+            needs[directory.log] += plan.added_bytes
         if directory.root.stat().st_dev == directory.log.stat().st_dev:
             needs = {directory.root: max(needs.values())}  # Only one copy exists at a time.
         for path, size_bytes in needs.items():
@@ -79,31 +71,9 @@ def require_room(store: Store, tree_bytes: int, *, with_checkpoint: bool = False
         )
 
 
-def _kept_log_bytes(store: Store) -> int:
-    """Return the most that a purge leaves of the log: its budget, unless a learner lags by more than that."""
-    log, budget_bytes, needed_zxid = store.log, store.history_bytes_max, store.needed_zxid
-    if needed_zxid is not None and log.used_bytes() > budget_bytes:
-        sizes = (len(segment.data) for segment in log.read(max(needed_zxid, log.start.zxid)))
-        if any(lag_bytes > budget_bytes for lag_bytes in accumulate(sizes)):
-            return log.used_bytes()
-    return min(log.used_bytes(), budget_bytes)
-
-
-def _is_over_budget(store: Store) -> bool:
-    return store.history().without_timed_snapshots().used_bytes > store.history_bytes_max
-
-
 def _purge(store: Store, pause: Pause) -> None:
     while store.purge(steps_max=1):
         pause()
-
-
-def _checkpoint_bytes(store: Store) -> int:
-    """Return the size of the checkpoint without its free pages."""
-    if store.checkpoint_mark is None:
-        return 0
-    with closing(snapshots.open_image(store.checkpoint.path)) as env, env.view() as view:
-        return sum(env.bytes_in(view, name) for name in tree_image.DATABASES)
 
 
 class _Watch:

@@ -420,7 +420,7 @@ async def test_an_unfinished_scrub_goes_on_after_a_restart(server: OpenStore, mo
 
 async def test_a_compaction_gives_way_to_a_learner_that_waits_for_a_snapshot(server: OpenStore) -> None:
     report = server.status.compaction = Compaction("id")
-    server.checkpoints.before_purge = server.store.snapshots.urgency.set
+    server.store.snapshots.urgency.set()
     assert await server.scrubber.scrub_as_requested()
     assert report.has_ended and "for a snapshot" in str(report.failure)
     server.check_restart()

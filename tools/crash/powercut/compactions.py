@@ -9,6 +9,7 @@ from tools.crash.powercut.recorder import Recorder
 from tools.crash.powercut.writer import HistoryWriter
 from zkstore.errors import DiskFullError
 from zkstore.storage.compaction import compact
+from zkstore.storage.compaction_plan import Plan
 from zkstore.storage.lmdb_rewrite import REWRITE_TEMP_NAME
 from zkstore.storage.store import Store
 
@@ -34,7 +35,7 @@ def compactions(recorded: Recorded) -> None:
     """Compact four times. The appends after each must survive in whichever file a power cut leaves."""
     # A log that is still all in its journal is copied without a pause for appends. That moves it into its table.
     recorded.append(2)
-    compact(recorded.store, lambda: None)
+    compact(recorded.store, Plan(rewrites_log=True), lambda: None)
 
     for fills_disk in (False, True, False):
         recorded.append(5)
@@ -57,6 +58,7 @@ def _compact(recorded: Recorded, *, fills_disk: bool) -> None:
             recorded.recorder.is_full = fills_disk and not awaited
 
     with suppress(DiskFullError):
-        compact(recorded.store, append_during_each_copy)
+        plan = Plan(rewrites_checkpoint=True, takes_snapshot=True, rewrites_log=True)
+        compact(recorded.store, plan, append_during_each_copy)
     assert not awaited, "both files were copied"
     recorded.recorder.is_full = False

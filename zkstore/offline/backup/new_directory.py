@@ -36,7 +36,7 @@ from zkstore.storage.lock import holder_of, lock_for_import
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.restored_epochs import promise_after
 from zkstore.storage.store import Store
-from zkstore.storage.tree_image import ImageMark
+from zkstore.storage.tree_image import ImageMark, with_long_paths_last
 
 _ALLOWED_NAMES: Final = frozenset({"lost+found", "myid", IMPORT_TEMP_NAME})
 """The entries that the target may already contain."""
@@ -200,7 +200,7 @@ def _build(
         batch = []
         report = Report(temporary.parents[1])
         forgotten = ForgottenZnodes()
-        for original in forgotten.noting(znodes):
+        for original in with_long_paths_last(forgotten.noting(znodes)):
             znode = _without_settings(original, report)
             batch.append(znode)
             path, record = znode

@@ -29,13 +29,17 @@ class DiskUsage:
 
 @dataclass
 class Compaction:
-    """A requested compaction. Its `id` is random, so that nobody takes one after a restart for the same."""
+    """A requested compaction. Its `id` is random, so that nobody takes one after a restart for the same.
+
+    `advice` is set if nothing could be freed, which is no failure.
+    """
 
     id: str
     has_ended: bool = False
     failure: str | None = None
     before: DiskUsage | None = None
     after: DiskUsage | None = None
+    advice: str | None = None
 
 
 class ScrubStatus:
