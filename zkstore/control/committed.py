@@ -101,6 +101,13 @@ def why_not_live(info: SourceInfo) -> str | None:
         return f"this is a {info.kind}, which lacks all later writes"
     if not info.path.is_dir():
         return "this is an archive, which lacks all later writes"
+    return why_stopped_member_lags(info)
+
+
+def why_stopped_member_lags(info: SourceInfo) -> str | None:
+    """Say how far a stopped member's data directory may be behind. For any other source, return None."""
+    if info.is_apaches or info.kind != "data directory" or not info.path.is_dir():
+        return None
     # A member that has never joined has no ensemble id, and no data.
     is_member = info.ensemble_id or any((info.path / name).exists() for name in (backup_markers.SYNCED, MY_ID_FILE))
     if is_member and not info.holder:

@@ -2,6 +2,8 @@
 
 `identify` says what the named path is. Unless that is zkstore's own data, `_look_inside` unpacks and searches it, and
 finds zkstore's files, Apache's files, or the reason why there are none. Only then is anything opened.
+
+The data in an archive is found by the rules for a folder. Only what those do not find is searched for in depth.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.offline.apache import layout, snapshot_reader, startup
 from zkstore.offline.apache.source import ApacheSource
 from zkstore.offline.archives import Unpacker, head_of, is_archive
-from zkstore.offline.inspection import backup_file, checking, source_kind
+from zkstore.offline.inspection import backup_file, checking, source_kind, unpacked_names
 from zkstore.offline.inspection.source import Source, open_identified, open_source
 from zkstore.offline.inspection.source_kind import Identity
 from zkstore.storage.directory import locate
@@ -60,7 +62,7 @@ def open_any(
 def open_named(named: Identity, progress: Progress = lambda _: None) -> Iterator[Opened]:
     """Like `open_any`, for a caller that has called `identify`."""
     snapshots: list[Path] = []
-    with closing(Unpacker(progress)) as unpacker, _explaining_memory(named.path, snapshots):
+    with closing(Unpacker(progress)) as unpacker, _naming_archives(), _explaining_memory(named.path, snapshots):
         try:
             found = named if named.is_own else _look_inside(named, unpacker)
             if isinstance(found, Identity):
@@ -96,6 +98,15 @@ def _open_apaches(path: Path, found: layout.ApacheFiles, unpacker: Unpacker, pro
 
 
 @contextmanager
+def _naming_archives() -> Iterator[None]:
+    try:
+        yield
+    except StorageError as error:
+        unpacked_names.rename_in(error)
+        raise
+
+
+@contextmanager
 def _explaining_memory(path: Path, snapshots: list[Path]) -> Iterator[None]:
     """Turn a MemoryError into a StorageError that says how much memory the tree of these snapshots needs."""
     try:
@@ -122,9 +133,15 @@ def looks_like_data(path: Path) -> bool:
         if path.is_dir():
             return identify(path).is_own or any(map(layout.kind_of, layout.files_in(path, looks_below=True)))
         if path.is_file():
-            is_image = head_of(path).startswith(_LMDB_MAGIC, _LMDB_MAGIC_AT)
-            return is_image or identify(path).is_own or is_archive(path) or bool(layout.kind_of(path))
+            return _is_data_file(path) or identify(path).is_own or is_archive(path)
     return False
+
+
+def _is_data_file(file: Path) -> bool:
+    """Return whether a file begins like one of LMDB's or Apache's, or like a backup."""
+    head = head_of(file)
+    is_own = head.startswith(_LMDB_MAGIC, _LMDB_MAGIC_AT) or head.startswith(backup_file.MAGIC)
+    return is_own or bool(layout.kind_of(file))
 
 
 def check(source: Source, progress: Progress, maxbuffer_bytes: int | None = None) -> checking.CheckResult:
@@ -207,12 +224,40 @@ def _files(path: Path, unpacker: Unpacker) -> list[Path]:
     """Return the files that a path stands for. A directory is not searched in depth, since it may be a whole disk."""
     if is_archive(path):
         files = unpacker.files(path)
-        return unpacker.files(files[0]) if len(files) == 1 and is_archive(files[0]) else files
+        if len(files) == 1 and is_archive(files[0]):
+            files = unpacker.files(files[0])
+        return _as_in_a_folder(files, unpacker)
     if not path.is_dir():
         reject_dangling_link(path)
         path.stat()  # A missing log directory must not pass for an empty one.
         return [path] if path.is_file() else []
     return layout.files_in(path, looks_below=True)
+
+
+def _as_in_a_folder(files: list[Path], unpacker: Unpacker) -> list[Path]:
+    """Return the files of an archive that would count if its folder were named. If none would, return all."""
+    files = [file for file in files if not any(map(_is_old_copy, unpacker.folders_above([file])))]
+    if _own_folder(files, unpacker):
+        return files
+    for folder in unpacker.folders_above(list(filter(_is_data_file, files))):
+        near = layout.files_in(folder, looks_below=True)
+        if kinds := set(map(layout.kind_of, near)) - {""}:
+            # An archive has no --log-directory of its own, so its other half may be anywhere in it.
+            rest = [file for file in files if (kind := layout.kind_of(file)) and kind not in kinds]
+            return near + rest if len({file.parent for file in rest}) == 1 else near
+    return files
+
+
+def _is_old_copy(folder: Path) -> bool:
+    """Return whether this is a folder such as version-2.bak, beside the one that Apache uses."""
+    home = folder.with_name(layout.VERSION_DIRECTORY)
+    return folder != home and folder.name.startswith(home.name) and home.is_dir()
+
+
+def _own_folder(files: list[Path], unpacker: Unpacker) -> Path | None:
+    """Return the outermost unpacked folder that holds all the data, if it is one of zkstore's."""
+    folders = unpacker.folders_above(list(filter(_is_data_file, files)))
+    return next((folder for folder in folders if identify(folder).is_own), None)
 
 
 def _find_own(path: Path, files: list[Path], log_directory: Path | None, unpacker: Unpacker) -> Identity | None:
@@ -222,6 +267,8 @@ def _find_own(path: Path, files: list[Path], log_directory: Path | None, unpacke
     homes = [file.parent for file in images if file.name == "data.mdb"]
     logs = [home.parent for home in homes if (home / "generation").exists()]
     places = _outermost_data_directories(homes) or logs
+    if (own := _own_folder(files, unpacker)) and (len(places) != 1 or (own / "format").exists()):
+        places = [own]
     if not places:
         backups = [file for file in files if head_of(file).startswith(backup_file.MAGIC)]
         places = backups or images
@@ -234,6 +281,8 @@ def _find_own(path: Path, files: list[Path], log_directory: Path | None, unpacke
     if place in images and place.name != "data.mdb":
         folder = unpacker.new_folder()
         (folder / "data.mdb").symlink_to(place.absolute())
+        unpacked_names.note(folder, place)
+        unpacked_names.note(folder / "data.mdb", place)
         place = folder
     elif log_directory is None and len(logs) == 1 and logs != places:
         (log_directory,) = logs

@@ -1,6 +1,6 @@
 """Unpacks tar and zip archives, and single compressed files, into a temporary folder.
 
-Archives come from other people. So only ordinary files are written, never links or devices, and their size is limited.
+Archives come from other people. So only ordinary files are written, and their size is limited.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from zkstore.common.progress import Progress
 from zkstore.errors import DirectoryUnusableError
-from zkstore.offline.inspection import source_kind
+from zkstore.offline.inspection import source_kind, unpacked_names
 from zkstore.offline.inspection.report import Kind, Report
 
 BYTES_MAX: Final = 16 << 30
@@ -35,6 +35,7 @@ _STREAMS: Final = {_TAR: "io", "a gzip archive": "gzip", "a bzip2 archive": "bz2
 # zipfile raises RuntimeError for a password or an unknown compression, and bz2 raises OSError for bad data.
 _ERRORS: Final = (tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OSError)
 _OPTIONAL_ERRORS: Final = {"lzma": "LZMAError", "compression.zstd": "ZstdError"}
+_DATA_FOLDERS: Final = ("version-2", "log", "snapshots")
 _ADVICE: Final = "If you trust it, unpack it yourself and name the folder"
 
 
@@ -58,7 +59,7 @@ class Unpacker:
     """Owns a temporary folder, which is made on first use. The limits hold for all its archives together.
 
     Attributes:
-        report: names the archives that could be read only in part, and warns of links, which are left out.
+        report: names the archives that could be read only in part, and warns of symbolic links, which are left out.
     """
 
     def __init__(self, progress: Progress) -> None:
@@ -93,6 +94,7 @@ class Unpacker:
     def unpack(self, archive: Path) -> Path:
         """Return a folder with what can be read of the archive. Raises DirectoryUnusableError."""
         folder = self.new_folder()
+        unpacked_names.note(folder, archive)
         kind = source_kind.archive(head_of(archive))
         try:
             if kind == _ZIP:
@@ -114,6 +116,13 @@ class Unpacker:
         """Unpack an archive, and return its files."""
         return sorted(file for file in self.unpack(archive).rglob("*") if file.is_file())
 
+    def folders_above(self, files: list[Path]) -> list[Path]:
+        """Return the folders that hold all these files of one archive, outermost first. Other files have none."""
+        if self._root is None or not files:
+            return []
+        common = Path(os.path.commonpath([file.parent for file in files]))
+        return [folder for folder in (*reversed(common.parents), common) if Path(self._root.name) in folder.parents]
+
     def plain(self, file: Path) -> Path:
         """Return the file, or an uncompressed copy of it."""
         return next(iter(self.files(file)), file) if is_archive(file) else file
@@ -132,6 +141,7 @@ class Unpacker:
         is_tar = source_kind.archive(content.read(tarfile.BLOCKSIZE)) == _TAR
         content.seek(0)
         if not is_tar:
+            unpacked_names.note(folder / archive.name, archive)
             self._copy(archive, content, folder / archive.name)
             return
         with tarfile.open(fileobj=content, mode="r:") as tar:
@@ -140,10 +150,15 @@ class Unpacker:
                 target = self._target(archive, folder, member.name)
                 if member.isfile():
                     self._copy(archive, tar.extractfile(member), target)
+                elif member.islnk() and (first := self._target(archive, folder, member.linkname)).is_file():
+                    # tar stores a file only under the first of its names, as after `cp -al version-2 version-2.bak`.
+                    target.parent.mkdir(parents=True, exist_ok=True)
+                    if not target.exists():
+                        target.hardlink_to(first)
                 elif not member.isdir():
                     text = f"{archive}: {member.name!r} is a link or a device, and is left out"
                     self.report.warn(text)
-                    if target.name.startswith(("snapshot", "log", "version-2")):
+                    if target.name in _DATA_FOLDERS or target.name.startswith(("snapshot.", "log.")):
                         self.report.add(Kind.MISSING, text)
             # tarfile mistakes a truncated header for the end of the archive, so check that the final padding follows.
             # This read also makes a compressed stream verify its checksum.

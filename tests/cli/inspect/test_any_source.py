@@ -30,6 +30,7 @@ from zkstore import manual
 from zkstore.apache.translation import translate
 from zkstore.apache.txns import failed_codes
 from zkstore.cli import diff, export, restore, verify
+from zkstore.cli.main import main
 from zkstore.history.trees import TreeHistory
 from zkstore.model import record as records_
 from zkstore.offline import archives
@@ -134,6 +135,48 @@ def test_an_archive_may_hold_a_separate_log_directory(kind: str, tmp_path: Path)
     archive = Path(shutil.make_archive(str(tmp_path / "a"), kind, data.parent)).rename(tmp_path / "attachment")
     assert ask(archive, "get /app", "data") == ask(data, f"get /app --log-directory {logs}", "data") == ["=1+1"]
     assert ask(data, "ls", "name", says="give --log-directory") == ["zookeeper"]
+
+
+@pytest.mark.parametrize("copy", ["version-2.bak", "old", "backup/version-2", "version-2/old", "a/b/version-2"])
+@pytest.mark.parametrize("copier", [shutil.copy, os.link])
+def test_an_archive_opens_like_its_folder_with_a_copy_in_it(story: Path, copy: str, copier: Any) -> None:
+    files = list((story / "version-2").iterdir())
+    (story / copy).mkdir(parents=True)
+    for file in files:
+        copier(file, story / copy / file.name)
+    shutil.copy(OWN / "plain.zkb", story)
+    for kind in ("gztar", "zip"):
+        archive = Path(shutil.make_archive(str(story), kind, story.parent, story.name))
+        assert ask(archive, "get /app", "data") == ask(story, "get /app", "data") == ["=1+1"]
+
+
+def test_an_archive_may_hold_the_logs_far_from_the_snapshots(tmp_path: Path) -> None:
+    data = f.place(tmp_path / "all/data", {"snapshot.0": f.snapshot()})
+    logs = f.place(tmp_path / "all/mnt/fast/zk", {"log.1": f.log(STORY)})
+    for folder in (data, logs):
+        shutil.copytree(folder / "version-2", folder / "version-2.bak")
+    assert ask(Path(shutil.make_archive(str(tmp_path / "a"), "tar", data.parent)), "get /app", "data") == ["=1+1"]
+
+
+@pytest.mark.parametrize(
+    "words", ["verify", "verify --json", "inspect summary", "inspect summary --json", "inspect ls"]
+)
+@pytest.mark.parametrize("cut", ["log.1", "snapshot.0", "log/data.mdb", "tree/data.mdb"])
+def test_a_message_names_the_archive_and_no_temporary_folder(
+    story: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture, words: str, cut: str
+) -> None:
+    if cut.endswith(".mdb"):
+        shutil.rmtree(story)
+        with closing(archives.Unpacker(lambda _: None)) as unpacker:
+            shutil.copytree(unpacker.unpack(OWN / "stopped.tar.gz"), story)
+    os.truncate(next(story.rglob(cut)), 100)
+    archive = shutil.make_archive(str(story), "gztar", story)
+    (scratch := tmp_path / "scratch").mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(scratch))
+    command, *rest = words.split()
+    main([command, archive, *rest])
+    shown = "".join(capsys.readouterr())
+    assert str(scratch) not in shown and (command != "verify" or f"{archive}/" in shown)
 
 
 def test_our_own_files_open_in_an_archive_and_under_any_name(tmp_path: Path) -> None:

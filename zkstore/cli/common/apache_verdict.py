@@ -17,6 +17,7 @@ from zkstore.offline.apache.snapshot_reader import JUTE_MAXBUFFER
 from zkstore.offline.apache.source import ApacheSource
 from zkstore.offline.apache.startup import NOT_CHECKED, Problem, Startup
 from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.unpacked_names import shown
 
 RESYNC: Final = "stop it, move version-2 out of its dataDir and dataLogDir, keep myid, and start it"
 _MEMBER_ADVICE: Final = (
@@ -43,8 +44,8 @@ def startup_text(source: Source, options: argparse.Namespace) -> str:
     # `verify` prints the findings as a numbered list. Each cure refers to its findings by those numbers.
     numbers = {finding.message: number for number, finding in enumerate(source.report.findings, 1)}
     cures: dict[str, list[int]] = {}
-    for problem in sorted(startup.problems, key=lambda each: numbers[each.text]):
-        cures.setdefault(_cure(problem, source, options), []).append(numbers[problem.text])
+    for problem in sorted(startup.problems, key=lambda each: numbers[shown(each.text)]):
+        cures.setdefault(_cure(problem, source, options), []).append(numbers[shown(problem.text)])
     lines = [_verdict(startup)]
     lines += [f"  cure for {', '.join(map(str, sorted(set(some))))}: {cure}." for cure, some in cures.items()]
     lines.append(f"Not checked: {', '.join(NOT_CHECKED)}.")
@@ -60,7 +61,7 @@ def _cure(problem: Problem, source: Source, options: argparse.Namespace) -> str:
     """
     size = getattr(options, "jute_maxbuffer", None)
     limit = f" --jute-maxbuffer {size}" if size else ""
-    return problem.cure_for(source_words(source.info.path, options) + limit)
+    return shown(problem.cure_for(source_words(source.info.path, options) + limit))
 
 
 def startup_fields(source: Source, options: argparse.Namespace) -> dict[str, Any]:
@@ -69,11 +70,11 @@ def startup_fields(source: Source, options: argparse.Namespace) -> dict[str, Any
         return {}
     problems = [
         {
-            "where": str(problem.file),
+            "where": shown(str(problem.file)),
             "kind": problem.kind,
             "releases": problem.releases or "all",
-            "message": problem.message,
-            "cause": problem.cause,
+            "message": shown(problem.message),
+            "cause": shown(problem.cause),
             "cure": _cure(problem, source, options),
         }
         for problem in startup.problems

@@ -23,6 +23,7 @@ from zkstore.offline.inspection.report import Kind
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.source_info import ImageInfo, SourceInfo
 from zkstore.offline.inspection.tree_outline import Outline, outline
+from zkstore.offline.inspection.unpacked_names import shown
 from zkstore.offline.inspection.view import View
 from zkstore.storage.log_metadata import ErasureRecord
 from zkstore.storage.tree_image import TreeCounts
@@ -334,7 +335,7 @@ def _history_value(info: SourceInfo) -> dict[str, Any]:
 def _image_value(image: ImageInfo) -> dict[str, Any]:
     return {
         **image._asdict(),
-        "path": str(image.path),
+        "path": shown(str(image.path)),
         "zxid": zxids.text(image.zxid),
         "digest": f"{image.digest:016x}",
         "crc": f"{image.crc:08x}",

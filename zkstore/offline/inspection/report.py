@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zkstore.errors import DamageError, StorageError
+from zkstore.offline.inspection.unpacked_names import shown
 from zkstore.storage.segment_chain import ADVICE
 
 
@@ -83,7 +84,7 @@ class Report:
 
     def warn(self, *messages: str) -> None:
         """Add warnings: things that a user should know, although the files are not damaged."""
-        self._warnings.update(dict.fromkeys(messages))
+        self._warnings.update(dict.fromkeys(map(shown, messages)))
 
     def include(self, other: Report) -> None:
         """Include the findings and warnings of another report, also those that are added to it later."""
@@ -136,4 +137,4 @@ class Report:
         text = error.problem if error.advice == ADVICE else str(error)
         message = text if error.where is not None or where is None else f"{where}: {text}"
         zxid = error.zxid if isinstance(error, DamageError) else None
-        return Finding(str(error.where or where or self.where), zxid, message, kind)
+        return Finding(shown(str(error.where or where or self.where)), zxid, shown(message), kind)
