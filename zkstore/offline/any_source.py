@@ -236,7 +236,9 @@ def _files(path: Path, unpacker: Unpacker) -> list[Path]:
 
 def _as_in_a_folder(files: list[Path], unpacker: Unpacker) -> list[Path]:
     """Return the files of an archive that would count if its folder were named. If none would, return all."""
-    files = [file for file in files if not any(map(_is_old_copy, unpacker.folders_above([file])))]
+    by_folder = {file.parent: file for file in files}
+    old = {folder for folder, file in by_folder.items() if any(map(_is_old_copy, unpacker.folders_above([file])))}
+    files = [file for file in files if file.parent not in old]
     if _own_folder(files, unpacker):
         return files
     for folder in unpacker.folders_above(list(filter(_is_data_file, files))):
@@ -256,6 +258,8 @@ def _is_old_copy(folder: Path) -> bool:
 
 def _own_folder(files: list[Path], unpacker: Unpacker) -> Path | None:
     """Return the outermost unpacked folder that holds all the data, if it is one of zkstore's."""
+    if len(files) == 1:  # Its name may mislead.
+        return None
     folders = unpacker.folders_above(list(filter(_is_data_file, files)))
     return next((folder for folder in folders if identify(folder).is_own), None)
 

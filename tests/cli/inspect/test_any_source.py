@@ -176,7 +176,9 @@ def test_a_message_names_the_archive_and_no_temporary_folder(
     command, *rest = words.split()
     main([command, archive, *rest])
     shown = "".join(capsys.readouterr())
-    assert str(scratch) not in shown and (command != "verify" or f"{archive}/" in shown)
+    assert str(scratch) not in shown
+    if command == "verify":
+        assert (f"{archive}/" if cut.endswith(".mdb") else cut) in shown
 
 
 def test_our_own_files_open_in_an_archive_and_under_any_name(tmp_path: Path) -> None:
