@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import replace
 from itertools import product
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -14,7 +14,6 @@ from hypothesis import strategies as st
 from tests.storage.histories import History
 from tests.storage.sample_stores import running
 from tools.crash.powercut.operations import power_cuts
-from zkstore.errors import StorageError
 from zkstore.storage import retention, snapshots
 from zkstore.storage.checkpoint import Checkpoint
 from zkstore.storage.lmdb_rewrite import rewrite_image
@@ -33,8 +32,6 @@ def oldest_readable(history: RetainedHistory) -> int:
 
 def after_timer(history: RetainedHistory, size: int, kept: int) -> RetainedHistory:
     zxid = history.checkpoint_zxid
-    if not retention.has_room_for_timed_snapshot(size, history_bytes_max=BUDGET, snapshots_kept=kept):
-        return history
     history = replace(history, snapshots=[*history.snapshots, (zxid, size)], timed_zxids=history.timed_zxids | {zxid})
     while gone := retention.surplus_timed_snapshot(history, history_bytes_max=BUDGET, snapshots_kept=kept):
         left = [each for each in history.snapshots if each[0] != gone]
@@ -137,24 +134,40 @@ def test_a_timed_snapshot_counts_only_if_history_begins_at_it(start_zxid: int, c
     assert [zxid for zxid, _ in history.without_timed_snapshots().snapshots] == counted
 
 
-def write_and_fire_timer(store: Store, history: History, tree_bytes: int = 0) -> snapshots.Snapshot | None:
+def write_and_fire_timer(store: Store, history: History) -> snapshots.Snapshot | None:
     store.append(history.fill(1))
     history.checkpoint(store)
-    return store.take_timed_snapshot(tree_bytes)
+    return store.take_timed_snapshot()
 
 
-@pytest.mark.parametrize(("kept", "size", "count"), [(2, BUDGET // 16, 1), (2, BUDGET // 16 + 1, 0), (1, 0, 0)])
-def test_the_timer_copies_only_a_tree_that_has_room(tmp_path: Path, kept: int, size: int, count: int) -> None:
-    with running(tmp_path, history_bytes_max=BUDGET, snapshots_kept=kept) as store:
-        write_and_fire_timer(store, History(), size)
-        assert len(store.snapshots.all()) == count
+@pytest.mark.parametrize(
+    ("newest_zxid", "keeps_previous", "surplus"), [(100_001, True, 9), (100_002, True, None), (100_002, False, 9)]
+)
+def test_the_previous_timed_snapshot_stays_if_the_recent_past_would_need_a_long_replay(
+    newest_zxid: int, keeps_previous: bool, surplus: int | None
+) -> None:
+    history = RetainedHistory([(1, 50), (9, 50), (newest_zxid, 50)], 0, 0, newest_zxid, frozenset({9, newest_zxid}))
+    limits = {"history_bytes_max": 10, "snapshots_kept": 1}
+    assert retention.surplus_timed_snapshot(history, **limits, keeps_previous=keeps_previous) == surplus
+
+
+def test_a_learner_gets_a_timed_snapshot_only_if_no_other_is_recent_enough(tmp_path: Path) -> None:
+    with running(tmp_path) as store:
+        history = History()
+        write_and_fire_timer(store, history)
+        untimed = store.take_snapshot().zxid
+        timed = write_and_fire_timer(store, history).zxid
+        for least_zxid, zxid in (0, untimed), (untimed, untimed), (untimed + 1, timed):
+            with closing(store.open_outgoing(least_zxid)) as outgoing:
+                assert outgoing.mark.zxid == zxid
+        assert store.open_outgoing(timed + 1) is None
 
 
 def test_the_timer_copies_each_checkpoint_once(tmp_path: Path) -> None:
     with running(tmp_path) as store:
-        assert store.take_timed_snapshot(0) is None
+        assert store.take_timed_snapshot() is None
         assert write_and_fire_timer(store, History()) is not None
-        assert store.take_timed_snapshot(0) is None
+        assert store.take_timed_snapshot() is None
 
 
 @pytest.mark.parametrize(("first", "second"), list(product([False, True], repeat=2)))
@@ -170,16 +183,3 @@ def test_a_snapshot_is_timed_while_only_the_timer_has_asked_for_it(tmp_path: Pat
         rewrite_image(snapshot.path, tmp_path / "copy", None, lambda _, record: record, lambda: None)
         store.snapshots.replace(snapshot.zxid, tmp_path / "copy")
         assert snapshot.is_timed == (first and second)
-
-
-def test_timed_snapshots_do_not_pile_up_even_if_one_cannot_be_removed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with running(tmp_path, snapshots_kept=2) as store:
-        history = History()
-        taken = [write_and_fire_timer(store, history) for _ in range(3)]
-        assert store.snapshots.all() == taken[1:]
-
-        monkeypatch.setattr(snapshots.Snapshots, "remove", Mock(side_effect=StorageError("it is read-only")))
-        assert write_and_fire_timer(store, history) is not None
-        assert write_and_fire_timer(store, history) is None

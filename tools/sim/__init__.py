@@ -16,8 +16,8 @@ Fault plans, simulated clients and checkers are in `tools.harness`, because the 
 
 What runs as it ships, and what does not:
 
-- The replica, Zab, the queue of disk writes, checkpoints and the sending of snapshots are real. Sockets, threads and
-  clocks are simulated. TLS, HTTP and the admin commands are left out.
+- The replica, Zab, the queue of disk writes, checkpoints, the timer for snapshots and their sending are real.
+  Sockets, threads and clocks are simulated. TLS, HTTP and the admin commands are left out.
 - At a start, the real code chooses a checkpoint or snapshot, replays the log, checks `clean` and `log-end`, and decides
   to serve, refuse, wait or set data aside. LMDB, the journal and the moving of files are left to `test-power-cuts` and
   `test-corruption`. A member's start without its `server.N` lines is never refused.

@@ -99,6 +99,10 @@ class HistoryRead(Protocol):
     identities: tuple[Identity, ...]
 
     @property
+    def is_connected(self) -> bool:
+        """Whether the request's connection is still open, even after the reply."""
+
+    @property
     def is_wanted(self) -> bool:
         """Whether the client is still waiting for the reply."""
 

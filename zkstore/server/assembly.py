@@ -135,7 +135,9 @@ def _attach_history(service: Service, config: Config, store: Store) -> None:
     def history() -> HistoryService:
         from zkstore.server.history.service import HistoryService
 
-        return started(HistoryService(*parts))
+        reader = HistoryService(*parts)
+        service.checkpoints.backups.append(reader.is_sending_tree)
+        return started(reader)
 
     @cache
     def mirrors() -> MirrorCatchUp:

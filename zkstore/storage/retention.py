@@ -11,7 +11,7 @@ snapshots over the log, and little history is lost when the budget later forces 
 
 A *timed* snapshot is one that the clock caused, and not the writes. It must cost no history, so the log and the other
 snapshots are purged as if it did not exist. Timed snapshots stay as far as the limits leave room, and one stays beyond
-the limits while it is the newest snapshot.
+the limits while it is the newest snapshot. So does the one before it, if the other snapshots are far behind.
 
 The log that a learner still needs is kept beyond the budget, or its catch-up might never end. A learner whose link is
 slower than the writes would fill the disk that way, so the excess may take only half of the free space.
@@ -27,6 +27,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from zkstore.limits import CHECKPOINT_TXNS
 from zkstore.model.zxid import txns_between
 
 PURGE_DIVISOR: Final = 8
@@ -35,11 +36,11 @@ PURGE_DIVISOR: Final = 8
 PURGE_SEGMENTS: Final = 256
 """How many segments a quiet server purges in one batch. That takes about a millisecond, plus the batch's two syncs."""
 
-SMALL_TREE_BYTES: Final = 4 << 20
+_SMALL_TREE_BYTES: Final = 4 << 20
 """A snapshot of a tree this small is so cheap that it is never postponed."""
 
 _LOG_PER_SNAPSHOT: Final = 4  # A snapshot is worth writing once the log has grown by this many times the tree's size.
-_TIMED_DIVISOR: Final = 16  # Timed snapshots together may be as large as this part of the budget.
+_TIMED_DIVISOR: Final = 16  # Older timed snapshots go once all together exceed this part of the budget.
 _BATCH_BYTES_MIN: Final = 4 << 20
 _BATCH_BYTES_MAX: Final = 32 << 20
 _PURGED_PER_APPENDED: Final = 8  # A batch may purge this many bytes for each byte that was appended.
@@ -103,7 +104,7 @@ def log_bytes_between_snapshots(tree_bytes: int, history_bytes_max: int) -> int:
     purged. If two snapshots fit into the budget, so must the log between them, or no past tree could be read after a
     purge.
     """
-    if tree_bytes <= SMALL_TREE_BYTES:
+    if tree_bytes <= _SMALL_TREE_BYTES:
         return 0
     wanted = min(_LOG_PER_SNAPSHOT * tree_bytes, history_bytes_max // 2)
     between_purges = history_bytes_max // PURGE_DIVISOR
@@ -181,15 +182,22 @@ def _least_useful_snapshot(history: RetainedHistory, history_bytes_max: int) -> 
     return zxids[0]
 
 
-def has_room_for_timed_snapshot(tree_bytes: int, *, history_bytes_max: int, snapshots_kept: int) -> bool:
-    """Return whether the timer may copy a tree of this size. A limit of one snapshot allows no extra one."""
-    return snapshots_kept > 1 and tree_bytes <= history_bytes_max // _TIMED_DIVISOR
+def surplus_timed_snapshot(
+    history: RetainedHistory, *, history_bytes_max: int, snapshots_kept: int, keeps_previous: bool = True
+) -> int | None:
+    """Return the oldest timed snapshot if a limit is exceeded, but never the newest snapshot.
 
-
-def surplus_timed_snapshot(history: RetainedHistory, *, history_bytes_max: int, snapshots_kept: int) -> int | None:
-    """Return the oldest timed snapshot if a limit is exceeded, but never the newest snapshot."""
+    With `keeps_previous`, the one before the newest stays too if the recent past would otherwise be slow to read.
+    """
     untimed = history.without_timed_snapshots()
     room_bytes = min(history_bytes_max // _TIMED_DIVISOR, history_bytes_max - untimed.used_bytes)
     if len(history.snapshots) <= snapshots_kept and history.used_bytes - untimed.used_bytes <= room_bytes:
         return None
-    return next((zxid for zxid, size in history.snapshots[:-1] if (zxid, size) not in untimed.snapshots), None)
+    older = history.snapshots[:-1]
+    if keeps_previous and older:
+        # The timer has advanced the checkpoint, so a tree just before it must be replayed from an older snapshot.
+        untimed_zxid = max((zxid for zxid, _ in untimed.snapshots), default=0)
+        newest_zxid, _ = history.snapshots[-1]
+        if txns_between(untimed_zxid, newest_zxid) > CHECKPOINT_TXNS:
+            older = older[:-1]
+    return next((zxid for zxid, size in older if (zxid, size) not in untimed.snapshots), None)

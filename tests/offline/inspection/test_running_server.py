@@ -91,7 +91,7 @@ def test_a_check_replays_the_whole_log_although_the_timer_replaces_its_images(tm
         for _ in range(count):
             store.append([history.add(create(b"/n%d" % history.tree.zxid))])
             history.checkpoint(store)
-            store.take_timed_snapshot(0)
+            store.take_timed_snapshot()
 
     with closing(Store.open(tmp_path)) as store:
         store.recover()

@@ -7,6 +7,7 @@ import shutil
 from collections.abc import Iterator
 from itertools import combinations
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -16,14 +17,17 @@ from hypothesis import strategies as st
 
 from tests.server.host.passing_time import pass_time
 from tests.storage.histories import History, create
-from zkstore.errors import ConfigError, DiskFullError
+from zkstore.common.clock import wall_ms
+from zkstore.errors import ConfigError, DiskFullError, StorageError
 from zkstore.server.config.loading import load
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.machine import RealMachine
-from zkstore.server.host.snapshot_timer import SnapshotTimer, first_delay_s
+from zkstore.server.host.snapshot_timer import SnapshotTimer, default_interval_s, pause_s
 from zkstore.storage.damage import CHECKPOINT
 from zkstore.storage.disk_space import DiskSpace
-from zkstore.storage.store import Store
+from zkstore.storage.store import HistoryGauge, Store
+
+MIB = 1 << 20
 
 
 class Files:
@@ -35,8 +39,18 @@ class Files:
         self.history = History()
         self.checkpoints = Checkpoints(self.history.tree, RealMachine(self.store), checkpoint_txns=10)
 
-    def timer(self, interval_s: float | None = 2) -> SnapshotTimer:
-        return SnapshotTimer(self.store, self.checkpoints, interval_s, None)
+    def timer(self, interval_s: float | None = 2, server_id: int | None = None) -> SnapshotTimer:
+        """Return a timer whose wall clock is right at first, and then follows trio's."""
+        machine = RealMachine(self.store)
+        offset_ms = wall_ms() + 1 - round(trio.current_time() * 1000)
+        machine.wall_ms = lambda: offset_ms + round(trio.current_time() * 1000)
+        return SnapshotTimer(machine, self.checkpoints, interval_s, server_id)
+
+    def set_age(self, age_s: float) -> None:
+        """Set the age of the newest snapshot, or else that of the data directory."""
+        newest = self.store.snapshots.newest()
+        time_s = wall_ms() / 1000 - age_s
+        os.utime(self.store.directory.format if newest is None else newest.path, (time_s, time_s))
 
     def write(self, size_bytes: int = 0) -> None:
         self.store.append([self.history.add(create(b"/n%d" % self.history.tree.zxid, bytes(size_bytes)), epoch=0)])
@@ -54,31 +68,135 @@ def files(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Files]:
     files.store.close()
 
 
+async def seconds_to_snapshot(files: Files, clock: trio.testing.MockClock, step_s: float = 5) -> float:
+    """Write a txn, and let time pass until it is in a snapshot."""
+    files.write()
+    began_s = trio.current_time()
+    await pass_time(clock, 0)
+    while files.history.tree.zxid not in files.zxids()[1]:
+        assert trio.current_time() - began_s < 5_000
+        await pass_time(clock, step_s)
+    return trio.current_time() - began_s
+
+
+@pytest.mark.parametrize(
+    ("tree_mib", "interval_s"), [(0, 300), (4, 300), (6, 450), (60, 4_500), (1_152, 86_400), (9_000, 86_400)]
+)
+def test_the_default_interval_grows_with_the_tree(tree_mib: int, interval_s: int) -> None:
+    assert default_interval_s(tree_mib * MIB) == interval_s
+
+
 @pytest.mark.trio
-@pytest.mark.parametrize(("setting", "interval_s"), [(None, 300), (2, 2)])
+@pytest.mark.parametrize(("setting", "interval_s"), [(None, 300), (100, 100)])
 async def test_each_interval_with_a_write_gets_a_snapshot_and_the_newest_are_kept(
     files: Files, mock_clock: trio.testing.MockClock, nursery: trio.Nursery, setting: int | None, interval_s: int
 ) -> None:
     nursery.start_soon(files.timer(setting).run)
-    await trio.testing.wait_all_tasks_blocked()
-    for zxid in range(5):
-        files.write()
-        await pass_time(mock_clock, interval_s - 1)
-        assert files.zxids()[0] == zxid
-        await pass_time(mock_clock, 1)
+    for _ in range(5):
+        assert await seconds_to_snapshot(files, mock_clock) == pytest.approx(interval_s, abs=11)
+    for _ in range(3):
         await pass_time(mock_clock, interval_s)
     assert files.zxids() == (5, [3, 4, 5])
     assert files.checkpoints.duration_ms.count == 5
 
 
 @pytest.mark.trio
-async def test_only_a_chosen_interval_copies_a_tree_of_some_megabytes(files: Files) -> None:
-    for _ in range(5):
-        files.write(1_000_000)
-    await files.timer(None).write()
-    assert files.zxids() == (0, [])
-    await files.timer(300).write()
-    assert files.zxids() == (5, [5])
+@pytest.mark.parametrize("files", [1, 3], indirect=True)
+@pytest.mark.parametrize(("setting", "interval_s"), [(None, 600), (100, 100)])
+async def test_a_tree_beyond_all_limits_of_history_gets_its_snapshot_and_does_not_count_against_the_budget(
+    files: Files, mock_clock: trio.testing.MockClock, nursery: trio.Nursery, setting: int | None, interval_s: int
+) -> None:
+    files.store.history_bytes_max = MIB
+    for _ in range(16):
+        files.write(MIB // 2)
+    nursery.start_soon(files.timer(setting).run)
+    for _ in range(2):
+        assert await seconds_to_snapshot(files, mock_clock) == pytest.approx(interval_s, abs=12)
+    assert files.zxids() == (18, [18])
+    assert HistoryGauge(files.store).measure().used_bytes == files.store.log.used_bytes()
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize(("age_s", "wait_s"), [(200, 100), (90_000, 0), (-90_000, 0)], ids=["", "overdue", "set back"])
+async def test_a_restart_does_not_postpone_the_snapshot(
+    files: Files, mock_clock: trio.testing.MockClock, nursery: trio.Nursery, has_snapshot: bool, age_s: int, wait_s: int
+) -> None:
+    if has_snapshot:
+        files.write()
+        await files.timer().write()
+    files.set_age(age_s)
+    nursery.start_soon(files.timer(None).run)
+    assert await seconds_to_snapshot(files, mock_clock) == pytest.approx(wait_s, abs=15)
+    assert await seconds_to_snapshot(files, mock_clock) == pytest.approx(300, abs=11)
+
+
+@pytest.mark.trio
+async def test_the_interval_counts_from_a_snapshot_that_writes_have_caused(
+    files: Files, mock_clock: trio.testing.MockClock, nursery: trio.Nursery
+) -> None:
+    nursery.start_soon(files.timer(None).run)
+    await pass_time(mock_clock, 0)
+    await pass_time(mock_clock, 200)
+    files.write()
+    await files.checkpoints.write(with_snapshot=True)
+    files.set_age(-200)  # The real clock has stood still.
+    assert await seconds_to_snapshot(files, mock_clock) == pytest.approx(300, abs=11)
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("interval_s", [None, 3_600])
+async def test_overdue_members_that_start_together_keep_their_different_moments(
+    tmp_path: Path, mock_clock: trio.testing.MockClock, interval_s: int | None
+) -> None:
+    members = {server_id: Files(tmp_path / str(server_id)) for server_id in (1, 2, 3)}
+    moments_s: dict[int, float] = {}
+    async with trio.open_nursery() as nursery:
+        for server_id, files in members.items():
+            files.write()
+            files.set_age(90_000)
+            nursery.start_soon(files.timer(interval_s, server_id).run)
+        await pass_time(mock_clock, 0)
+        for _ in range(61):
+            await pass_time(mock_clock, 5)
+            moments_s = {key: trio.current_time() for key, files in members.items() if files.zxids()[1]} | moments_s
+        nursery.cancel_scope.cancel()
+    for files in members.values():
+        files.store.close()
+    assert len(moments_s) == 3
+    assert all(abs(one - other) > 60 for one, other in combinations(moments_s.values(), 2))
+
+
+@pytest.mark.trio
+async def test_a_member_that_had_to_skip_does_not_wait_for_another_interval(
+    files: Files, mock_clock: trio.testing.MockClock, nursery: trio.Nursery
+) -> None:
+    timer = files.timer(None, server_id=1)
+    files.write()
+    files.set_age(90_000)
+    files.checkpoints.backups.append(lambda: True)
+    nursery.start_soon(timer.run)
+    await pass_time(mock_clock, 0)
+    await pass_time(mock_clock, 301)
+    assert timer.skip_reason == "a backup is running"
+    files.checkpoints.backups.clear()
+    assert await seconds_to_snapshot(files, mock_clock) <= 15
+    assert not timer.skip_reason
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize(("spare_mib", "zxids"), [(1, (0, [])), (4, (0, [])), (6, (4, [4]))])
+async def test_the_timer_makes_no_disk_low(
+    files: Files, monkeypatch: pytest.MonkeyPatch, spare_mib: int, zxids: tuple[int, list[int]]
+) -> None:
+    for _ in range(4):
+        files.write(600_000)
+    low_bytes = DiskSpace(0, 1 << 30).low_bytes(0)
+    capacity_bytes = low_bytes + files.store.sizes().total_bytes + spare_mib * MIB
+    monkeypatch.setattr(DiskSpace, "at", lambda _: DiskSpace(capacity_bytes - files.store.sizes().total_bytes, 1 << 30))
+    await files.timer().write()
+    assert files.zxids() == zxids
+    assert DiskSpace.at(Path()).free_bytes >= low_bytes
 
 
 @pytest.mark.trio
@@ -104,19 +222,6 @@ async def test_an_interval_of_zero_means_never(files: Files) -> None:
 
 
 @pytest.mark.trio
-@pytest.mark.parametrize(("files", "size_bytes"), [(1, 0), (3, 100_000)], indirect=["files"])
-async def test_without_room_for_a_copy_only_a_chosen_interval_writes_the_checkpoint(
-    files: Files, size_bytes: int
-) -> None:
-    files.store.history_bytes_max = 1 << 20
-    files.write(size_bytes)
-    await files.timer(None).write()
-    assert files.zxids() == (0, [])
-    await files.timer(300).write()
-    assert files.zxids() == (1, [])
-
-
-@pytest.mark.trio
 @pytest.mark.parametrize("files", [1], indirect=True)
 async def test_the_timer_does_not_put_off_the_snapshots_of_many_writes_and_of_a_stop(
     files: Files, mock_clock: trio.testing.MockClock, nursery: trio.Nursery
@@ -127,7 +232,8 @@ async def test_the_timer_does_not_put_off_the_snapshots_of_many_writes_and_of_a_
         files.write()
         await timer.write()
         await pass_time(mock_clock, 60)
-    assert files.zxids() == (12, [10])
+    assert files.zxids() == (12, [10, 12])
+    assert files.store.history().timed_zxids == {12}
     await files.checkpoints.write_final()
     assert files.zxids() == (12, [12])
 
@@ -176,29 +282,47 @@ async def test_a_rewritten_snapshot_stays_timed(files: Files, tmp_path: Path) ->
 
 
 @pytest.mark.trio
-@pytest.mark.parametrize("obstacle", ["little space", "a scrub", "a failed copy"])
-async def test_a_skipped_snapshot_is_taken_at_the_next_interval(files: Files, obstacle: str) -> None:
+@pytest.mark.parametrize("obstacle", ["low on space", "a scrub", "a backup", "has failed"])
+async def test_the_timer_says_why_it_has_skipped_a_snapshot_until_it_takes_one(files: Files, obstacle: str) -> None:
     def fail(*_: object) -> None:
         raise DiskFullError("the quota is exceeded")
 
     timer = files.timer()
     files.write()
     with pytest.MonkeyPatch.context() as patch:
-        if obstacle == "little space":
+        if obstacle == "low on space":
             patch.setattr(DiskSpace, "at", lambda _: DiskSpace(1 << 20, 1 << 30))
         elif obstacle == "a scrub":
             patch.setattr(files.checkpoints, "scrubbed", CHECKPOINT)
+        elif obstacle == "a backup":
+            patch.setattr(files.checkpoints, "backups", [lambda: True])
         else:
             patch.setattr(files.store.checkpoint, "copy_to", fail)
         await timer.write()
-    assert files.zxids() == (1 if obstacle == "a failed copy" else 0, [])
+    assert files.zxids() == (1 if obstacle == "has failed" else 0, [])
+    assert obstacle in timer.skip_reason
     await timer.write()
     assert files.zxids() == (1, [1])
+    assert not timer.skip_reason
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("files", [1], indirect=True)
+async def test_timed_snapshots_do_not_pile_up_even_if_one_cannot_be_removed(
+    files: Files, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(files.store.snapshots, "remove", Mock(side_effect=StorageError("it is read-only")))
+    timer = files.timer()
+    for _ in range(4):
+        files.write()
+        await timer.write()
+    assert files.zxids() == (2, [1, 2])
+    assert "has failed" in timer.skip_reason
 
 
 @given(starts_s=st.lists(st.integers(0, 1 << 31), min_size=2, max_size=7), first_id=st.integers(0, 248))
 def test_members_write_at_different_moments_whenever_they_started(starts_s: list[int], first_id: int) -> None:
-    moments_s = [at + first_delay_s(300, server_id, at) for server_id, at in enumerate(starts_s, first_id)]
+    moments_s = [at + pause_s(300, server_id, at) for server_id, at in enumerate(starts_s, first_id)]
     assert all(20 < (one - other) % 300 < 280 for one, other in combinations(moments_s, 2))
 
 

@@ -18,12 +18,14 @@ from zkstore.consensus.effects import Append, Install
 from zkstore.server.host import interfaces
 from zkstore.server.host.disk import Disk
 from zkstore.server.host.disk_tasks import Task
+from zkstore.storage.disk_space import DiskSpace
 from zkstore.storage.paced_io import Urgency
 
 _REPORT_DELAY_US_MAX: Final = 200
 _WRITE_US_MAX: Final = 12_000_000  # A large write to a very slow disk must not outlast the fault by minutes.
 _WORK_US_MAX: Final = 4_000
 _POLL_US: Final = 20_000
+_DISK_BYTES: Final = 1 << 40
 
 _Result = TypeVar("_Result")
 _Arguments = TypeVarTuple("_Arguments")
@@ -65,6 +67,9 @@ class SimulatedMachine:
     def monotonic_ms(self) -> int:
         return self._node.clock.now_ms
 
+    def wall_ms(self) -> int:
+        return self._node.clock.time_ms
+
     def precise_ns(self) -> int:
         """The writer's first look at this clock tells when its write began."""
         spent_us, self._spent_us = self._spent_us, 0
@@ -81,6 +86,15 @@ class SimulatedMachine:
     def is_tree_free(self) -> bool:
         """Whether nothing holds `tree_lock`."""
         return not self._lock.locked()
+
+    def checkpoint_bytes(self) -> int:
+        return 0
+
+    def disk_space(self) -> DiskSpace:
+        return DiskSpace(0 if self.store.condition.is_full else _DISK_BYTES, _DISK_BYTES)
+
+    def is_tree_read_only(self) -> bool:
+        return self.store.condition.is_failing
 
     def lacks_files(self) -> bool:
         return False

@@ -51,10 +51,15 @@ class BlockingRead:
         self._work_before_ns = connection.stats.work_ns
 
     @property
+    def is_connected(self) -> bool:
+        """Whether the request's connection is still open, even after the reply."""
+        return self.connection.state is not ConnectionState.ENDED
+
+    @property
     def is_wanted(self) -> bool:
         """Whether the client is still waiting for the reply."""
         waiting = self.connection.waiting
-        return self.connection.state is not ConnectionState.ENDED and bool(waiting) and waiting[0] is self
+        return self.is_connected and bool(waiting) and waiting[0] is self
 
     def begin(self) -> None:
         """Start the work. All earlier requests of the connection have been replied to."""

@@ -15,7 +15,7 @@ import trio
 
 from zkstore import errors
 from zkstore.model.acl import has_super
-from zkstore.protocol.history import BACKUP_KINDS, HistoryRequest
+from zkstore.protocol.history import BACKUP_KINDS, HistoryRequest, Kind
 from zkstore.protocol.jute import Reader
 from zkstore.replica.replica import Replica
 from zkstore.replica.waiting import HistoryRead
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _CLOSE_WHEN_IDLE_S: Final = 30.0
+_ABANDONED_S: Final = 600.0  # A client that asks for no further slice for this long has given up its copy.
 _READER_MODULES: Final = ("zkstore.history.files", "zkstore.server.history.reader")
 """These are imported only for a request that is allowed."""
 _CAUSES: Final = {
@@ -61,6 +62,8 @@ class HistoryService:
         self._replica = replica
         self._settle = settle
         self._is_stale = False
+        self._last_slice: HistoryRead | None = None  # the last request for a slice, if more of them are to follow
+        self._last_slice_s = 0.0
         # Unbounded, but each connection has at most one request queued.
         self._sender, self._receiver = trio.open_memory_channel[tuple[HistoryRead, int]](math.inf)
 
@@ -93,6 +96,12 @@ class HistoryService:
         if code in _CAUSES:
             lookup.log_refusal("history", _CAUSES[code])
         lookup.reply(code, body)
+
+    def is_sending_tree(self) -> bool:
+        """Return whether a client, such as a backup, has fetched some slices of a tree, and is to fetch the rest."""
+        if self._last_slice is None:
+            return False
+        return self._last_slice.is_connected and trio.current_time() - self._last_slice_s < _ABANDONED_S
 
     def invalidate(self) -> None:
         """Discard the open files before the next request, because history was erased."""
@@ -128,5 +137,8 @@ class HistoryService:
         query = decode_query(self._replica, lookup)._replace(end_zxid=end_zxid)
         await self._await_log(end_zxid)
         code, body = await trio.to_thread.run_sync(self._reader.execute, query, abandon_on_cancel=True)
+        if query.request.kind == Kind.SLICE and not code:
+            self._last_slice = lookup if self._reader.has_more_slices else None
+            self._last_slice_s = trio.current_time()
         self._reply(lookup, code, body)
         self._settle()

@@ -93,6 +93,7 @@ class Checkpoints:
     """Keeps a store's checkpoint close behind its in-memory tree.
 
     Attributes:
+        backups: each returns whether a backup is reading the checkpoint. The timer then waits.
         before_purge: runs in a thread before the log may lose its oldest segments.
         duration_ms: how long checkpoints took.
         is_compacting: a compaction has yet to check the room on the disks, so no snapshot or purge is due.
@@ -105,6 +106,7 @@ class Checkpoints:
     def __init__(
         self, tree: Tree, machine: Machine, *, checkpoint_txns: int, snapshot_every_s: float = SNAPSHOT_EVERY_S
     ) -> None:
+        self.backups: list[Callable[[], bool]] = []
         self.before_purge: Callable[[], None] | None = None
         self.duration_ms = Summary()
         self.is_compacting = False

@@ -1,120 +1,200 @@
 """Takes snapshots by the clock, so that a lightly used server has recent ones too.
 
+A changed tree is due one interval after the newest snapshot, whatever has caused that snapshot. The server takes it at
+its *moment* that is nearest to that time, or at its next moment if it is overdue. Moments follow the wall clock and
+differ between members, so that the members do not all load their disks at once, whenever they have started.
+
 The timer's work is extra. It purges no log, and `Checkpoints` schedules its own checkpoints, snapshots and purges as if
-there were no timer. `storage.retention` says when there is room for a timed snapshot, and purges such snapshots first.
+there were no timer. `storage.retention` says which timed snapshots stay.
 """
 
 from __future__ import annotations
 
 import logging
 import math
-import os
+from collections.abc import Callable
 from typing import Final
 
-import trio
-
-from zkstore.common.clock import wall_ms
 from zkstore.errors import DamageError, GivenUpError, StorageError
-from zkstore.limits import SNAPSHOT_INTERVAL_S
+from zkstore.model.tree import Tree
 from zkstore.server.host.checkpoints import Checkpoints
+from zkstore.server.host.interfaces import Machine
 from zkstore.storage import disk_space
 from zkstore.storage.damage import LOG
-from zkstore.storage.retention import SMALL_TREE_BYTES
-from zkstore.storage.store import Store
 
 logger = logging.getLogger(__name__)
 
-_GOLDEN_RATIO: Final = (1 + math.sqrt(5)) / 2  # Its multiples spread evenly over an interval, however many there are.
+_INTERVAL_S_MIN: Final = 300.0
+_INTERVAL_S_MAX: Final = 86_400.0
+_BYTES_PER_INTERVAL: Final = 4 << 20  # Each such part of the tree adds `_INTERVAL_S_MIN` to the default interval.
+_RETRY_S: Final = 10.0
+_PAUSE_S_MIN: Final = 0.01  # A sleep that ends a little early must not be followed by another for the same moment.
+_STANDALONE_MOMENTS: Final = 10  # A standalone server avoids nobody, so it has at least this many in an interval.
+_GOLDEN_RATIO: Final = (1 + math.sqrt(5)) / 2  # Its multiples spread evenly over a period, however many there are.
+_PAGE_FILL: Final = 0.5  # LMDB's pages may stay half empty.
+_FAILED: Final = "writing it has failed; see the server's log"
 
 
-def first_delay_s(interval_s: float, server_id: int | None, wall_s: float) -> float:
-    """Return the time from a start to the first snapshot. `server_id` is None for a standalone server.
+def default_interval_s(tree_bytes: int) -> float:
+    """Return the interval at which the snapshots of a tree cost about as many bytes a day as those of any other."""
+    return min(max(_INTERVAL_S_MIN * tree_bytes / _BYTES_PER_INTERVAL, _INTERVAL_S_MIN), _INTERVAL_S_MAX)
 
-    Each member has its own moment within the interval, by the wall clock, so that it does not matter when it started.
-    """
-    if server_id is None:
-        return interval_s
-    moment_s = server_id * _GOLDEN_RATIO * interval_s
-    return interval_s / 2 + (moment_s - wall_s) % interval_s
+
+def pause_s(period_s: float, server_id: int, wall_s: float) -> float:
+    """Return the time until a server's next moment. It has one in each period."""
+    moment_s = server_id * _GOLDEN_RATIO * period_s
+    return _PAUSE_S_MIN + (moment_s - wall_s - _PAUSE_S_MIN) % period_s
 
 
 class SnapshotTimer:
-    """Writes a checkpoint and a snapshot every `interval_s` if anything has changed, or never if that is 0.
+    """Writes a checkpoint and a snapshot of a changed tree at each interval.
 
-    None stands for the default interval. The timer then writes only if the tree is small and its snapshot can be kept.
-    A larger tree costs many writes. After a checkpoint alone, the recent past must be replayed from an older snapshot.
+    An `interval_s` of None stands for `default_interval_s`, and 0 for never. A standalone server has no `server_id`.
+
+    Attributes:
+        skip_reason: why the snapshot that is due was not taken, or "". Anybody may read it, so it names no file.
     """
 
-    def __init__(self, store: Store, checkpoints: Checkpoints, interval_s: float | None, server_id: int | None) -> None:
-        self._store = store
+    def __init__(
+        self, machine: Machine, checkpoints: Checkpoints, interval_s: float | None, server_id: int | None
+    ) -> None:
+        self.skip_reason = ""
+        self._machine = machine
+        self._store = machine.store
         self._checkpoints = checkpoints
-        self._interval_s = SNAPSHOT_INTERVAL_S if interval_s is None else interval_s
-        self._is_default = interval_s is None
+        self._set_interval_s = interval_s
         self._server_id = server_id
-        self._done_zxid = self._checkpoint_zxid()
+        self._newest_zxid: int | None = None  # of the newest snapshot, when the timer last looked
+        self._counted_from_s = -math.inf  # by the loop's clock, which nobody sets
 
     async def run(self) -> None:
-        """Write at each interval, until cancelled. Moments that pass during a write are skipped."""
-        interval_s = self._interval_s
-        if not interval_s:
+        """Write whenever a snapshot is due, until cancelled. Moments that pass during a write are skipped."""
+        if self._set_interval_s == 0:
             return
-        first_s = trio.current_time() + first_delay_s(interval_s, self._server_id, wall_ms() / 1000)
-        await trio.sleep_until(first_s)
+        await self._look_at_newest()
         while True:
-            await self.write()
-            await trio.sleep(interval_s - (trio.current_time() - first_s) % interval_s)
+            # Without earlier retries, a regular backup could coincide with each of a member's moments.
+            period_s = min(self._period_s(), _RETRY_S) if self.skip_reason else self._period_s()
+            await self._machine.sleep(pause_s(period_s, self._server_id or 0, self._machine.wall_ms() / 1000))
+            if not self._is_due():
+                continue
+            await self._look_at_newest()  # Writes, or a learner, may have caused a snapshot meanwhile.
+            if self._is_due():
+                await self.write()
+
+    def _interval_s(self) -> float:
+        return self._set_interval_s or default_interval_s(_tree_bytes(self._checkpoints.tree))
+
+    def _period_s(self) -> float:
+        """Return the time between two moments. It does not follow the tree's size, so all members agree on it."""
+        interval_s = self._set_interval_s or _INTERVAL_S_MIN
+        if self._server_id is None:
+            return min(interval_s / _STANDALONE_MOMENTS, _RETRY_S)
+        return min(interval_s, _INTERVAL_S_MIN)
+
+    def _is_due(self) -> bool:
+        if self._checkpoints.tree.zxid == self._newest_zxid:
+            return False
+        return self._machine.loop_time_s() - self._counted_from_s >= self._interval_s() - self._period_s() / 2
+
+    async def _look_at_newest(self) -> None:
+        """Count the interval from the newest snapshot, unless it is already known."""
+        try:
+            zxid, time_ms = await self._machine.in_thread(self._store.newest_snapshot_time)
+        except StorageError:
+            return  # The snapshot stays due, and the attempt to write it reports the error.
+        if zxid != self._newest_zxid:
+            self._newest_zxid = zxid
+            self.skip_reason = ""
+            age_s = (self._machine.wall_ms() - time_ms) / 1000
+            # A time in the future means that the clock was set back. That must not put the next snapshot off.
+            self._counted_from_s = self._machine.loop_time_s() - age_s if age_s >= 0 else -math.inf
 
     async def write(self) -> None:
-        """Do the work of one interval. Whatever fails or must wait is left to the next interval."""
-        checkpoints = self._checkpoints
-        # A file that changes during a scrub would have to be read again.
-        if checkpoints.tree.zxid == self._done_zxid or checkpoints.scrubbed not in (None, LOG):
-            return
-        if not await trio.to_thread.run_sync(self._is_worthwhile):
-            return
-        if checkpoints.tree.zxid == self._checkpoint_zxid() or await checkpoints.write(is_timed=True):
-            await trio.to_thread.run_sync(self._take_snapshot)
-
-    def _is_worthwhile(self) -> bool:
-        tree_bytes = self._tree_bytes()
-        if self._is_default and (
-            tree_bytes > SMALL_TREE_BYTES or not self._store.has_room_for_timed_snapshot(tree_bytes)
-        ):
-            return False
-        directory = self._store.directory
-        # A refused checkpoint stops the server, although its log may still take writes.
-        for path in (directory.root, directory.tree, directory.tree / "data.mdb"):
-            if os.path.lexists(path) and not os.access(path, os.W_OK):
-                logger.warning("skipped a timed snapshot, because %s is read-only. Check its owner and its disk", path)
-                return False
+        """Take a timed snapshot now, or set `skip_reason`."""
+        began_s = self._machine.loop_time_s()
         try:
-            space = disk_space.DiskSpace.at(directory.root)
-        except OSError as error:
-            logger.warning("skipped a timed snapshot. %s", error)
-            return False
-        if space.free_bytes < space.needed_bytes(2 * tree_bytes):  # Leave room for the work that is necessary.
-            logger.warning("skipped a timed snapshot, because the disk has only %s", space)
-            return False
-        return True
+            reason = await self._try_to_write()
+        except DamageError as error:
+            self._store.report_damage(error)
+            reason = _FAILED
+        except GivenUpError:
+            reason = ""  # The server is stopping, or is replacing its tree.
+        except StorageError as error:
+            logger.warning("could not take a periodic snapshot. %s", error)
+            reason = _FAILED
 
-    def _take_snapshot(self) -> None:
-        with self._checkpoints.lock:
-            if not self._checkpoints.may_continue() or self._store.damage.needs_checkpoint:
-                return
-            try:
-                if snapshot := self._store.take_timed_snapshot(self._tree_bytes()):
-                    logger.info("snapshot at zxid %#x, by the clock", snapshot.zxid)
-                self._done_zxid = self._checkpoint_zxid()
-            except DamageError as error:
-                self._store.report_damage(error)
-            except StorageError as error:
-                level = logging.INFO if isinstance(error, GivenUpError) else logging.WARNING
-                logger.log(level, "skipped a timed snapshot. %s", error)
+        if reason in ("", _FAILED):  # A failed attempt may cost as much as a snapshot, so it is not repeated sooner.
+            self._counted_from_s = began_s
+        elif reason != self.skip_reason:
+            logger.info("a periodic snapshot has to wait, because %s", reason)
+        self.skip_reason = reason
+
+    async def _try_to_write(self) -> str:
+        """Write the checkpoint and its copy. Return why that was not done, or "". Raises StorageError."""
+        checkpoints = self._checkpoints
+        if reason := self._why_busy() or await self._locked_in_thread(self._prepare):
+            return reason
+        if self._is_checkpoint_behind() and not await checkpoints.write(is_timed=True):
+            return _FAILED if checkpoints.may_continue() else ""
+        return await self._locked_in_thread(self._copy_checkpoint)
+
+    def _why_busy(self) -> str:
+        """Name the work that would have to begin again, or to replay the log in memory, if the checkpoint changed."""
+        checkpoints = self._checkpoints
+        if checkpoints.scrubbed not in (None, LOG) or checkpoints.is_compacting:
+            return "a scrub is running"
+        return "a backup is running" if any(is_running() for is_running in checkpoints.backups) else ""
+
+    async def _locked_in_thread(self, work: Callable[[], str]) -> str:
+        checkpoints = self._checkpoints
+        await self._machine.in_thread(checkpoints.lock.acquire)
+        try:
+            if not checkpoints.may_continue():
+                raise GivenUpError("The server is stopping, or is replacing its tree")
+            if self._store.damage.needs_checkpoint:
+                return "a damaged file is not repaired yet"
+            return await self._machine.in_thread(work)
+        finally:
+            checkpoints.lock.release()
+
+    def _prepare(self) -> str:
+        """Remove the timed snapshots that the next one replaces. Return why the disk cannot take it, or ""."""
+        # A refused checkpoint stops the server, although its log may still take writes.
+        if self._machine.is_tree_read_only():
+            return "the data directory or its checkpoint is read-only; check their owner and their disk"
+        self._store.drop_timed_snapshots(keeps_previous=False)
+        if not self._is_checkpoint_behind():
+            return ""
+        # At worst, each page of the checkpoint is written anew.
+        added_bytes = int(_tree_bytes(self._checkpoints.tree) / _PAGE_FILL)
+        if self._checkpoint_zxid() == self._store.log.start.zxid:
+            added_bytes += self._machine.checkpoint_bytes()  # for `Store.snapshot_installed_tree`
+        return self._why_no_room(added_bytes)
+
+    def _copy_checkpoint(self) -> str:
+        if reason := self._why_no_room(self._machine.checkpoint_bytes()):
+            return reason
+        zxid = self._checkpoint_zxid()
+        if self._store.take_timed_snapshot():
+            logger.info("snapshot at zxid %#x, by the clock", zxid)
+        self._newest_zxid = zxid
+        return ""
+
+    def _why_no_room(self, added_bytes: int) -> str:
+        space = self._machine.disk_space()
+        needed_bytes = space.low_bytes(_tree_bytes(self._checkpoints.tree)) + added_bytes
+        if not space.total_bytes or space.free_bytes >= needed_bytes:
+            return ""
+        return "the disk of dataDir is low on space, or would then be; free some space, or enlarge it"
+
+    def _is_checkpoint_behind(self) -> bool:
+        return self._checkpoints.tree.zxid != self._checkpoint_zxid()
 
     def _checkpoint_zxid(self) -> int:
         mark = self._store.checkpoint_mark
         return 0 if mark is None else mark.zxid
 
-    def _tree_bytes(self) -> int:
-        tree = self._checkpoints.tree
-        return disk_space.tree_bytes(len(tree.records), tree.data_bytes)
+
+def _tree_bytes(tree: Tree) -> int:
+    return disk_space.tree_bytes(len(tree.records), tree.data_bytes)
