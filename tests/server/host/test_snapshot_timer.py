@@ -111,9 +111,21 @@ async def test_a_tree_beyond_all_limits_of_history_gets_its_snapshot_and_does_no
         files.write(MIB // 2)
     nursery.start_soon(files.timer(setting).run)
     for _ in range(2):
-        assert await seconds_to_snapshot(files, mock_clock) == pytest.approx(interval_s, abs=12)
+        assert await seconds_to_snapshot(files, mock_clock) == pytest.approx(interval_s, abs=20)
     assert files.zxids() == (18, [18])
     assert HistoryGauge(files.store).measure().used_bytes == files.store.log.used_bytes()
+
+
+@pytest.mark.trio
+async def test_the_default_interval_follows_the_size_on_disk_of_values_that_fill_pages_badly(
+    files: Files, mock_clock: trio.testing.MockClock, nursery: trio.Nursery
+) -> None:
+    files.store.append([files.history.add(create(b"/%d" % n, bytes(2_100)), epoch=0) for n in range(1_500)])
+    await files.timer().write()
+    interval_s = default_interval_s(files.store.history().snapshots_bytes)
+    assert interval_s > 400
+    nursery.start_soon(files.timer(None).run)
+    assert await seconds_to_snapshot(files, mock_clock) == pytest.approx(interval_s, abs=15)
 
 
 @pytest.mark.trio

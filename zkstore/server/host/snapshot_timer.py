@@ -31,7 +31,7 @@ _RETRY_S: Final = 10.0
 _PAUSE_S_MIN: Final = 0.01  # A sleep that ends a little early must not be followed by another for the same moment.
 _STANDALONE_MOMENTS: Final = 10  # A standalone server avoids nobody, so it has at least this many in an interval.
 _GOLDEN_RATIO: Final = (1 + math.sqrt(5)) / 2  # Its multiples spread evenly over a period, however many there are.
-_PAGE_FILL: Final = 0.5  # LMDB's pages may stay half empty.
+_SPARSE_FACTOR: Final = 2  # LMDB's pages may stay half empty.
 _FAILED: Final = "writing it has failed; see the server's log"
 
 
@@ -65,6 +65,7 @@ class SnapshotTimer:
         self._set_interval_s = interval_s
         self._server_id = server_id
         self._newest_zxid: int | None = None  # of the newest snapshot, when the timer last looked
+        self._newest_bytes = 0
         self._counted_from_s = -math.inf  # by the loop's clock, which nobody sets
 
     async def run(self) -> None:
@@ -83,7 +84,10 @@ class SnapshotTimer:
                 await self.write()
 
     def _interval_s(self) -> float:
-        return self._set_interval_s or default_interval_s(_tree_bytes(self._checkpoints.tree))
+        # A snapshot shows how well this tree fills LMDB's pages, unless the tree has shrunk since.
+        estimate_bytes = _tree_bytes(self._checkpoints.tree)
+        tree_bytes = min(max(estimate_bytes, self._newest_bytes), _SPARSE_FACTOR * estimate_bytes)
+        return self._set_interval_s or default_interval_s(tree_bytes)
 
     def _period_s(self) -> float:
         """Return the time between two moments. It does not follow the tree's size, so all members agree on it."""
@@ -100,13 +104,13 @@ class SnapshotTimer:
     async def _look_at_newest(self) -> None:
         """Count the interval from the newest snapshot, unless it is already known."""
         try:
-            zxid, time_ms = await self._machine.in_thread(self._store.newest_snapshot_time)
+            newest = await self._machine.in_thread(self._store.describe_newest_snapshot)
         except StorageError:
             return  # The snapshot stays due, and the attempt to write it reports the error.
-        if zxid != self._newest_zxid:
-            self._newest_zxid = zxid
+        if newest.zxid != self._newest_zxid:
+            self._newest_zxid, self._newest_bytes = newest.zxid, newest.size_bytes
             self.skip_reason = ""
-            age_s = (self._machine.wall_ms() - time_ms) / 1000
+            age_s = (self._machine.wall_ms() - newest.time_ms) / 1000
             # A time in the future means that the clock was set back. That must not put the next snapshot off.
             self._counted_from_s = self._machine.loop_time_s() - age_s if age_s >= 0 else -math.inf
 
@@ -167,18 +171,19 @@ class SnapshotTimer:
         if not self._is_checkpoint_behind():
             return ""
         # At worst, each page of the checkpoint is written anew.
-        added_bytes = int(_tree_bytes(self._checkpoints.tree) / _PAGE_FILL)
+        added_bytes = _SPARSE_FACTOR * _tree_bytes(self._checkpoints.tree)
         if self._checkpoint_zxid() == self._store.log.start.zxid:
             added_bytes += self._machine.checkpoint_bytes()  # for `Store.snapshot_installed_tree`
         return self._why_no_room(added_bytes)
 
     def _copy_checkpoint(self) -> str:
-        if reason := self._why_no_room(self._machine.checkpoint_bytes()):
+        size_bytes = self._machine.checkpoint_bytes()
+        if reason := self._why_no_room(size_bytes):
             return reason
         zxid = self._checkpoint_zxid()
         if self._store.take_timed_snapshot():
             logger.info("snapshot at zxid %#x, by the clock", zxid)
-        self._newest_zxid = zxid
+        self._newest_zxid, self._newest_bytes = zxid, size_bytes
         return ""
 
     def _why_no_room(self, added_bytes: int) -> str:
