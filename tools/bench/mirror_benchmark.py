@@ -2,12 +2,15 @@
 
     python -m tools bench-mirror
     python -m tools bench-mirror --clients 20
+    python -m tools bench-mirror --followers 1 50
 
 The clients are spread over a few processes, and each has its own session. They connect first, and then all start to
 copy at once. After that, znodes are written one at a time, and each write waits until the last copy has it.
 
 The mirrors run under asyncio. kazoo needs many minutes for 200 copies; `--only mirror,Curator` skips it. Curator needs
 Debian's libcurator-recipes-java and a JDK.
+
+With `--followers`, it times `zkstore follow` instead, as folder_followers.py describes.
 
 The exit code is 2 if the server does not start or the copies time out.
 """
@@ -24,8 +27,8 @@ import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack, ExitStack
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, ExitStack, contextmanager
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -34,6 +37,7 @@ import anyio
 from kazoo.client import KazooClient
 from kazoo.recipe.cache import TreeCache, TreeEvent
 
+from tools.bench import folder_followers
 from tools.harness.command_line import subset_parser
 from tools.harness.servers import under_test
 from tools.harness.servers.under_test import RunningServer, ServerUnderTestError
@@ -241,6 +245,15 @@ def table(results: dict[str, CopyResult]) -> str:
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
 
+@contextmanager
+def _new_server() -> Iterator[tuple[str, Path]]:
+    """Yield the address of an empty server, and its temporary directory."""
+    settings = {"maxSessionTimeout": str(_TIMEOUT_MS)}
+    with under_test.scratch(None) as home, RunningServer(under_test.zkstore(), home, settings=settings) as server:
+        server.wait_until_serving()
+        yield "{}:{}".format(*server.address), home
+
+
 def main(arguments: Sequence[str]) -> int:
     """Print the table."""
     parser = argparse.ArgumentParser(description="Compare zkstore's mirror with kazoo's and Curator's TreeCache.")
@@ -252,21 +265,25 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument(
         "--only", type=subset_parser(list(COPIERS)), default=COPIERS, help=f"any of {','.join(COPIERS)}"
     )
+    parser.add_argument(
+        "--followers", type=int, nargs="+", default=[], metavar="N", help="time N `zkstore follow` processes instead"
+    )
     options = parser.parse_args(arguments)
-    if min(options.znodes, options.clients, options.processes, options.writes, options.minutes) <= 0:
-        parser.error("--znodes, --clients, --processes, --writes and --minutes must be above 0")
+    if (
+        min(options.znodes, options.clients, options.processes, options.writes, options.minutes, *options.followers)
+        <= 0
+    ):
+        parser.error("--znodes, --clients, --processes, --writes, --minutes and --followers must be above 0")
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    settings = {"maxSessionTimeout": str(_TIMEOUT_MS)}
     results: dict[str, CopyResult] = {}
+    followed: dict[int, folder_followers.FollowResult] = {}
     try:
-        for name in options.only:
-            with (
-                under_test.scratch(None) as home,
-                RunningServer(under_test.zkstore(), home, settings=settings) as server,
-            ):
-                server.wait_until_serving()
-                servers = "{}:{}".format(*server.address)
+        for count in options.followers:
+            with _new_server() as (servers, home):
+                followed[count] = folder_followers.measure(servers, home, count, options.writes, 60 * options.minutes)
+        for name in () if options.followers else options.only:
+            with _new_server() as (servers, _):
                 _fill(servers, options.znodes)
                 results[name] = _measure(name, servers, options)
     except ServerUnderTestError as error:
@@ -275,4 +292,6 @@ def main(arguments: Sequence[str]) -> int:
     finally:
         if results:
             print(table(results))
+        if followed:
+            print(folder_followers.table(followed))
     return 0

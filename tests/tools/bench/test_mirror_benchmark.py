@@ -19,6 +19,14 @@ def test_a_short_run_measures_both_kinds_of_copy() -> None:
     assert [(row[0], len(row)) for row in rows] == [("mirror", 7), ("kazoo", 7)]
 
 
+def test_a_short_run_measures_each_number_of_followers() -> None:
+    command = [sys.executable, "-m", "tools", "bench-mirror", "--writes=2", "--followers", "1", "2"]
+    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    rows = [line[2:-2].split(" | ") for line in done.stdout.splitlines()[2:]]
+    assert [(row[0], len(row)) for row in rows] == [("1", 5), ("2", 5)]
+
+
 def test_the_table_has_the_first_and_the_last_copy_and_the_cost_of_one() -> None:
     table = mirror_benchmark.table({"mirror": CopyResult([2.0, 0.5], [0.001, 0.009, 0.002], 1.0, 8.0)})
     assert table.endswith("| mirror | 0.50 | 2.00 | 2.0 | 9.0 | 0.500 | 4.0 |")
