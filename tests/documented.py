@@ -11,6 +11,7 @@
   The output of a server is its first line on stdout.
 - A `text excerpt` block is the same, but the output may have more before, between and after its lines.
 - A page whose commands name `data/samples/` finds a copy of it.
+- git knows who the reader is, and nginx runs as an ordinary user.
 - Other blocks, such as `console`, are only shown.
 
 All happens in a network of its own, so that the ports are those of the page. Its mounts are its own too.
@@ -114,13 +115,14 @@ def _run_script(text: str, directory: Path, environ: Mapping[str, str]) -> dict[
     if subprocess.run([*_OWN_NETWORK, "true"], capture_output=True, check=False).returncode:
         pytest.skip("needs a network of its own, which the system does not grant (unshare)")
     script = directory / "page.sh"
-    require(*set(re.findall(r"\b(curl|nc|openssl|rclone) ", text)))
+    require(*set(re.findall(r"\b(curl|git|nc|nginx|openssl|rclone) ", text)))
     script.write_text(text)
     empty = directory / "empty"
     empty.mkdir()
     if "data/samples/" in text:
         shutil.copytree(CHECKOUT / "data/samples", empty / "data/samples")
-    environ = {**environ, "HOME": str(directory), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    path = f"{_equip_reader(directory)}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+    environ = {**environ, "HOME": str(directory), "PATH": path}
     done = subprocess.run(
         [*_OWN_NETWORK, "--mount", shutil.which("bash") or "bash", str(script)],
         cwd=empty,
@@ -134,6 +136,16 @@ def _run_script(text: str, directory: Path, environ: Mapping[str, str]) -> dict[
     last = shown[max(shown)] if shown else ""
     assert done.returncode == 0, f"{done.stderr[-3000:]}\nThe last block's output:\n{last[-3000:]}"
     return shown
+
+
+def _equip_reader(home: Path) -> Path:
+    """Write git's settings, and return a folder for the PATH. As the root of a user namespace, nginx would fail."""
+    (home / ".gitconfig").write_text("[user]\nname = you\nemail = you@localhost\n")
+    nginx = home / "bin/nginx"
+    nginx.parent.mkdir()
+    nginx.write_text(f'#!/bin/sh\nexec unshare --map-user=1000 {shutil.which("nginx")} "$@"\n')
+    nginx.chmod(0o755)
+    return nginx.parent
 
 
 def paste(shell: str, blocks: list[str], directory: Path) -> list[str]:

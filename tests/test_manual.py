@@ -80,7 +80,7 @@ from zkstore.client import connect_blocking
 
 {inline}
     with connect_blocking(server.address) as client:
-        assert client.get("/threads")[0] == b"8"
+        assert client.get("/shop/threads")[0] == b"8\\n"
 ```
 """
     documented.run(text + from_the_snapshot, tmp_path)
@@ -104,13 +104,12 @@ def test_the_readmes_killed_leader_logs_its_recovery_and_its_catch_up(tmp_path: 
 def test_each_block_of_the_readme_works_when_it_is_pasted_whole(shell: str, tmp_path: Path) -> None:
     text = README.read_text()
     install, _, *blocks, _ = re.findall(r"(?ms)^```sh\n(.*?)^```", text)  # The tests, and `observe`, need more.
-    (tmp_path / "worker.py").write_text(re.findall(r"(?ms)^```python\n(.*?)^```", text)[0])
     serve = f"{install.rpartition('&& ')[2].strip()} > demo.log 2>&1 &\n.venv/bin/zkstore status --wait 2m\n"
-    blocks[0] += "until .venv/bin/zkstore shell get /threads; do sleep 1; done\n"
+    blocks[0] += re.findall(r"`([^`]+)` previews how to revert", text)[0] + "\n"
     stop = re.findall(r"`([^`]+)` stops the servers", text)[0]
     stopped = "for n in 1 2 3; do flock local-ensemble/$n/lock true; done"
     shown = documented.paste(shell, [serve, *blocks, f"{stop}\n{stopped}\n"], tmp_path)
-    assert "threads: 8" in "".join(shown)
+    assert re.search(r"(?s)\b8\r\n.*applied by 1 follower.*/shop/threads", shown[1]), shown[1]
     assert re.search(_PROOF, shown[2])
     assert "serves clients" not in shown[2], "the servers' logs go to files"
 
@@ -250,7 +249,7 @@ def test_every_keyword_belongs_to_one_page() -> None:
 @pytest.mark.parametrize(
     ("words", "first"),
     [
-        (["nginx"], "**nginx** (`zkstore manual proxy`)"),
+        (["nginx", "proxy_pass"], "**nginx** (`zkstore manual proxy`)"),
         (["UWSGI", "thread"], "(`zkstore manual frameworks`): uWSGI before 2.0.27 needs `--enable-threads`."),
         (["former holder"], "**Keep a former holder from writing**"),
         (["partition([1],"], "`zk_ensemble` | `Ensemble` | three servers"),
@@ -285,6 +284,7 @@ def test_a_search_puts_guides_before_internals() -> None:
         ("take snapshot", "inspect"),
         ("restore backup", "backup"),
         ("add server", "service"),
+        ("nginx config file", "folders"),
     ],
 )
 def test_a_search_puts_the_guide_first(words: str, topic: str) -> None:

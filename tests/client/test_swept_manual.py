@@ -90,7 +90,7 @@ def test_the_worker_sees_the_new_setting(zk_proxy: Proxy, run: Run) -> None:
     def on_print(line: str, flush: bool) -> None:
         if line == "threads: 8":
             sys.exit()
-        with connect_blocking(zk_proxy.direct) as client, client.setting("/threads", int, default=0) as threads:
+        with connect_blocking(zk_proxy.direct) as client, client.setting("/shop/threads", int, default=0) as threads:
             threads.set(8)
 
     with pytest.raises(SystemExit):

@@ -158,8 +158,8 @@ def test_the_readmes_worker_goes_on_after_a_bad_value_and_after_its_server_was_a
         zk_server.expire(*zk_server.sessions)
         zk_server.restart()
         with connect_blocking(zk_server.address) as admin:
-            admin.create("/threads", b"many")
-            admin.set("/threads", b"8")
+            admin.create("/shop/threads", b"many", makepath=True)
+            admin.set("/shop/threads", b"8")
         assert worker.stdout.readline() == "threads: 8\n"
 
 
