@@ -173,6 +173,17 @@ async def test_a_large_subtree_is_not_copied_and_its_gaps_are_told(server, has_m
 
 
 @pytest.mark.trio
+async def test_a_readable_znode_below_an_unreadable_one_is_watched(server, has_mirror):
+    async with connect(server.address) as client:
+        await client.create("/a/b/c", makepath=True)
+        await client.set_acl("/a/b", PRIVATE)
+    async with watching(server.address, is_recursive=True, paths=[]) as (writer, watcher):
+        assert await watcher.take(1) == ["you may not read /a/b, so changes at and below that may be missing"]
+        await writer.set("/a/b/c", b"1")
+        assert await watcher.take(1) == ["data_changed /a/b/c"]
+
+
+@pytest.mark.trio
 async def test_a_znode_that_an_acl_hides_is_not_called_deleted(server, has_mirror):
     async with watching(server.address, is_recursive=True, paths=["/a", "/a/b", "/a/b/c"]) as (writer, watcher):
         async with watcher.away(server.disconnect):

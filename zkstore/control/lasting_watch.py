@@ -134,10 +134,12 @@ class LastingWatch:
         client = self._client
         async with client.mirror(self._top) as mirror:
             changes = mirror.changes()
+            start_zxid = mirror.zxid
+            unreadable: list[str] = await client.retry(mirror.unreadable, tries_max=None) if self._is_recursive else []
+            if unreadable:
+                return  # Only a persistent watch reports the readable znodes below an unreadable one.
             self._has_begun = True
-            start_zxid = self._told_zxid = mirror.zxid
-            if self._is_recursive:
-                self._warn_of_unreadable(await client.retry(mirror.unreadable, tries_max=None))
+            self._told_zxid = start_zxid
             while not self._has_outgrown(mirror, start_zxid):
                 change = None
                 with trio.move_on_after(_POLL_INTERVAL_S):  # A child that the client may not read brings no change.
