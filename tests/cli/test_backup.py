@@ -355,6 +355,8 @@ def test_the_timer_fails_on_a_stopped_member_and_on_a_backup(
     new = tmp_path / "not started yet"
     assert zkstore(["restore", str(good), str(new)]) == 0
     (new / "myid").write_text("1\n")
+    assert zkstore(["backup", str(member.data_dir), str(tmp_path / "stopped.zkb")]) == 0
+    assert "this member is stopped. It may be behind" in capsys.readouterr().err
     for source, why in ((member.data_dir, "is stopped"), (new, "is stopped"), (good, "this is a backup")):
         assert program.main(["--keep=1", str(source), str(backups)]) == 1
         assert why in capsys.readouterr().err
@@ -402,3 +404,18 @@ def test_a_backup_is_not_written_to_a_terminal(
     said = capsys.readouterr()
     assert not said.out
     assert "leave out -t" in said.err
+
+
+def test_the_owner_is_recognised_at_a_server_that_was_restarting(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    owned_at = local_servers.owned_at
+
+    def not_yet(*_: object) -> list[object]:
+        monkeypatch.setattr(local_servers, "owned_at", owned_at)
+        return []
+
+    with Server(tmp_path / "data") as server:
+        monkeypatch.setattr(local_servers, "owned_at", not_yet)
+        assert zkstore(["backup", "--server", server.address, str(tmp_path / "now.zkb")]) == 0
+    assert local_servers.owned_at is owned_at and holds(tmp_path / "now.zkb", b"/zookeeper")

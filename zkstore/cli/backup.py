@@ -18,6 +18,7 @@ from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client import connect_string
 from zkstore.common.clock import wall_ms
+from zkstore.control.committed import why_stopped_member_lags
 from zkstore.errors import (
     ConnectionLossError,
     DirectoryUnusableError,
@@ -57,7 +58,7 @@ the newest name has the newest data.
 The command reports the backup to the server, unless the backup is stale or you give --at. The server warns when its
 newest backup gets too old. `zkstore manual backup` shows how to make backups on a schedule.
 
-The directory of a member that has crashed may end with txns that were never committed; the command warns of that.
+A stopped member may be behind, and after a crash its last txns may never have been committed; the command says so.
 The command fails if it finds damage in SOURCE, and it reads the new file back. It cannot see what arrives through a
 pipe, so run `zkstore verify` at the receiving end. The file is compressed, and each of its parts has a checksum.
 `zkstore inspect FILE` shows a backup's contents, and `zkstore restore FILE ...` restores it.
@@ -200,6 +201,19 @@ def _write_with_retries(
             if is_piped or not attempts_left:
                 raise
             report.parts.clear()  # Drop the findings of the failed attempt.
+        except StorageError as error:
+            if not _has_found_login_after(error, options):
+                raise
+
+
+def _has_found_login_after(error: StorageError, options: argparse.Namespace) -> bool:
+    """Look for the owner's login again if a server has refused a stranger. A restarting server had none to find."""
+    from zkstore.client.history import HistoryDisabledError
+
+    if options.auth or not isinstance(error.__cause__, HistoryDisabledError):
+        return False
+    server_options.log_in_as_owner_by_default(options)
+    return bool(options.auth)
 
 
 @contextmanager
@@ -230,6 +244,8 @@ def _write(
 ) -> BackupSummary:
     live_source.refuse_login_for_files(options.source, options)
     with open_for_copy("backup", options, report, must_be_current=bool(rotation)) as (source, zxid):
+        if options.at is None and (why := why_stopped_member_lags(source.info)):
+            report.warn(why)
         if options.history and source.info.is_apaches and source.info.has_segments:
             advice = "Leave out --history. To keep the history, keep these files: zkstore also opens an archive of them"
             raise StorageError("a backup cannot hold Apache ZooKeeper's logs", where=options.source, advice=advice)
