@@ -145,7 +145,7 @@ class Planner:
         while drop := retention.next_drop(
             history,
             history_bytes_max=budget_bytes,
-            snapshots_kept=self._store._snapshots_kept,
+            snapshots_kept=self._store.snapshots_kept,
             needed_zxid=self._needed_zxid,
             free_bytes=sys.maxsize,
         ):
