@@ -169,7 +169,7 @@ async def test_overdue_members_that_start_together_keep_their_different_moments(
             files.set_age(90_000)
             nursery.start_soon(files.timer(interval_s, server_id).run)
         await pass_time(mock_clock, 0)
-        for _ in range(61):
+        for _ in range(63):
             await pass_time(mock_clock, 5)
             moments_s = {key: trio.current_time() for key, files in members.items() if files.zxids()[1]} | moments_s
         nursery.cancel_scope.cancel()

@@ -3,6 +3,7 @@
 A changed tree is due one interval after the newest snapshot, whatever has caused that snapshot. The server takes it at
 its *moment* that is nearest to that time, or at its next moment if it is overdue. Moments follow the wall clock and
 differ between members, so that the members do not all load their disks at once, whenever they have started.
+For a standalone server, any time is a moment.
 
 The timer's work is extra. It purges no log, and `Checkpoints` schedules its own checkpoints, snapshots and purges as if
 there were no timer. `storage.retention` says which timed snapshots stay.
@@ -12,7 +13,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from zkstore.errors import DamageError, GivenUpError, StorageError
@@ -29,7 +30,8 @@ _INTERVAL_S_MAX: Final = 86_400.0
 _BYTES_PER_INTERVAL: Final = 4 << 20  # Each such part of the tree adds `_INTERVAL_S_MIN` to the default interval.
 _RETRY_S: Final = 10.0
 _PAUSE_S_MIN: Final = 0.01  # A sleep that ends a little early must not be followed by another for the same moment.
-_STANDALONE_MOMENTS: Final = 10  # A standalone server avoids nobody, so it has at least this many in an interval.
+_POLL_INTERVAL_S: Final = 0.25
+_SETTLING_SHARE: Final = 0.1  # After a start, clients come first for this part of an interval, or for `_RETRY_S`.
 _GOLDEN_RATIO: Final = (1 + math.sqrt(5)) / 2  # Its multiples spread evenly over a period, however many there are.
 _SPARSE_FACTOR: Final = 2  # LMDB's pages may stay half empty.
 _FAILED: Final = "writing it has failed; see the server's log"
@@ -68,20 +70,29 @@ class SnapshotTimer:
         self._newest_bytes = 0
         self._counted_from_s = -math.inf  # by the loop's clock, which nobody sets
 
-    async def run(self) -> None:
-        """Write whenever a snapshot is due, until cancelled. Moments that pass during a write are skipped."""
+    async def run(self, sleep: Callable[[float], Awaitable[None]] | None = None) -> None:
+        """Write whenever a snapshot is due, until cancelled. `sleep` waits between two polls."""
         if self._set_interval_s == 0:
             return
         await self._look_at_newest()
+        settled_s = self._machine.loop_time_s() + min(_RETRY_S, self._interval_s() * _SETTLING_SHARE)
         while True:
-            # Without earlier retries, a regular backup could coincide with each of a member's moments.
-            period_s = min(self._period_s(), _RETRY_S) if self.skip_reason else self._period_s()
-            await self._machine.sleep(pause_s(period_s, self._server_id or 0, self._machine.wall_ms() / 1000))
-            if not self._is_due():
+            await self._sleep_until_moment(sleep or self._machine.sleep)
+            if self._machine.loop_time_s() < settled_s or not self._is_due():
                 continue
             await self._look_at_newest()  # Writes, or a learner, may have caused a snapshot meanwhile.
             if self._is_due():
                 await self.write()
+
+    async def _sleep_until_moment(self, poll: Callable[[float], Awaitable[None]]) -> None:
+        if self.skip_reason:  # Without earlier retries, a regular backup could coincide with each moment.
+            period_s = min(self._interval_s(), _RETRY_S)
+        elif self._server_id is None:
+            await poll(_POLL_INTERVAL_S)  # Any moment will do, so an idle server need not wake for one.
+            return
+        else:
+            period_s = self._period_s()
+        await self._machine.sleep(pause_s(period_s, self._server_id or 0, self._machine.wall_ms() / 1000))
 
     def _interval_s(self) -> float:
         # A snapshot shows how well this tree fills LMDB's pages, unless the tree has shrunk since.
@@ -91,10 +102,9 @@ class SnapshotTimer:
 
     def _period_s(self) -> float:
         """Return the time between two moments. It does not follow the tree's size, so all members agree on it."""
-        interval_s = self._set_interval_s or _INTERVAL_S_MIN
         if self._server_id is None:
-            return min(interval_s / _STANDALONE_MOMENTS, _RETRY_S)
-        return min(interval_s, _INTERVAL_S_MIN)
+            return _POLL_INTERVAL_S
+        return min(self._set_interval_s or _INTERVAL_S_MIN, _INTERVAL_S_MIN)
 
     def _is_due(self) -> bool:
         if self._checkpoints.tree.zxid == self._newest_zxid:
