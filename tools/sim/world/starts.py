@@ -196,14 +196,20 @@ class StartWorld(OperatorWorld):
                 self._acknowledged[path] = ensemble_id, node.host.peer.state.epoch
 
     def _note_forcing(self, node: Node) -> None:
-        """A server may force its lines, and so give up writes, if all omitted voters were out of its reach."""
+        """A server may force its lines, and so give up writes, if all omitted voters were out of its reach.
+
+        They are also out of reach if they have removed it, and its lines name none of them: then neither side dials.
+        """
         assert node.host is not None
         state, since_us = node.host.peer.state, self.scheduler.now_us - _NOTICE_US
-        omitted = self._voters.get(node.server_id, frozenset()) - state.voters
+        former = self._voters.get(node.server_id, frozenset())
+        omitted = former - state.voters
         self._voters[node.server_id] = state.voters
         if omitted and state.given_up_zxid >= 0:
             self.counts["forced lines"] += 1
-            if all(self._out_of_reach_us[node.server_id, one] >= since_us for one in omitted):
+            in_reach = [self.nodes[one] for one in omitted if self._out_of_reach_us[node.server_id, one] < since_us]
+            is_dialled = any(each.host and node.server_id in each.host.peer.state.addresses for each in in_reach)
+            if not in_reach or (omitted == former and not is_dialled):
                 self.may_fork.add(node.disk.log.ensemble_id)
 
     def _owed(self, ensemble_id: bytes | None, before_epoch: int = 1 << 32) -> set[bytes]:
