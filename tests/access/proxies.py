@@ -28,6 +28,9 @@ _ENDS_WITH_US: Final = ("setpriv", "--pdeathsig", "KILL", "--")
 Commands = Iterator[tuple[Sequence[str], int]]
 """The programs to start in order, each with the port that it listens on."""
 
+Proxy = Callable[[Path, int, int], Commands]
+"""Takes a folder, its own port and the server's port."""
+
 _RELAY: Final = """
 import asyncio, sys
 async def pump(reader, writer):
@@ -104,7 +107,7 @@ def _sidecar(_: Path, front: int, back: int) -> Commands:
 
 _BARE_HAPROXY: Final = "listen zkstore\n mode {}\n bind :80\n server one 127.0.0.1:8080\n"
 
-PROXIES: Final[dict[str, Callable[[Path, int, int], Commands]]] = {
+PROXIES: Final[dict[str, Proxy]] = {
     "nginx": partial(_nginx, "server { listen 80; location / { proxy_pass http://127.0.0.1:8080; } }"),
     "haproxy": partial(_haproxy, _BARE_HAPROXY.format("http")),
     "haproxy-tcp": partial(_haproxy, _BARE_HAPROXY.format("tcp")),
@@ -118,15 +121,22 @@ TUNNELS: Final = ("haproxy-tcp", "ssh", "sidecar")
 """The proxies that forward raw bytes, and so also work for the client port."""
 
 
+def nginx_with(directives: str, certificate: Path | None = None) -> Proxy:
+    """Return the manual's nginx with more directives. With the file of a certificate and its key, it speaks TLS."""
+    tls = f" ssl; ssl_certificate {certificate}; ssl_certificate_key {certificate}" if certificate else ""
+    return partial(_nginx, _shown("nginx").replace("listen 80;", f"listen 80{tls}; {directives}"))
+
+
 @contextmanager
-def running(proxy: str, home: Path, back: int) -> Iterator[int]:
-    """Run a proxy that forwards to the port `back`, and yield its own port."""
+def running(proxy: str | Proxy, home: Path, back: int) -> Iterator[int]:
+    """Run a proxy that forwards to the port `back`, and yield its own port. A string names one of `PROXIES`."""
+    commands = PROXIES[proxy] if isinstance(proxy, str) else proxy
     home.mkdir()
     (front,) = free_ports(1)
     environ = {"PATH": os.environ["PATH"], "HOME": str(home)}
     with ExitStack() as stack:
         log = stack.enter_context((home / "log").open("wb"))
-        for command, port in PROXIES[proxy](home, front, back):
+        for command, port in commands(home, front, back):
             process = subprocess.Popen(
                 [*_ENDS_WITH_US, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environ
             )

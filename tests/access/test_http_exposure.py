@@ -121,8 +121,9 @@ def test_a_server_without_a_leader_shows_its_state_and_znodes_only_in_read_only_
         ensemble[2].stop()
         wait_until(lambda: last.mode == "looking" and last.is_serving == is_read_only)
         with Tab(last.data_dir, f"Bearer {(last.data_dir / 'owner-token').read_text().strip()}") as owner:
-            for path in ("/", "/livez", "/metrics", "/api/about", "/api/overview", "/api/server", "/api/sessions"):
+            for path in ("/", "/livez", "/metrics", "/api/about", "/api/overview", "/api/server"):
                 assert owner.ask(path).status == 200, path
+            assert owner.ask("/api/sessions").status == (200 if is_read_only else 503)
             if is_read_only:
                 assert owner.ask("/api/v1/storage/shop").body == b"kept"
             else:

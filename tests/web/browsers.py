@@ -26,6 +26,12 @@ _PROGRAMS = ("chromium-headless-shell", "chromium", "google-chrome")
 
 _FLAGS = ["--disable-background-networking", "--no-first-run", "--disable-sync"]
 
+HIDE = """(isHidden) => {
+  Object.defineProperty(document, "hidden", { value: isHidden, configurable: true });
+  document.dispatchEvent(new Event("visibilitychange"));
+}"""
+"""Simulates switching to another tab. In Playwright all tabs are visible."""
+
 _RECORD = """selector => {
   const known = new WeakSet(), seen = [];
   new MutationObserver(() => {
@@ -74,7 +80,9 @@ class WebUiServer(ServerProcess):
 
 def open_page(browser: Browser, address: str, *, width: int = 1280, is_owner: bool = True) -> Page:
     """Open the web UI in a new profile, through the owner's link if `is_owner`. A script error fails the test."""
-    page = browser.new_context(viewport={"width": width, "height": 800}, locale="en-GB").new_page()
+    # A test's proxy has a certificate of the test's own authority.
+    context = browser.new_context(viewport={"width": width, "height": 800}, locale="en-GB", ignore_https_errors=True)
+    page = context.new_page()
     page.set_default_timeout(DEADLINE_MS)
     page.on("pageerror", lambda error: pytest.fail(f"the page failed: {error}"))
     page.on("dialog", lambda dialog: pytest.fail(f"a script of somebody else ran: {dialog.message}"))

@@ -118,4 +118,4 @@ def test_a_site_that_opens_the_page_keeps_no_hold_of_it() -> None:
 
 def test_the_page_is_small() -> None:
     """This is what a browser downloads."""
-    assert sum(len(_answer(path, {}, accept_encoding="gzip").content) for path in ("/", "/web/page.js")) < 57_000
+    assert sum(len(_answer(path, {}, accept_encoding="gzip").content) for path in ("/", "/web/page.js")) < 60_000

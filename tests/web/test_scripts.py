@@ -629,7 +629,7 @@ def test_the_graphs_of_an_idle_server_are_read_aloud_as_0(page: Page) -> None:
     script = f"""() => {{{assets.script("servers")}
       const view = new $servers.ServersView();
       const total = {{ time_ms: 0, requests: 0, write_latency_ms: 0, outstanding: 0, connections: 0 }};
-      view.draw({{ figures: {{}}, members: [] }}, {{ time_ms: 0, total, minutes: [total] }});
+      view.draw({{ figures: {{}}, members: [] }}, {{ load: {{ time_ms: 0, total, minutes: [total] }} }});
       const said = [...view.element.querySelectorAll("svg")].map((graph) => graph.getAttribute("aria-label"));
       return said.map((text) => text.split("at most ")[1]);
     }}"""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from zkstore.common.background import DiskGauge
 from zkstore.common.slicing import batches
@@ -48,11 +48,14 @@ if TYPE_CHECKING:
     from zkstore.net.peers.queries import PeerQueries
     from zkstore.server.rebalancing import Rebalancing
 
+_UNHEARD_MS_MAX: Final = 4000
+
 
 class ServerView:
     """One running server, as seen by the code that reports its stats.
 
-    While it is not serving, only `config`, `is_serving`, `is_read_only`, `facts` and the attributes may be used.
+    While it is not serving, only `config`, `is_serving`, `is_read_only`, `has_quorum`, `facts` and the
+    attributes may be used.
 
     Attributes:
         role_metrics: None on a standalone server.
@@ -134,6 +137,20 @@ class ServerView:
     def expects_leader(self) -> bool:
         """Return whether this member has just lost its leader, and lets its clients wait for the next one."""
         return not self.is_serving() and self._replica.now_ms < self._replica.hold_until_ms
+
+    def has_quorum(self) -> bool:
+        """Return whether this server serves clients, and has lately heard its leader, or a quorum that it leads.
+
+        A member that is cut off may go on serving until syncLimit has passed.
+        """
+        if not self.is_serving() or self.is_read_only():
+            return False
+        ensemble = self._config.ensemble
+        if ensemble is None or ensemble.is_apaches:  # Apache's leader is heard outside the peer.
+            return True
+        state = self.member.peer.state
+        is_sole_voter = state.has_quorum({state.settings.server_id})
+        return is_sole_voter or state.leaderless_ms < max(_UNHEARD_MS_MAX, 2 * state.settings.suspicion_ms)
 
     def is_read_only(self) -> bool:
         """Return whether this member has no leader and serves only reads."""

@@ -36,8 +36,8 @@ _EXPORT: Final = re.compile(r"^export (?=(?:async )?(?:const|class|function\*?) 
 _JSDOC: Final = re.compile(r"^ */\*\*(?:[^*]|\*(?!/))*\*/\n|/\*\*.*?\*/ ?", re.DOTALL | re.MULTILINE)
 """Matches JSDoc comments, which are a sizeable part of the script and of no use to a browser."""
 
-_IDLE_TEXT: Final = re.compile(r"^ *(?://.*|/\*.*\*/)?\n|^ +", re.MULTILINE)
-"""Matches indentation, empty lines and lines of comment. They can be dropped: no string in a module spans lines."""
+_IDLE_TEXT: Final = re.compile(r"^ *(?://.*|/\*.*\*/)?\n|^ +|(?<=[;{,]) // .*", re.MULTILINE)
+"""Matches indentation, empty lines and comments. They can be dropped: no string spans lines, or contains ` // `."""
 
 _CSS_PADDING: Final = re.compile(r"\s?([{};])\s")
 """Matches braces and semicolons with the spaces around them. No CSS string contains a brace or a semicolon."""

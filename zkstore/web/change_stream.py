@@ -4,6 +4,8 @@ A tab sends the Stat fields that it last read, and any difference is reported im
 the first event, or during a disconnection. After that, the records are polled several times a second. A poll costs one
 `is` comparison per znode, however many writes occurred. The polls for all tabs happen at the same instant, so opening
 more tabs does not interrupt the server more often.
+
+A tab whose stream is missing or quiet asks /api/poll instead, which compares the Stat fields once.
 """
 
 from __future__ import annotations
@@ -65,7 +67,7 @@ class ChangeStream:
         self._turn = turn
         # `shown` may already reflect a change since the last poll, because one component of the page has read the znode
         # again. Queue such changes now, so that the page's other components are still notified.
-        self._pending = dict(self._changes())
+        self._pending = dict(self.changes())
 
         tree = self._reader.trees.current()
         records: dict[bytes, bytes | None] = {}
@@ -92,7 +94,7 @@ class ChangeStream:
             tree = now()  # fetched each time, because a follower that syncs by snapshot replaces its tree
             if is_serving() and (tree.zxid != zxid or self._pending):
                 zxid = tree.zxid
-                for path, what in self._changes():
+                for path, what in self.changes():
                     events.append(ServerSentEvent(json.dumps({"path": values.text(path), "what": what}), "change"))
 
             poll = int(trio.current_time() * _POLLS_PER_SECOND)
@@ -106,7 +108,7 @@ class ChangeStream:
                 await emit(event)
             await trio.sleep_until((poll + 1) / _POLLS_PER_SECOND)
 
-    def _changes(self) -> list[tuple[bytes, str]]:
+    def changes(self) -> list[tuple[bytes, str]]:
         """Return (path, kind of change) for each change since the last call that the user may see."""
         get = self._reader.trees.current().get
         found, self._pending = self._pending, {}

@@ -24,12 +24,16 @@ from zkstore.server.view import ServerView
 
 
 def heartbeat(view: ServerView, replica: Replica) -> dict[str, Any]:
-    """Return the stats that the web UI graphs every second. The write count and write time are cumulative."""
+    """Return the status that each page gets every second. The write count and write time are cumulative.
+
+    `doubt` says why this server's znodes and sessions may be out of date, or is "". See `static/freshness.js`.
+    """
     if not view.is_serving():
-        return {"mode": "read-only" if view.is_read_only() else "not serving"}
+        return {"mode": "not serving", "doubt": "election" if view.expects_leader() else "no quorum"}
     overview = view.overview()
     return {
         "mode": overview.mode,
+        "doubt": "" if view.has_quorum() else "no quorum",
         "zxid": zxids.text(overview.zxid),
         "received": overview.received,
         "sent": overview.sent,

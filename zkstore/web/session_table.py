@@ -80,7 +80,7 @@ async def table(view: ServerView, rights: HttpRights, request: Request) -> Field
         return {**_row(each, timeouts.get(each.session_id), paths), **watches}
 
     def page() -> Fields:
-        timeouts = view.session_timeouts() if view.is_serving() else {}
+        timeouts = view.session_timeouts()
         sessions = _all_sessions(timeouts, by_server)
         matching = sorted_in_steps([each for each in sessions.values() if _matches(each, words)], key=key)
         if is_descending:

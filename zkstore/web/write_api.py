@@ -16,8 +16,9 @@ from zkstore.model.record import TTL_MS_MAX
 from zkstore.net.http import json_text, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.web import login_form, parameters
+from zkstore.web import login_form, parameters, server_status, values
 from zkstore.web.app import WebApp, json_handler
+from zkstore.web.change_stream import ChangeStream
 from zkstore.web.users import LogIn, WebUser
 from zkstore.web.writing import single
 
@@ -37,6 +38,7 @@ class WriteApi:
             "login": self._log_in,
             "logout": self._log_out,
             "show": self._show,
+            "poll": self._poll,
             "create": self._create,
             "set": self._set,
         }
@@ -87,6 +89,18 @@ class WriteApi:
             stream.belong_to(user)
         stream.show(parameters.shown_znodes(given), parameters.integer(given, "turn", default=0))
         return {}
+
+    async def _poll(self, request: Request) -> Any:
+        """Return what a `ChangeStream` would send now: the server's status, and which of the tab's znodes differ."""
+        live = self._app.live
+        assert live is not None, "files have no such route"
+        stream = ChangeStream(self._app.status_reader(request), facts=str)
+        stream.show(parameters.shown_znodes(await parameters.body(request)))
+        changes = stream.changes() if live.view.is_serving() else []
+        return {
+            "facts": server_status.heartbeat(live.view, live.replica),
+            "changes": [{"path": values.text(path), "what": what} for path, what in changes],
+        }
 
     # --- writing ----------------------------------------------------------------------------------
 

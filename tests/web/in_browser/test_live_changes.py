@@ -9,16 +9,10 @@ from kazoo.client import KazooClient
 from playwright.sync_api import Browser, Request, expect
 
 from tests.waiting import DEADLINE_MS
-from tests.web.browsers import WebUiServer, open_page, record
+from tests.web.browsers import HIDE, WebUiServer, open_page, record
 from zkstore.testing.servers.ensemble import Ensemble
 
 pytestmark = pytest.mark.heavy
-
-HIDE = """(isHidden) => {
-  Object.defineProperty(document, "hidden", { value: isHidden, configurable: true });
-  document.dispatchEvent(new Event("visibilitychange"));
-}"""
-"""Simulates switching to another tab. In Playwright all tabs are visible."""
 
 
 def test_sessions_changes_and_what_is_deleted_come_by_themselves(

@@ -37,10 +37,10 @@ export async function upload(name, query, file) {
   return answer(await send(address(name, query), { method: "POST", body: file }));
 }
 
-/** @param {string} name @param {object} [body] @returns {Promise<any>} */
-export async function apiPost(name, body = {}) {
+/** @param {string} name @param {object} [body] @param {AbortSignal} [signal] @returns {Promise<any>} */
+export async function apiPost(name, body = {}, signal) {
   const headers = { "Content-Type": "application/json" };
-  return answer(await send(address(name, {}), { method: "POST", headers, body: JSON.stringify(body) }));
+  return answer(await send(address(name, {}), { method: "POST", headers, body: JSON.stringify(body), signal }));
 }
 
 /** @param {string} name @param {Record<string, string | number | undefined>} query */

@@ -1,5 +1,6 @@
 /** The messages that replace content which cannot be shown, and the status bar. */
 import { about, logIn, ownerHint } from "./about.js";
+import { time } from "./display.js";
 import { button, fill, h, icon } from "./dom.js";
 
 /**
@@ -38,16 +39,21 @@ export function closed(what, why) {
 
 /**
  * Show the current restrictions, such as offline or read-only, in the bottom bar. The bar is hidden if there are none.
- * @param {{isOffline: boolean, lostLogIn: string}} state `lostLogIn` names the user whose login has ended
+ * @param {import("./freshness.js").Freshness} freshness @param {string} lostLogIn names the user whose login has ended
  */
-export function showLimits({ isOffline, lostLogIn }) {
+export function showLimits({ doubt, heardMs }, lostLogIn) {
+  const isOffline = doubt === "silent";
+  const isAway = Boolean(doubt) && doubt !== "behind";
   const bar = /** @type {HTMLElement} */ (document.getElementById("limits"));
   const say = (/** @type {string} */ head, /** @type {(string | Node)[]} */ ...rest) =>
-    fill(bar, icon(isOffline ? "servers" : "lock"), h("p", {}, h("strong", {}, head), " ", rest));
+    fill(bar, icon(isAway ? "servers" : "lock"), h("p", {}, h("strong", {}, head), " ", rest));
   const openLink = ["run ", h("code", {}, "zkstore link"), " on the server's machine and open the link it prints"];
   const state = about.demands_log_in ? "closed" : about.may_write ? "anonymous" : "read-only";
   document.body.classList.toggle("is-offline", isOffline);
-  if (isOffline) say("The server does not answer.", "What you see may be out of date. The page reconnects by itself.");
+  bar.classList.toggle("is-fault", isOffline || doubt === "no quorum");
+  if (isOffline) say("The server does not answer.", `Nothing here is newer than ${time(heardMs)}. The page reconnects by itself.`);
+  else if (doubt === "no quorum") say("This server has no quorum.", "Its znodes, sessions, locks and figures may be out of date. Another server may know better.");
+  else if (doubt === "election") say("The servers are electing a leader.", "The page goes on when they have one.");
   else if (about.warnings.length) say("Read these files with care:", about.warnings.join("; "));
   else if (!about.is_live) fill(bar);
   else if (about.has_old_token && !about.who.length) say(`The server has restarted, so this view is ${state}.`, "Its link changes with each start: ", ...openLink, ".");

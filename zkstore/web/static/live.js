@@ -1,4 +1,5 @@
 import { apiPost } from "./api.js";
+import { since } from "./freshness.js";
 
 const HOLDS = "holds-ephemerals";
 
@@ -6,9 +7,12 @@ const HOLDS = "holds-ephemerals";
 const PLACES = ["listener-1", "listener-2", "listener-3", "listener-4"];
 /** A tab that has not renewed its slot for this long counts as closed. */
 const GONE_MS = 5000;
-/** How long a tab without a slot stays connected, and how long it then waits. */
-const VISIT_MS = 500;
-const REST_MS = 4000;
+/** The server sends its status every second. After this long without one, the tab asks for it. */
+const QUIET_MS = 1500;
+const POLL_TIMEOUT_MS = 8000;
+/** A stream that has been quiet for this long is replaced, because a connection can die without an error. */
+const DEAD_MS = 30_000;
+const TICK_MS = 500;
 
 /** The storage that all tabs share, or null if the browser blocks it. */
 const shared = (() => {
@@ -26,15 +30,16 @@ export const hold = () => sessionStorage.setItem(HOLDS, "yes");
  * Receives live updates as server-sent events. After a reconnect, it resends what it knows and gets the missed changes.
  *
  * All tabs share the browser's six connections to a server, and a seventh request would wait forever. So a tab stays
- * connected only while it is visible. If more than four are visible, the others connect briefly every few seconds.
+ * connected only while it is visible, and only four tabs do. A visible tab polls whenever no stream brings it news: it
+ * may have no slot, the server may refuse the stream, or a proxy may buffer it.
  */
 export class Live {
   /**
    * @param {(change: {path: string, what: string}) => void} onChange
-   * @param {(facts: any) => void} onFacts
-   * @param {(isConnected: boolean) => void} onState
+   * @param {(facts: any) => void} onFacts gets null if the server has failed to answer
+   * @param {() => void} onReconnect
    */
-  constructor(onChange, onFacts, onState) {
+  constructor(onChange, onFacts, onReconnect) {
     this.id = crypto.randomUUID?.() ?? Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16)).join("");
     /** @type {Record<string, any>} */
     this.known = {};
@@ -42,13 +47,13 @@ export class Live {
     this.turns = 0;
     /** @type {EventSource | null} */
     this.source = null;
-    this.hears = { onChange, onFacts, onState };
-    this.leaving = 0;
-    this.resting = 0;
-    document.addEventListener("visibilitychange", () => this.takeTurns());
+    this.hears = { onChange, onFacts, onReconnect };
+    this.streamedMs = this.heardMs = Date.now();
+    this.isPolling = this.wasOpen = this.isReloading = false;
+    document.addEventListener("visibilitychange", () => this.tick());
     addEventListener("pagehide", () => this.giveUpPlace());
-    addEventListener("storage", () => this.resting && this.hasPlace() && this.takeTurns());
-    this.takeTurns();
+    setInterval(() => this.tick(), TICK_MS);
+    this.tick();
   }
 
   /** Claim or renew a slot. @returns {boolean} whether this tab has one */
@@ -65,47 +70,57 @@ export class Live {
     for (const place of PLACES) if (shared?.getItem(place)?.startsWith(this.id)) shared.removeItem(place);
   }
 
-  /** Connect, or release the connection if the tab is hidden. */
-  takeTurns() {
+  /** Connect or poll as needed, or release the connection if the tab is hidden. */
+  tick() {
     if (document.hidden && !sessionStorage.getItem(HOLDS)) {
       this.stop();
-      this.giveUpPlace();
-    } else if (!this.source) {
-      this.stop();
-      this.source = this.listen();
+      return this.giveUpPlace();
     }
+    const hasPlace = this.hasPlace();
+    if (!hasPlace || since(this.streamedMs) > DEAD_MS) this.stop();
+    if (hasPlace) this.source ??= this.listen();
+    if (since(this.heardMs) > QUIET_MS) this.poll();
   }
 
   stop() {
-    clearTimeout(this.leaving);
-    clearTimeout(this.resting);
-    this.leaving = this.resting = 0;
     this.source?.close();
     this.source = null;
   }
 
-  rest() {
-    this.stop();
-    this.resting = window.setTimeout(() => this.takeTurns(), REST_MS);
-  }
-
   listen() {
-    const { onChange, onFacts, onState } = this.hears;
+    const { onChange, onFacts, onReconnect } = this.hears;
     const source = new EventSource(`/api/live?id=${this.id}`);
+    this.streamedMs = Date.now();
     source.addEventListener("open", () => {
-      onState(true);
+      if (this.wasOpen) onReconnect();
+      this.wasOpen = true;
       this.say();
     });
-    source.addEventListener("error", () => {
-      onState(false);
-      if (source.readyState === EventSource.CLOSED) setTimeout(reloadWhenReady, 3000);
-    });
+    source.addEventListener("error", () => this.poll()); // a proxy may end the stream of a sound server
     source.addEventListener("change", (event) => onChange(JSON.parse(event.data)));
     source.addEventListener("facts", (event) => {
+      this.streamedMs = this.heardMs = Date.now();
+      this.hasPlace(); // the timers of a hidden tab are too slow to renew its slot
       onFacts(JSON.parse(event.data));
-      if (!this.leaving && !this.hasPlace()) this.leaving = window.setTimeout(() => this.rest(), VISIT_MS);
     });
     return source;
+  }
+
+  async poll() {
+    if (this.isPolling) return;
+    this.isPolling = true;
+    const { heardMs } = this;
+    const found = await apiPost("poll", { znodes: this.known }, AbortSignal.timeout(POLL_TIMEOUT_MS)).catch((error) => ({ error }));
+    this.isPolling = false;
+    if (heardMs !== this.heardMs) return; // the stream has said something newer
+    this.heardMs = Date.now();
+    this.hears.onFacts(found.facts ?? null);
+    for (const change of found.changes ?? []) this.hears.onChange(change);
+    const isRefused = found.error && (found.error.kind === "NoAuth" || this.source?.readyState === EventSource.CLOSED);
+    if (isRefused && !this.isReloading) {
+      this.isReloading = true;
+      setTimeout(reloadWhenReady, 3000);
+    }
   }
 
   /** Set the watched znodes. @param {Record<string, any>} znodes each path's last known Stat fields, or null if it is missing */

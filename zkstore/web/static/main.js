@@ -9,6 +9,7 @@ import { button, escaped, fill, h, icon } from "./dom.js";
 import { edit } from "./edit_data.js";
 import { showLimits } from "./fallbacks.js";
 import { filesViews } from "./files.js";
+import { Freshness } from "./freshness.js";
 import { Live, reloadWhenReady } from "./live.js";
 import { OverviewView } from "./overview.js";
 import { RecipesView } from "./recipes.js";
@@ -52,7 +53,13 @@ const tree = new Tree(() => watch());
 let shown = Promise.resolve();
 /** Whether the displayed znode changed while a dialog was open. */
 let isBehind = false;
-const limits = { isOffline: false, lostLogIn: "" };
+let lostLogIn = "";
+/** The server's last status. @type {{mode?: string, zxid?: string}} */
+let status = {};
+const freshness = new Freshness(readAgain, () => {
+  showState();
+  showLimits(freshness, lostLogIn);
+});
 const timeline = new Timeline(() => shown);
 const search = new Search(() => tree.root.path);
 const views = { overview: new OverviewView(), changes: new ChangesView(), gone: new DeletedView(), sessions: new SessionsView(), servers: new ServersView(), recipes: new RecipesView(crumbs) };
@@ -91,7 +98,7 @@ function top() {
 async function show() {
   const place = here();
   top();
-  showLimits(limits);
+  showLimits(freshness, lostLogIn);
   timeline.draw();
   timeline.element.hidden = about.is_live && !place.at && VIEWS.some(([name, , needsServer]) => needsServer && name === place.view); // they do not show history
   document.title = `${place.view === "tree" ? escaped(place.path) : VIEWS.find(([name]) => name === place.view)?.[1]} – zkstore ${about.name}`;
@@ -106,7 +113,7 @@ async function show() {
   }
   if (!about.is_live && place.at) {
     await learn(); // a past tree may come with a warning of its own
-    showLimits(limits);
+    showLimits(freshness, lostLogIn);
   }
   watch();
 }
@@ -142,20 +149,33 @@ async function refreshAfterReconnect(wasAway) {
   const who = about.who.join(", ");
   await learn();
   if (who === about.who.join(", ") && !wasAway) return;
-  limits.lostLogIn = about.who.length ? "" : who || limits.lostLogIn;
+  lostLogIn = about.who.length ? "" : who || lostLogIn;
   tree.forget();
   shown = show();
   await shown;
-  await timeline.learn().catch(() => {});
+  timeline.learn().catch(() => {});
 }
 
-/** A server without a leader shows no znodes, so the page reads them again once it has one. */
-let hadLeader = true;
+/** Bring the view up to date after a doubt. Live updates do that for the tree and the history, unless the server was away. @param {boolean} wasAway */
+async function readAgain(wasAway) {
+  await refreshAfterReconnect(wasAway);
+  const polled = [views.overview.refresher, views.servers.refresher, views.sessions.refresher, views.recipes.found, pane.use];
+  if (!wasAway) await Promise.all(polled.filter((each) => each.element.isConnected).map((each) => each.renew()));
+}
 
-/** @param {any} facts */
+/** Show in the header whether the page is current. */
+function showState() {
+  const { doubt } = freshness;
+  const [colour, text] = { "": ["good", status.mode], behind: ["", "updating"], election: ["", "election"], silent: ["bad", "no connection"], "no quorum": ["bad", "no quorum"] }[doubt];
+  fill(state, h("span", { class: `dot ${colour}` }), h("span", {}, text));
+  state.title = `${about.name}, zkstore ${about.release}, ${status.zxid ?? ""}`;
+}
+
+/** @param {any} facts null if the server has failed to answer */
 function learnFacts(facts) {
-  if (facts.zxid && !hadLeader) attempt(refreshAfterReconnect.bind(null, true));
-  hadLeader = Boolean(facts.zxid);
+  status = facts ?? {};
+  freshness.hear(facts);
+  if (!facts) return;
   views.overview.hear();
   views.changes.hear(facts);
   views.gone.hear(facts);
@@ -163,8 +183,7 @@ function learnFacts(facts) {
   views.recipes.found.hear(facts);
   pane.hear(facts);
   views.servers.hear();
-  fill(state, h("span", { class: `dot ${facts.zxid ? "good" : "bad"}` }), h("span", {}, facts.mode));
-  state.title = `${about.name}, zkstore ${about.release}, ${facts.zxid ?? ""}`;
+  showState();
 }
 
 /** Toggle the theme. It is kept in a cookie, because reading browser storage would delay the first view. */
@@ -189,7 +208,7 @@ function press(event) {
   if ((target instanceof HTMLInputElement && target.type !== "range") || target instanceof HTMLTextAreaElement || target instanceof HTMLSelectElement) return;
   const place = here();
   const { znode } = pane;
-  const may = (/** @type {string} */ right) => about.may_write && !limits.isOffline && !place.at && place.view === "tree" && znode?.may.includes(right);
+  const may = (/** @type {string} */ right) => about.may_write && freshness.doubt !== "silent" && !place.at && place.view === "tree" && znode?.may.includes(right);
   const acts = /** @type {Record<string, () => any>} */ ({
     "/": () => search.input.focus(),
     "?": () => dialog({ title: "Keyboard shortcuts", body: [h("dl", { class: "keys" }, KEYS.flatMap(([key, does]) => [h("dt", {}, h("kbd", {}, key)), h("dd", {}, does)]))] }),
@@ -232,15 +251,8 @@ async function begin() {
   await painted();
   if (about.demands_log_in) return; // the server would refuse live updates, which looks like a lost connection
   if (about.is_live) {
-    let [wasAway, isNew] = [false, true];
-    live = new Live(hear, learnFacts, (isConnected) => {
-      limits.isOffline = !isConnected;
-      if (!isConnected) {
-        fill(state, h("span", { class: "dot bad" }), h("span", {}, "no connection"));
-        showLimits(limits);
-      } else if (wasAway || !isNew) attempt(refreshAfterReconnect.bind(null, wasAway));
-      [wasAway, isNew] = [!isConnected, false];
-    });
+    live = new Live(hear, learnFacts, () => attempt(() => refreshAfterReconnect(false)));
+    freshness.start();
     document.addEventListener("close", () => attempt(catchUp), true); // `close` does not bubble
     watch();
     setInterval(() => timeline.learn().catch(() => {}), 30_000);

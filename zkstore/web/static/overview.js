@@ -5,7 +5,8 @@ import { hourChart, meter, percent } from "./charts.js";
 import { ago, counted, duration, minute, number, rate, size, time } from "./display.js";
 import { button, fill, h, table } from "./dom.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
-import { faultsShown, withCode } from "./faults.js";
+import { faultsShown, healthOf, OVERVIEW_BACKOFF, withCode } from "./faults.js";
+import { claim } from "./freshness.js";
 import { askLimits, clientActions, limitsShown } from "./limits.js";
 import { refill, Refresher } from "./refresh.js";
 import { link } from "./router.js";
@@ -28,10 +29,10 @@ export class OverviewView {
     this.minute = "";
     this.rows = ROWS;
     const ask = () => Promise.all([apiGet("overview", { minute: this.minute }), askLimits()]);
-    this.refresher = new Refresher(this.element, ask, ([found, limits]) => this.draw(found, limits));
+    this.refresher = new Refresher(this.element, ask, ([found, limits]) => this.draw(found, limits), { backoff: OVERVIEW_BACKOFF, health: ([found]) => healthOf(found) });
     this.txns = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
     this.news = new Refresher(this.txns, () => apiGet("txns", { path: "/", count: ROWS }), ({ txns }) =>
-      refill(this.txns, txns.length ? txns.map(txnShown) : h("p", { class: "quiet box" }, "Nothing has changed yet.")), HISTORY_BACKOFF);
+      refill(this.txns, txns.length ? txns.map(txnShown) : h("p", { class: "quiet box" }, "Nothing has changed yet.")), { backoff: HISTORY_BACKOFF });
   }
 
   hear() {
@@ -56,7 +57,7 @@ export class OverviewView {
       this.element,
       h("div", { class: "title" }, h("h1", {}, "Overview"), load && period(load)),
       tiles(found),
-      faultsShown(found.health),
+      faultsShown(found),
       warnings(found),
       load ? [standout(load), peak(load), chart(load), limitsShown(limits), ...this.tables(load)] : closed("the load"),
       changes,
@@ -114,23 +115,25 @@ function period({ minutes, minute_ms }) {
 }
 
 /** @param {any} found */
-function tiles({ mode, zxid, znodes, connections, data_bytes, disk_bytes, backup_ms, load, warnings, health: judged }) {
+function tiles({ mode, doubt, zxid, znodes, connections, data_bytes, disk_bytes, backup_ms, load, warnings, health: judged }) {
   const tile = (/** @type {string} */ name, /** @type {string} */ view, /** @type {any} */ value, /** @type {any[]} */ ...more) =>
     h("a", { class: "card tile", href: link({ view, path: "/" }) }, h("small", {}, name), h("strong", {}, value), details(...more));
   const servers = load?.servers ?? [];
   const up = judged.members_in_sync + judged.members_unchecked;
   const trouble = up < judged.members && judged.summary ? `${up} of ${judged.members} servers` : judged.faults.length && counted(judged.faults.length, "fault");
-  const health = !zxid ? "Not serving" : mode === "read-only" ? "Read-only" : trouble || (warnings.length ? counted(warnings.length, "warning") : "Serving");
+  const health = !zxid ? "Not serving" : mode === "read-only" ? "Read-only" : doubt ? "No quorum" : trouble || (warnings.length ? counted(warnings.length, "warning") : "Serving");
   const spare = judged.summary && judged.failures_tolerated !== null && judged.failures_tolerated >= 0 && `${judged.failures_tolerated || "no"} more may fail`;
   const leader = servers.find((/** @type {any} */ each) => each.mode === "leader");
+  const roles = leader && servers.length > 1 ? `${servers.length} servers · leader: ${leader.name}` : `mode: ${mode}`;
+  const [clients, watches] = load ? [counted(load.total.connections, "connection"), counted(Math.round(load.total.watches), "watch", "watches")] : [counted(connections, "connection"), "to this server"];
   const dot = h("span", { class: `dot ${health === "Serving" ? "good" : "bad"}` });
   return h(
     "div",
     { class: "cards graphs" },
-    tile("Health", "servers", [dot, health], leader && servers.length > 1 ? `${servers.length} servers · leader: ${leader.name}` : `mode: ${mode}`, spare, load && (backup_ms ? `backup ${ago(backup_ms)}` : "no backup")),
-    tile("Size", "tree", zxid ? counted(znodes, "znode") : "–", load && `${size(data_bytes)} of data`, load && `${size(disk_bytes)} on disk`),
+    tile("Health", "servers", doubt ? [dot, health] : claim(dot, health), !doubt && claim(dotted(roles, spare)), load && (backup_ms ? `backup ${ago(backup_ms)}` : "no backup")),
+    tile("Size", "tree", zxid ? counted(znodes, "znode") : "–", load && zxid && `${size(data_bytes)} of data`, load && `${size(disk_bytes)} on disk`),
     load && tile("Load", "servers", `${rate(load.total.requests)} requests/s`, `${rate(load.total.writes)} writes/s`, `${number(load.total.slow_requests)} slow`),
-    tile("Clients", "sessions", counted(load ? load.total.connections : (connections ?? 0), "connection"), load ? counted(Math.round(load.total.watches), "watch", "watches") : "to this server"),
+    tile("Clients", "sessions", zxid ? clients : "–", zxid && watches),
   );
 }
 

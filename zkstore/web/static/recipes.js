@@ -3,6 +3,7 @@ import { apiGet } from "./api.js";
 import { counted, exactTime, number, passed } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
+import { claim, markFailure } from "./freshness.js";
 import { link } from "./router.js";
 
 const ROWS = 20;
@@ -42,6 +43,7 @@ export class Recipes {
       const { zxid, ...answer } = await (this.asking = apiGet(this.question, this.query));
       if (turn !== this.turn) return;
       this.zxid = zxid;
+      markFailure(this.element, null);
       const said = JSON.stringify(answer);
       if (said !== this.said) fill(this.element, this.draw(answer));
       this.said = said;
@@ -54,7 +56,11 @@ export class Recipes {
 
   /** @param {{zxid?: string}} facts */
   hear({ zxid }) {
-    if (this.element.isConnected && !this.query.at && zxid !== this.zxid && performance.now() > this.nextMs) this.learn().catch(() => {});
+    if (this.element.isConnected && !this.query.at && zxid !== this.zxid && performance.now() > this.nextMs) this.renew();
+  }
+
+  renew() {
+    return this.learn().catch((error) => markFailure(this.element, this.said ? error : null));
   }
 }
 
@@ -94,7 +100,7 @@ export class RecipesView {
     return [
       ...group(false, ["lock or election", "locks and elections"], "contender"),
       ...group(true, ["service", "services"], "instance"),
-      !shown.length && h("p", { class: "quiet box" }, uses.length ? "Nothing matches." : "No lock, election or service is in use here."),
+      !shown.length && h("p", { class: "quiet box" }, uses.length ? "Nothing matches." : claim("No lock, election or service is in use here.")),
       is_cut && h("p", { class: "quiet box" }, "The search stops after 200 results or 200,000 znodes. Choose a znode in the tree to search below it."),
     ];
   }
@@ -120,7 +126,7 @@ function card(use, at, hasPath, more) {
   return h(
     "article",
     { class: isService ? "use service" : "use", "aria-label": use.path },
-    h("h2", {}, hasPath && h("a", { href: link({ view: "tree", path: use.path }) }, use.path), h("span", {}, use.recipe), h("small", {}, [use.caption, `${use.style} style`].filter(Boolean).join(" · "))),
+    h("h2", {}, hasPath && h("a", { href: link({ view: "tree", path: use.path }) }, use.path), h("span", {}, use.recipe), h("small", {}, use.caption && [at ? use.caption : claim(use.caption), " · "], `${use.style} style`)),
     use.has_gaps && h("p", { class: "quiet" }, "Some have gone since, and only super users see those.", isService ? "" : " So this cannot show who was first."),
     h("table", {}, h("thead", {}, h("tr", {}, heads.map((head) => h("th", {}, head)))), h("tbody", {}, use.rows.map((/** @type {any} */ each) => row(each, at, isService, said(each.state))))),
     left > 0 && h("p", { class: "quiet" }, `and ${number(left)} more `, more && button({ text: "Show more", onclick: more })),
@@ -134,7 +140,7 @@ function row(each, at, isService, state) {
   return h(
     "tr",
     {},
-    h("td", {}, h("span", { class: isGood ? "tag created" : "tag" }, state || "unknown", each.mode && ` (${each.mode})`)),
+    h("td", {}, h("span", { class: isGood ? "tag created" : "tag" }, state && !at ? claim(state) : state || "unknown", each.mode && ` (${each.mode})`)),
     h("td", {}, h("a", { href: link({ view: "tree", path: each.path }), title: each.path }, each.is_closed ? "(closed to you)" : each.name || "(no name)")),
     each.is_closed ? h("td", { colspan: 3 }) : [
       h("td", {}, h("span", { class: "zxid" }, session), each.address && h("small", {}, `from ${each.address}`)),

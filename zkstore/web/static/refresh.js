@@ -1,5 +1,6 @@
 /** Keeps a view up to date without getting in the user's way. */
 import { fill } from "./dom.js";
+import { markFailure } from "./freshness.js";
 
 const PAUSE_MS = 2500;
 
@@ -7,23 +8,32 @@ const PAUSE_MS = 2500;
 export class Refresher {
   /**
    * @param {HTMLElement} element @param {() => Promise<any>} ask @param {(answer: any) => void} draw
-   * @param {number} [backoff] the pause after a request is at least this many times as long as the request
+   * @param {object} [how]
+   * @param {number} [how.backoff] the pause after a request is at least this many times as long as the request
+   * @param {(answer: any) => any} [how.health] returns the part of an answer whose change is drawn whatever the user is doing
    */
-  constructor(element, ask, draw, backoff = 5) {
+  constructor(element, ask, draw, { backoff = 5, health = () => null } = {}) {
     this.backoff = backoff;
+    this.health = health;
+    this.drawnHealth = "";
     this.element = element;
     this.ask = ask;
     this.draw = draw;
     this.turn = this.nextMs = 0;
   }
 
-  /** Only the latest call draws. @param {() => boolean} [isWanted] */
-  async learn(isWanted = () => true) {
+  /** Only the latest call draws. @param {boolean} [mayWait] */
+  async learn(mayWait = false) {
     const [turn, beginMs] = [++this.turn, performance.now()];
     this.nextMs = Infinity;
     try {
       const answer = await this.ask();
-      if (turn === this.turn && isWanted()) this.draw(answer);
+      if (turn !== this.turn) return;
+      markFailure(this.element, null);
+      const health = JSON.stringify(this.health(answer));
+      if (mayWait && health === this.drawnHealth && this.isInUse()) return;
+      this.drawnHealth = health;
+      this.draw(answer);
     } catch (error) {
       if (turn === this.turn) throw error;
     } finally {
@@ -32,11 +42,21 @@ export class Refresher {
     }
   }
 
-  /** Refresh if it is due. Drawing would swallow a click that has begun, or the text that the user is selecting. */
+  /** Return whether drawing would swallow a click or a selection. A selection can last, so it gets a label. */
+  isInUse() {
+    const selection = getSelection();
+    const isSelected = selection?.isCollapsed === false && this.element.contains(selection.anchorNode);
+    if (isSelected) this.element.dataset.held = "The figures are paused while text is selected";
+    return isSelected || this.element.matches(":active");
+  }
+
+  /** Refresh if it is due. */
   hear() {
-    const { element } = this;
-    const isFree = () => !element.matches(":active") && !(getSelection()?.isCollapsed === false && element.contains(getSelection()?.anchorNode ?? null));
-    if (element.isConnected && performance.now() > this.nextMs) this.learn(isFree).catch(() => {});
+    if (this.element.isConnected && performance.now() > this.nextMs) this.renew();
+  }
+
+  renew() {
+    return this.learn(true).catch((error) => markFailure(this.element, this.drawnHealth ? error : null));
   }
 }
 

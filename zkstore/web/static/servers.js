@@ -3,7 +3,8 @@ import { hourChart, percent } from "./charts.js";
 import { counted, duration, number, rate, size, time } from "./display.js";
 import { h, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
-import { faultsShown, sentence } from "./faults.js";
+import { faultsShown, healthOf, OVERVIEW_BACKOFF, sentence } from "./faults.js";
+import { claim } from "./freshness.js";
 import { refill, Refresher } from "./refresh.js";
 
 const milliseconds = (/** @type {number} */ value) => `${value.toFixed(1)} ms`;
@@ -20,7 +21,7 @@ export class ServersView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Servers" });
     const ask = () => Promise.all([apiGet("server"), apiGet("overview")]);
-    this.refresher = new Refresher(this.element, ask, ([found, { load, health, states, events }]) => this.draw(found, load, health, states, events));
+    this.refresher = new Refresher(this.element, ask, ([found, overview]) => this.draw(found, overview), { backoff: OVERVIEW_BACKOFF, health: ([, overview]) => healthOf(overview) });
   }
 
   hear() {
@@ -31,14 +32,15 @@ export class ServersView {
     await fillOrExplain(this.element, "the servers", () => this.refresher.learn());
   }
 
-  /** @param {any} found @param {any} load @param {any} health @param {any} states @param {any[]} events */
-  draw(found, load, health, states = {}, events = []) {
+  /** @param {any} found @param {any} overview */
+  draw(found, overview) {
+    const { load, health, states = {}, events = [] } = overview;
     const figures = found.figures;
     const used = figures.history_used_bytes;
     refill(
       this.element,
-      h("div", { class: "title" }, h("h1", {}, found.members.length ? "Servers" : "Server"), h("span", { class: "tag" }, found.mode)),
-      faultsShown(health) ?? (health?.summary && h("p", { class: "quiet" }, sentence(health.summary))),
+      h("div", { class: "title" }, h("h1", {}, found.mode === "standalone" ? "Server" : "Servers"), h("span", { class: "tag" }, found.zxid ? claim(found.mode) : found.mode)),
+      faultsShown(overview) ?? (health?.summary && h("p", { class: "quiet" }, claim(sentence(health.summary)))),
       load && h("div", { class: "cards graphs" }, GRAPHS.map(([name, field, said]) => hourChart(name, load, { value: (row) => row[field], said }, h("strong", {}, said(load.total[field]))))),
       found.members.length ? h("div", { class: "scrolled" }, members(found.members, load?.servers ?? [], health?.faults ?? [], states)) : null,
       figures.digests_differing
@@ -47,13 +49,13 @@ export class ServersView {
       events.length > 0 && recent(events),
       found.members.length ? h("h2", {}, "This server") : null,
       h("dl", { class: "facts" }, [
-        ["Znodes", number(found.znodes ?? 0)],
+        ["Znodes", found.znodes && number(found.znodes)],
         ["Last zxid", found.zxid],
-        ["Uptime", duration(figures.uptime ?? 0)],
+        ["Uptime", figures.uptime && duration(figures.uptime)],
         ["On disk", found.log_bytes === undefined ? "" : onDisk(found.data_bytes, found.log_bytes)],
         ["History", used === undefined ? "" : `${size(used)} of ${size(figures.history_budget_bytes ?? 0)}`],
         ["Sync to disk", figures.avg_fsynctime === undefined ? "" : `${Number(figures.avg_fsynctime).toFixed(2)} ms on average, ${Math.round(figures.max_fsynctime)} ms at most`],
-        ["Watches", number(figures.watch_count ?? 0)],
+        ["Watches", found.zxid && number(figures.watch_count ?? 0)],
         ["Compared with the leader", figures.digests_compared && `${counted(figures.digests_compared, "txn")}, ${figures.digests_differing || "none"} with a different digest`],
         ["Digest of the tree", (found.digests ?? []).map((/** @type {string[]} */ each) => `${each[1]} at ${each[0]}`).at(-1)],
       ].filter(([, text]) => text).flatMap(([name, text]) => [h("dt", {}, name), h("dd", {}, text)])),
@@ -82,10 +84,10 @@ function members(found, loads, faults, states) {
     const state = states[member.id]; // null if the member has not answered, and undefined if it was not asked
     const lag = state?.lag ?? member.lag;
     const cells = [
-      state === null || (!state && isInStep === false) ? "–" : state?.mode || member.role,
+      claim(state === null || (!state && isInStep === false) ? "–" : state?.mode || member.role),
       state?.epoch || "–",
-      fault ? `fault: ${fault.kind.replace("_", " ")}` : isInStep === null ? (load?.trouble ?? "–") : isInStep ? "in step" : "away, or catching up",
-      lag === null ? "–" : counted(lag, "txn"),
+      claim(fault ? `fault: ${fault.kind.replace("_", " ")}` : isInStep === null ? (load?.trouble ?? "–") : isInStep ? "in step" : "away, or catching up"),
+      claim(lag === null ? "–" : counted(lag, "txn")),
       ...(load?.mode ? [number(load.connections), rate(load.requests), milliseconds(load.write_latency_ms), percent(load.cpu, 1)] : Array(4).fill("–")),
       member.client_address || "–",
       member.peer_address || "–",

@@ -3,6 +3,7 @@ import { meter } from "./charts.js";
 import { counted, duration, number, passed, rate, size } from "./display.js";
 import { button, fill, h, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
+import { claim } from "./freshness.js";
 import { askLimits, clientActions, limitsShown } from "./limits.js";
 import { refill, Refresher } from "./refresh.js";
 import { link } from "./router.js";
@@ -30,7 +31,7 @@ export class SessionsView {
     const filter = h("input", { type: "search", class: "filter", placeholder: "Filter by address, session or user", "aria-label": "Filter the sessions", oninput });
     this.parts = [h("div", { class: "title" }, h("h1", {}, "Sessions"), this.count, filter), this.above, this.list, this.limits];
     const ask = () => Promise.all([apiGet("sessions", this.query), askLimits()]);
-    this.refresher = new Refresher(this.element, ask, ([found, limits]) => this.draw(found, limits));
+    this.refresher = new Refresher(this.element, ask, ([found, limits]) => this.draw(found, limits), { health: ([found]) => [found.troubles, Boolean(found.selected)] });
   }
 
   hear() {
@@ -53,11 +54,11 @@ export class SessionsView {
   draw({ sessions, selected, total, matching, first, work_ms, troubles }, limits) {
     const { session, sort, order, filter } = this.query;
     if (!this.element.contains(this.list)) fill(this.element, this.parts);
-    fill(this.count, filter ? `${number(matching)} of ${number(total)}` : counted(total, "session"));
+    fill(this.count, claim(filter ? `${number(matching)} of ${number(total)}` : counted(total, "session")));
     refill(
       this.above,
       troubles.map((/** @type {string} */ trouble) => h("p", { class: "alarm" }, `${trouble}, so its clients lack their details.`)),
-      selected ? card(selected) : session && h("p", { class: "quiet box" }, `Session ${session} has ended.`),
+      selected ? card(selected) : session && h("p", { class: "quiet box" }, `Session ${session} `, claim("has ended.")),
     );
     refill(this.limits, limitsShown(limits));
     const heads = Object.entries(COLUMNS).map(([name, text]) => {
@@ -70,7 +71,7 @@ export class SessionsView {
       this.list,
       sessions.length
         ? table([...heads, ""], sessions.map((/** @type {any} */ each) => cells(each, work_ms)), "figures sessions")
-        : h("p", { class: "quiet box" }, total ? "No session matches." : "No client has a session."),
+        : h("p", { class: "quiet box" }, claim(total ? "No session matches." : "No client has a session.")),
       matching > ROWS && h("div", { class: "actions further period" }, turn("Previous", first - ROWS), `${number(first + 1)} to ${number(first + sessions.length)}`, turn("Next", first + ROWS)),
     );
   }

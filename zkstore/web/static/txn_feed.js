@@ -1,4 +1,5 @@
 import { apiGet } from "./api.js";
+import { markFailure } from "./freshness.js";
 
 /** Fetches the txns that are newer than a displayed list, for as long as the list is shown. */
 export class TxnFeed {
@@ -23,8 +24,9 @@ export class TxnFeed {
       if (this.known !== known) return; // the user has navigated away
       known.zxid = found.until;
       await take(found, known);
-    } catch {
-      // The next status event retries.
+      markFailure(known.list, null);
+    } catch (error) {
+      markFailure(known.list, /** @type {Error} */ (error)); // the next status event retries
     } finally {
       setTimeout(() => (this.isAsking = false), this.pauseMs);
     }
