@@ -31,6 +31,7 @@ export class ChangesView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Changes" });
     this.news = new TxnFeed(1000);
+    this.noMatch = h("p", { class: "quiet box" }, "None of the listed changes matches. To search the whole history of a subtree, type its path and press Enter.");
     this.filter = h("input", {
       type: "search",
       class: "filter",
@@ -46,6 +47,7 @@ export class ChangesView {
   sift() {
     const wanted = this.filter.value.trim().toLowerCase();
     for (const row of this.element.querySelectorAll(".event")) row.hidden = !row.textContent.toLowerCase().includes(wanted);
+    this.noMatch.hidden = !this.element.querySelector(".event") || Boolean(this.element.querySelector(".event:not([hidden])"));
   }
 
   /** Prepend the new txns to the list. @param {{zxid?: string}} facts */
@@ -67,8 +69,10 @@ export class ChangesView {
       this.element,
       crumbs(place.path),
       h("div", { class: "title" }, h("h1", {}, place.at ? "What changed since then" : "Changes"), this.undoHour(place), this.filter),
+      this.noMatch,
       list,
     );
+    this.sift();
     await fillOrExplain(list, "the changes", () => (place.at ? this.between(list, place) : this.txns(list, place.path, "")));
   }
 

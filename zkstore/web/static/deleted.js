@@ -37,7 +37,7 @@ export class DeletedView {
     this.listsAll = name === "all";
     const toNewest = before ? h("a", { href: link({ tab: name }) }, "Show newer deletions") : null;
     const list = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
-    fill(this.element, crumbs(place.path), h("div", { class: "title" }, h("h1", {}, "Deleted"), toNewest), list);
+    fill(this.element, crumbs(place.path), h("div", { class: "title" }, h("h1", {}, "Deleted"), toNewest, place.path !== "/" && h("a", { href: link({ path: "/" }) }, "Search the whole tree")), list);
     if (about.is_super) return fillOrExplain(list, "deleted znodes", () => this.more(list, place.path, before));
     fill(list, closed("deleted znodes", "Only the owner and super users see them, because no current ACL says who may read them."));
   }

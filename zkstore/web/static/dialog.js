@@ -60,7 +60,7 @@ export function dialog({ title, body, does = "Save", declines = "Cancel", isDang
       h("h2", {}, title),
       body,
       wrong,
-      h("div", { class: "buttons" }, button({ text: act ? declines : "Close", onclick: () => element.close() }), act ? yes : null),
+      h("div", { class: "buttons" }, button({ text: act ? declines : "Close", onclick: dismiss }), act ? yes : null),
     ),
   );
   document.body.append(element);

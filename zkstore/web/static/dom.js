@@ -25,8 +25,8 @@ export function fill(element, ...children) {
 
 /** @param {(Child | Child[])[]} children @returns {(Node | string)[]} */
 function fit(children) {
-  return children
-    .flat()
+  return /** @type {any[]} */ (children)
+    .flat(Infinity)
     .filter((child) => child !== null && child !== undefined && child !== false)
     .map((child) => (child instanceof Node ? child : escaped(String(child))));
 }

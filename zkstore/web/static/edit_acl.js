@@ -1,9 +1,9 @@
 /** The editor for ACLs. */
-import { apiPost } from "./api.js";
-import { choice, dialog, note } from "./dialog.js";
+import { apiGet, apiPost } from "./api.js";
+import { choice, confirmDialog, dialog, note } from "./dialog.js";
 import { counted } from "./display.js";
 import { button, fill, h } from "./dom.js";
-import { review } from "./preview.js";
+import { aclDifference, review } from "./preview.js";
 import { rerender } from "./router.js";
 import { requests, RIGHTS, seen } from "./writes.js";
 
@@ -15,23 +15,43 @@ const SCHEMES = { world: "world", auth: "auth", digest: "digest", sasl: "sasl", 
 export function editAcl(znode) {
   const entries = structuredClone(znode.acl);
   const below = h("input", { type: "checkbox" });
-  const did = (/** @type {number} */ count) => `Changed the ACL of ${counted(count, "znode")}`;
   dialog({
     title: `Edit the ACL of ${znode.path}`,
     isWide: true,
     body: [aclEditor(entries), h("label", { class: "check" }, below, "Apply to all znodes below too, after a preview")],
     act: async () => {
-      const order = { path: znode.path, acl: entries, ...seen(znode), version: znode.stat.acl_version, with_subtree: below.checked };
-      if (below.checked) {
-        const title = `Change the ACL of ${znode.path} and all below it?`;
-        const hint = "Znodes that are created before you confirm get the new ACL too.";
-        return review({ title, hint, ...requests("acl", order), does: () => "Change the ACLs", did, showResult: rerender });
-      }
-      await apiPost("acl", order);
-      note(did(1));
-      rerender();
+      if (!below.checked) return save(znode, entries);
+      // The preview shows the ACLs that are replaced, and is renewed if they change. So it needs no version.
+      const order = { path: znode.path, acl: entries, with_subtree: true };
+      const title = `Change the ACL of ${znode.path} and all below it?`;
+      const hint = "Znodes that are created before you confirm get the new ACL too.";
+      return review({ title, hint, ...requests("acl", order), does: () => "Change the ACLs", did, showResult: rerender });
     },
   });
+}
+
+/** @param {number} count */
+const did = (count) => `Changed the ACL of ${counted(count, "znode")}`;
+
+/** @param {import("./writes.js").Znode} znode @param {Entry[]} acl @returns {Promise<boolean>} whether it was saved */
+async function save(znode, acl) {
+  try {
+    await apiPost("acl", { path: znode.path, acl, ...seen(znode), version: znode.stat.acl_version });
+  } catch (error) {
+    if (/** @type {any} */ (error).kind !== "BadVersion") throw error;
+    const now = await apiGet("znode", { path: znode.path });
+    return confirmDialog({
+      title: "The ACL has changed since you opened it",
+      does: "Overwrite it",
+      isDangerous: true,
+      isWide: true,
+      body: [h("p", {}, "This is the change:"), aclDifference(znode.acl, now.acl), h("p", {}, "If you save, you change the new ACL like this:"), aclDifference(now.acl, acl)],
+      act: () => save(now, acl),
+    });
+  }
+  note(did(1));
+  rerender();
+  return true;
 }
 
 /** Return the controls for an ACL. They change `entries` in place. @param {Entry[]} entries @returns {HTMLElement} */

@@ -54,8 +54,14 @@ async function save(znode, data) {
     note(`Saved ${znode.path}`);
     return true;
   } catch (error) {
-    if (/** @type {any} */ (error).status !== 409) throw error;
+    const { status } = /** @type {import("./api.js").ApiError} */ (error);
+    if (status === 404) throw new Error(`${znode.path} has been deleted. Bring it back under Deleted, or create it with New, in another tab. Then save again.`);
+    if (status !== 409) throw error;
     const now = await apiGet("znode", { path: znode.path });
+    if (now.is_whole && now.size === data.length && now.data === base64(data)) {
+      note(`${znode.path} has this data already`); // as after a save whose reply was lost
+      return true;
+    }
     const theirs = bytes(now.data);
     return confirmDialog({
       title: "Somebody else has changed this znode",

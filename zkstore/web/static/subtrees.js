@@ -6,7 +6,7 @@ import { counted, parentOf, size } from "./display.js";
 import { h } from "./dom.js";
 import { review } from "./preview.js";
 import { go, here, rerender } from "./router.js";
-import { requests, seen } from "./writes.js";
+import { requests } from "./writes.js";
 
 /** @typedef {import("./writes.js").Znode} Znode */
 
@@ -14,7 +14,8 @@ import { requests, seen } from "./writes.js";
 export function remove(znode) {
   return review({
     title: `Delete ${znode.path}?`,
-    ...requests("delete", { path: znode.path, ...seen(znode) }),
+    // The preview says what is deleted. A version would only stop a znode that keeps changing from being deleted.
+    ...requests("delete", { path: znode.path }),
     does: (count) => (count > 1 ? `Delete ${counted(count, "znode")}` : "Delete"),
     did: (count) => `Deleted ${counted(count, "znode")}`,
     showResult: () => go({ view: "tree", path: parentOf(znode.path) }),

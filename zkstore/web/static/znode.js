@@ -336,6 +336,7 @@ function children(body, place) {
   /** @type {ChildPages} */
   let folder;
   const count = h("span", { class: "quiet" });
+  const none = h("p", { class: "quiet box", hidden: true });
   const list = new VirtualList({
     height: 34,
     props: { role: "list", "aria-label": "Children", class: "long-list children" },
@@ -357,6 +358,9 @@ function children(body, place) {
     const next = new ChildPages(place.path, place.at, () => {
       if (folder !== next) return;
       list.setCount(next.matching);
+      fill(none, next.error?.message ?? (name ? "No child matches." : "This znode has no children."));
+      none.hidden = next.matching > 0;
+      list.element.hidden = !next.matching;
       fill(count, name ? `${number(next.matching)} of ${number(next.total)}` : counted(next.total, "child", "children"));
     }, name);
     folder = next;
@@ -369,7 +373,7 @@ function children(body, place) {
     oninput: (/** @type {any} */ event) => look(event.target.value),
   });
   look("");
-  fill(body, h("div", { class: "value-head" }, filter, count), list.element);
+  fill(body, h("div", { class: "value-head" }, filter, count), none, list.element);
   return () => folder.refresh();
 }
 
