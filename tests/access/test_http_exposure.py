@@ -22,7 +22,7 @@ from zkstore.replica.login_failures import digest_ids
 from zkstore.server.view import ServerView
 from zkstore.testing.servers import Ensemble, Server
 
-_VIEWS: Final = "znode data children search recipe recipes reach moment versions txns changes gone plan export"
+_VIEWS: Final = "znode data children search recipe recipes largest reach moment versions txns changes gone plan export"
 READS: Final = (
     "/api/v1/storage/shop",
     "/api/v1/storage/missing",

@@ -12,9 +12,9 @@ from tests.interop.processes import ENVIRONMENT
 
 
 @contextmanager
-def files_page(place: Path) -> Iterator[str]:
+def files_page(place: Path, *flags: str) -> Iterator[str]:
     """Run the command, and yield the address that it prints."""
-    command = [sys.executable, "-m", "zkstore", "inspect", str(place), "--web"]
+    command = [sys.executable, "-m", "zkstore", "inspect", str(place), "--web", *flags]
     with subprocess.Popen(command, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None

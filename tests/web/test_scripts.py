@@ -279,7 +279,7 @@ def test_the_keys_work_at_the_slider_and_lead_to_what_files_have(page: Page) -> 
       const parts = ["top", "main", "limits", "time", "begin", "notes"];
       document.body.innerHTML = parts.map((id) => `<i id="${{id}}"></i>`).join("");
       window.fetch = async (url) => new Response(
-        JSON.stringify(url.includes("about") ? {{ is_live: false, who: [] }} : {{}}),
+        JSON.stringify(url.includes("about") ? {{ is_live: false, zxid: "0x2", who: [] }} : {{}}),
         {{ status: url.includes("about") ? 200 : 404 }},
       );
       location.hash = "#/changes/a?at=0x1";
@@ -296,7 +296,7 @@ def test_the_keys_work_at_the_slider_and_lead_to_what_files_have(page: Page) -> 
       }}
       return places;
     }}"""
-    assert page.evaluate(script) == ["#/changes/a", "#/gone/a", "#/sessions/a", "#/recipes/a"]
+    assert page.evaluate(script) == ["#/changes/a", "#/gone", "#/sessions", "#/recipes"]
 
 
 def test_the_last_hour_is_the_one_before_the_click(page: Page) -> None:

@@ -19,6 +19,7 @@ from zkstore.model.sessions import without_tombstones
 from zkstore.model.txns import paths_of
 from zkstore.net.http.messages import Request
 from zkstore.net.http.routes import Route
+from zkstore.offline.inspection.image_times import image_time_ms
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.tree_outline import outline
@@ -63,7 +64,10 @@ def _summary(source: Source, zxid: int) -> dict[str, Any]:
         "reach": [list(map(zxids.text, reach)) for reach in info.reach],
         "epochs": None if info.epochs is None else info.epochs._asdict(),
         "total_bytes": info.total_bytes,
-        "snapshots": [{"name": name, "zxid": zxids.text(at), "bytes": size_bytes} for name, at, size_bytes in images],
+        "snapshots": [
+            {"name": name, "zxid": zxids.text(at), "bytes": size_bytes, "time_ms": image_time_ms(source, at)}
+            for name, at, size_bytes in images
+        ],
     }
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from zkstore.client.recipes import detection
 from zkstore.client.recipes.detection import Participant
@@ -29,6 +29,16 @@ _CHILDREN_MAX: Final = 100_000
 _FOUND_MAX: Final = 200
 _SCANNED_MAX: Final = 200_000
 _SEGMENTS_FOR_ORIGINS: Final = 500
+
+
+class Filter(NamedTuple):
+    """Selects the uses whose path or kind has this lower-case text, and else the participants that have it.
+
+    `addresses` has the sessions' current addresses, if the user may see them.
+    """
+
+    text: str = ""
+    addresses: Mapping[int, str] = {}
 
 
 class _ReaderView:
@@ -80,14 +90,14 @@ class _ReaderView:
         return found
 
 
-def at_znode(reader: UserView, path: bytes, moment: str, rows: int, addresses: Mapping[int, str]) -> dict[str, Any]:
-    """Return the recipe at a znode, with its first `rows` participants. `addresses` maps sessions to addresses."""
+def at_znode(reader: UserView, path: bytes, moment: str, rows: int) -> dict[str, Any]:
+    """Return the recipe at a znode, with its first `rows` participants."""
     tree = reader.trees.partial_at(moment)
     reader.record(tree, path)  # Raises unless the znode exists and the user may read it.
-    return {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), addresses)}
+    return {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), Filter())}
 
 
-def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str]) -> Iterator[dict[str, Any]]:
+def below(reader: UserView, top: bytes, moment: str, wanted: Filter) -> Iterator[dict[str, Any]]:
     """Search a subtree for recipes, one slice at a time. Each item is the complete result so far."""
     tree = reader.trees.at(moment)
     reader.record(tree, top)
@@ -104,7 +114,7 @@ def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str
             tried.add(parent)
             if not reader.access.may_discover(tree, parent, reader.trees.current_record, open_parents, top):
                 continue
-            if use := _recipe_at(reader, tree, parent, _ROWS_IN_LIST, addresses):
+            if use := _recipe_at(reader, tree, parent, _ROWS_IN_LIST, wanted):
                 if len(uses) == _FOUND_MAX:
                     return True
                 uses[use["path"]] = use
@@ -121,17 +131,20 @@ def below(reader: UserView, top: bytes, moment: str, addresses: Mapping[int, str
             return
 
 
-def _recipe_at(
-    reader: UserView, tree: TreeAt, path: bytes, rows: int, addresses: Mapping[int, str]
-) -> dict[str, Any] | None:
+def _recipe_at(reader: UserView, tree: TreeAt, path: bytes, rows: int, wanted: Filter) -> dict[str, Any] | None:
     seen = _ReaderView(reader, tree)
     use = detection.detect(values.text(path), seen)
     if use is None:
         return None
 
-    shown = use.participants[:rows]
-    if reader.sees_sessions and not tree.is_now:
-        addresses = _past_addresses(reader, shown)
+    is_named = wanted.text in f"{use.path} {use.recipe}".lower()
+    shown = use.participants[:rows] if is_named else use.participants
+    addresses = _past_addresses(reader, shown) if reader.sees_sessions and not tree.is_now else {}
+    if not is_named:
+        known = wanted.addresses if tree.is_now else addresses
+        shown = [each for each in shown if wanted.text in _searched_text(each, known)][:rows]
+        if not shown:
+            return None
     is_service = use.participants[0].instance is not None
     knows_states = is_service or not seen.has_gaps  # A hidden participant may have been first in the queue.
     return {
@@ -142,8 +155,16 @@ def _recipe_at(
         "caption": use.caption if knows_states else "",
         "has_gaps": seen.has_gaps,
         "total": len(use.participants),
-        "rows": [_row(each, addresses if reader.sees_sessions else {}, knows_state=knows_states) for each in shown],
+        "rows": [_row(each, addresses, knows_state=knows_states) for each in shown],
+        "links_sessions": reader.sees_sessions,
     }
+
+
+def _searched_text(each: Participant, addresses: Mapping[int, str]) -> str:
+    if each.stat is None:
+        return ""
+    session_id = each.stat.ephemeral_owner
+    return f"{each.name} {hex_text(session_id)} {addresses.get(session_id, '')}".lower()
 
 
 def _past_addresses(reader: UserView, shown: Sequence[Participant]) -> dict[int, str]:

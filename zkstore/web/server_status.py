@@ -57,11 +57,17 @@ def server(view: ServerView, replica: Replica) -> dict[str, Any]:
         "figures": for_web_ui(view),
         "data_bytes": sizes.data_bytes,
         "log_bytes": sizes.log_bytes,
+        "snapshot": _snapshot(view),
         "digests": [[zxids.text(zxid), f"{digest:016x}"] for zxid, digest in list(view.digests())[-5:]],
         # Only a server that follows an Apache leader has an apply hook, which checks that leader's digests.
         "members": [] if ensemble is None else _members(ensemble, is_apaches=replica.apply_hook is not None),
         "leader": None if ensemble is None else str(ensemble.leader_id),
     }
+
+
+def _snapshot(view: ServerView) -> dict[str, Any] | None:
+    last = view.last_snapshot()
+    return None if last is None else {"zxid": zxids.text(last.zxid), "time_ms": last.time_s * 1000}
 
 
 def _members(ensemble: EnsembleStats, *, is_apaches: bool = False) -> list[dict[str, Any]]:
@@ -124,11 +130,6 @@ def watched_by(replica: Replica, path: bytes) -> dict[str, Any] | None:
     return {"count": len(watchers), "first": hex_text(watchers[0].session_id)} if watchers else None
 
 
-def addresses(replica: Replica) -> dict[int, str]:
-    """Return the client address of each session on this server. Any thread may call this."""
-    return {each.session_id: "{}:{}".format(*each.peer) for each in list(replica.by_session.values())}
-
-
 async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
     """Return the data of the overview page.
 
@@ -170,6 +171,7 @@ async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
         "states": _states(reports),
         "data_bytes": replica.tree.data_bytes,
         "disk_bytes": sum(view.directory_sizes()),
+        "snapshot": _snapshot(view),
         "backup_ms": view.warnings.backups.newest_ms(),
     }
 

@@ -6,6 +6,8 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
+import trio
+
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.consensus.membership import host_and_port
 from zkstore.model.identity_names import identity_text
@@ -24,6 +26,9 @@ _ROWS_MAX: Final = 500
 _PATHS_MAX: Final = 50
 _REPORTED_MAX: Final = 15_000
 """A server reports only this many of its busiest connections, so that the report fits into the reply to a query."""
+
+_NAMED_MAX: Final = 30  # So many session ids fit into a query.
+_LOCATING_S: Final = 0.5
 
 _WORK: Final = USAGE.index("work_ms")
 
@@ -48,6 +53,40 @@ class _Session(NamedTuple):
     def figure(self, at: int) -> float:
         """Return one figure of the usage. A session without a connection ranks below an idle one."""
         return self.usage[at] if self.usage else -1
+
+
+class Location(NamedTuple):
+    """Where a session's client is, and the id of its server, which is "" outside an ensemble."""
+
+    address: str
+    server: str = ""
+
+
+async def locations(view: ServerView, rights: HttpRights, wanted: Collection[int] | None) -> dict[int, Location]:
+    """Return the locations of at least these sessions, or of all, as far as they are connected.
+
+    A member that is slow to answer is left out, because who holds a lock matters more than where it is.
+    """
+    own_id = view.member.peer.state.settings.server_id
+    own = "" if view.queries is None else str(own_id)
+    connections = list(view.member.replica.by_session.values())
+    found = {each.session_id: Location(host_and_port(*each.peer), own) for each in connections}
+    missing = None if wanted is None else set(wanted) - found.keys()
+    if view.queries is None or missing == set():
+        return found
+    query = {"only": ",".join(map(hex_text, missing))} if missing and len(missing) <= _NAMED_MAX else {}
+
+    async def ask(server_id: int) -> None:
+        answer = await ensemble_reports.ask(view, server_id, ensemble_reports.SESSIONS_REPORT, rights, query)
+        for fields in answer.get("rows", ()):
+            session = _Session(*fields)
+            found.setdefault(session.session_id, Location(session.address, str(server_id)))
+
+    with trio.move_on_after(_LOCATING_S):
+        async with trio.open_nursery() as nursery:
+            for server_id in view.member.members.by_id.keys() - {own_id}:
+                nursery.start_soon(ask, server_id)
+    return found
 
 
 async def table(view: ServerView, rights: HttpRights, request: Request) -> Fields:
@@ -164,14 +203,18 @@ def _watches(replica: Replica, session_id: int | None, visible_paths: PathFilter
 
 
 async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str]) -> Fields:
-    """Return the sessions that are connected to this server, and the watches of the selected one."""
+    """Return the sessions that are connected to this server, and the watches of the selected one.
+
+    The parameter `only` limits the report to some sessions, whose ids are separated by commas.
+    """
     replica = view.member.replica
+    only = {parse_long(each) for each in query["only"].split(",")} if "only" in query else None
 
     def fields() -> Fields:
         rows = []
         for details in view.connections():
             stats = details.session
-            if stats is None:
+            if stats is None or (only is not None and stats.session_id not in only):
                 continue
             connection = replica.by_session.get(stats.session_id)
             if connection is None:

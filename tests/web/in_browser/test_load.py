@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import threading
 from pathlib import Path
 
@@ -43,7 +44,7 @@ def test_a_client_of_another_server_is_found_limited_and_ended(browser: Browser,
                 stranger = open_page(browser, page.url, is_owner=False)
                 expect(stranger.get_by_role("region", name="Busiest clients").get_by_role("link")).not_to_have_count(0)
                 expect(stranger.get_by_text("ACLs hide paths from you")).to_be_visible()
-                assert not any(secret in stranger.content() for secret in ("hot", "bob"))
+                assert not re.search(r"\bhot|bob", stranger.content())
                 stranger.close()
             finally:
                 is_found.set()

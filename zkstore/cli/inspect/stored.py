@@ -14,6 +14,7 @@ from zkstore.errors import StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.escaping import escape_line
 from zkstore.offline.apache.source import ApacheSource
+from zkstore.offline.inspection.image_times import image_time_ms
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.time_parsing import require_zxid, time_text
 
@@ -105,12 +106,4 @@ def _snapshots(source: Source, after_zxid: int, up_to_zxid: int) -> Iterator[dic
     for zxid, znodes, size_bytes, kind, name in sorted(found, key=lambda each: each[0]):
         if after_zxid < zxid <= up_to_zxid:
             row = {"zxid": zxids.text(zxid), "znodes": znodes, "bytes": size_bytes, "kind": kind, "name": name}
-            yield row | {"time_ms": _time_ms(source, zxid)}
-
-
-def _time_ms(source: Source, zxid: int) -> int | None:
-    """Return a time at which the tree was at `zxid`. A file's own time may only tell when it was copied or unpacked."""
-    info = source.info
-    if (time_ms := source.time_ms_at(zxid)) is not None:
-        return time_ms
-    return info.first_time_ms if zxid == info.start.zxid else None  # That txn is purged, but the next one is not.
+            yield row | {"time_ms": image_time_ms(source, zxid)}

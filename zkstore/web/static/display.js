@@ -98,6 +98,12 @@ export function duration(ms) {
   return seconds < 172800 ? `${Math.round(seconds / 3600)} h` : `${Math.round(seconds / 86400)} days`;
 }
 
+/** The server gives this address to a caller over HTTP that might be a proxy. @param {string} address with or without a port */
+export const isPlaceholder = (address) => /^0\.0\.0\.0(:\d+)?$/.test(address);
+
+/** @param {string} address */
+export const clientAddress = (address) => (isPlaceholder(address) ? "the HTTP port" : address);
+
 /** @param {string} path */
 export function nameOf(path) {
   return path === "/" ? "/" : path.slice(path.lastIndexOf("/") + 1);

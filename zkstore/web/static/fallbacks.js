@@ -16,16 +16,20 @@ export async function fillOrExplain(element, what, act) {
   }
 }
 
-/** Say why a login does not help. */
-function noAccess() {
+/** What ACLs close. All else is closed by the rule for history and sessions. */
+const ZNODES = ["this znode", "locks and services", "the largest znodes"];
+
+/** Say why a login does not help. @param {string} what */
+function noAccess(what) {
   const who = about.who.join(", ");
+  if (!about.sees_past && !ZNODES.includes(what)) return `This is only for the owner and for the logins that the ACL of / names. Your login as ${who} is not one of them.`;
   if (about.is_super || !who.startsWith("digest:")) return `You are logged in as ${who}, and that user has no access here.`;
   return `Either ${who} has no access here, or the password was mistyped: the method digest accepts any password.`;
 }
 
 /** Return a panel that says what the user may not see, and how to log in. @param {string} what @param {string} [why] @returns {HTMLElement} */
 export function closed(what, why) {
-  const reason = why ?? (about.who.length ? noAccess() : "");
+  const reason = why ?? (about.who.length ? noAccess(what) : "");
   return h(
     "div",
     { class: "empty" },

@@ -2,9 +2,10 @@
 import { about } from "./about.js";
 import { apiGet } from "./api.js";
 import { meter } from "./charts.js";
-import { counted, duration, exactTime, number, size } from "./display.js";
+import { clientAddress, counted, duration, exactTime, number, size } from "./display.js";
 import { fill, h, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
+import { largestShown } from "./largest.js";
 import { here, link } from "./router.js";
 
 /** A view that is drawn once for each point in time, because files do not change. */
@@ -48,13 +49,19 @@ function summary({ kind, zxid, time_ms, tree, first_time_ms, last_time_ms, reach
       tile("Clients", "sessions", tree ? counted(tree.sessions, "session") : "unknown", tree && counted(tree.ephemerals, "ephemeral")),
       tile("History", "changes", first_time_ms ? duration(last_time_ms - first_time_ms) : "no log", ranges),
     ),
-    listed("Snapshots", ["Name", "Zxid", "Size"], snapshots.map((/** @type {any} */ each) => [each.name, each.zxid, size(each.bytes)]), "There is no snapshot.", "figures"),
+    listed("Snapshots", ["Name", "Tree as of", "Zxid", "Size"], snapshots.map((/** @type {any} */ each) => [each.name, exactTime(each.time_ms) || "not in the log", each.zxid, size(each.bytes)]), "There is no snapshot.", "figures"),
   ];
 }
 
+/** Return the znode above all that match a pattern such as /jobs/job-*. @param {string} pattern */
+const fixedPart = (pattern) => pattern.replace(/\/[^/]*\*.*/s, "") || "/";
+
+/** @param {any} found */
+const largest = (found) => [h("section", { class: "part", "aria-label": "Largest znodes" }, h("h2", {}, "Largest znodes"), largestShown(found))];
+
 /** @param {any} found */
 function outline({ largest, warnings }) {
-  const rows = largest.map((/** @type {any} */ each) => [each.path, number(each.znodes), size(each.bytes)]);
+  const rows = largest.map((/** @type {any} */ each) => [h("a", { href: link({ view: "tree", path: fixedPart(each.path) }) }, each.path), number(each.znodes), size(each.bytes)]);
   return [
     warnings.length > 0 && h("div", { class: "alarm scrolled warnings" }, warnings.map((/** @type {string} */ text) => h("p", {}, "Warning: ", text))),
     listed("What fills the tree", ["Paths", "Znodes", "Size"], rows, "That is unknown without a snapshot.", "figures"),
@@ -65,13 +72,13 @@ function outline({ largest, warnings }) {
 function writers({ client, path }) {
   if (!client.writes && !path.writes) return [];
   const ranked = (/** @type {string} */ name, /** @type {string} */ head, /** @type {any} */ { rows, writes }) =>
-    listed(name, [head, "Part", "Writes", "Data"], rows.map((/** @type {any} */ row) => [row.name === "0x0" ? "the server itself" : row.name, meter(row.writes, writes), number(row.writes), size(row.bytes)]), "These files hold no write.", "figures");
+    listed(name, [head, "Part", "Writes", "Data"], rows.map((/** @type {any} */ row) => [row.name === "0x0" ? "the server itself" : clientAddress(row.name), meter(row.writes, writes), number(row.writes), size(row.bytes)]), "These files hold no write.", "figures");
   return [h("div", { class: "halves" }, ranked("Who wrote most", "Client", client), ranked("Where", "Path", path))];
 }
 
 /** @param {any} found */
 function sessions({ open, open_count, ended, ended_count }) {
-  const who = (/** @type {any} */ row) => [row.session, row.address && h("small", {}, row.address)];
+  const who = (/** @type {any} */ row) => [row.session, row.address && h("small", {}, clientAddress(row.address))];
   const owned = (/** @type {any} */ { ephemerals, ephemerals_count }, /** @type {string} */ at) => [
     ...ephemerals.map((/** @type {string} */ path) => h("div", {}, h("a", { href: link({ view: "tree", path, at }) }, path))),
     ephemerals_count > ephemerals.length && h("small", {}, `and ${number(ephemerals_count - ephemerals.length)} more`),
@@ -91,6 +98,6 @@ function sessions({ open, open_count, ended, ended_count }) {
 const title = (name) => h("div", { class: "title" }, h("h1", {}, name), h("code", { class: "place" }, about.name));
 
 export const filesViews = {
-  overview: new FilesView("Overview", (at) => [title("Overview"), loaded("summary", at, summary), loaded("outline", at, outline), loaded("writers", at, writers)]),
+  overview: new FilesView("Overview", (at) => [title("Overview"), loaded("summary", at, summary), loaded("outline", at, outline), loaded("largest", at, largest), loaded("writers", at, writers)]),
   sessions: new FilesView("Sessions", (at) => [title("Sessions"), loaded("file-sessions", at, sessions)]),
 };

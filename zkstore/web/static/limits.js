@@ -2,12 +2,14 @@
 import { about } from "./about.js";
 import { apiGet, apiPost } from "./api.js";
 import { choice, dialog, field, note } from "./dialog.js";
-import { counted, number, passed } from "./display.js";
+import { clientAddress, counted, isPlaceholder, number, passed } from "./display.js";
 import { button, h, table } from "./dom.js";
 import { rerender } from "./router.js";
+import { doing } from "./writes.js";
 
 /** @typedef {{session: string | null, host?: string | null, identity?: string, path?: string | null}} Client */
 
+const PATHS = 8;
 const DURATIONS = { 600: "10 minutes", 3600: "1 hour", 86400: "1 day", "": "until it is lifted" };
 const RATE_HINT = "On each server. It replaces the target's earlier rate. Further requests wait.";
 
@@ -18,13 +20,14 @@ function stillInForce(others) {
 
 /** Return the buttons for a client, or null if the user may not use them. @param {Client} client */
 export function clientActions(client) {
-  const { session, host } = client;
+  const { session } = client;
+  const host = client.host && isPlaceholder(client.host) ? null : client.host;
   return about.is_super ? h(
     "div",
     { class: "actions" },
-    button({ text: "Limit", title: `Limit the rate of ${session ?? host}`, onclick: () => limit(client) }),
+    button({ text: "Limit", title: `Limit the rate of ${session ?? client.host}`, onclick: () => limit(client) }),
     host && button({ text: "Refuse", title: `Refuse the address of ${session ?? host}`, onclick: () => refuse(host) }),
-    session && button({ text: "End", title: `End session ${session}`, onclick: () => end(session, host) }),
+    session && button({ text: "End", title: `End session ${session}`, onclick: doing(() => end(session)) }),
   ) : null;
 }
 
@@ -60,9 +63,18 @@ function refuse(host) {
   });
 }
 
-/** @param {string} session @param {string | null} [host] */
-function end(session, host) {
-  const body = [h("p", {}, `Its client${host ? ` at ${host}` : ""} loses its ephemerals, locks and watches. Most clients then open a new session.`)];
+/** @param {string} session */
+async function end(session) {
+  const { selected } = await apiGet("sessions", { session, count: 0 });
+  if (!selected) throw new Error(`Session ${session} has ended already.`);
+  const { names, address, ephemerals, ephemerals_count: count } = selected;
+  const who = [names.join(", ") || "Its client", address && `at ${clientAddress(address)}`].filter(Boolean).join(" ");
+  const paths = ephemerals.slice(0, PATHS).map((/** @type {string} */ path) => h("li", {}, h("code", {}, path)));
+  const body = [
+    h("p", {}, `${who} loses its watches. Most clients then open a new session.`),
+    h("p", {}, count ? "These ephemeral znodes are deleted, which releases any locks among them:" : "It has no ephemeral znodes, and so no locks."),
+    count > 0 && h("ul", {}, paths, count > PATHS && h("li", {}, `and ${number(count - PATHS)} more`)),
+  ];
   confirm(`End session ${session}?`, "End the session", body, async () => {
     const { ephemerals } = await apiPost("end_session", { session });
     return `Session ${session} has ended, with ${counted(ephemerals, "ephemeral")}`;

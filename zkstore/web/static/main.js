@@ -4,7 +4,7 @@ import { ChangesView } from "./changes.js";
 import { create } from "./create.js";
 import { DeletedView } from "./deleted.js";
 import { attempt, dialog, leave, note } from "./dialog.js";
-import { join, nameOf, parentOf, renewTimes } from "./display.js";
+import { join, nameOf, parentOf, renewTimes, time } from "./display.js";
 import { button, escaped, fill, h, icon } from "./dom.js";
 import { edit } from "./edit_data.js";
 import { showLimits } from "./fallbacks.js";
@@ -32,6 +32,7 @@ const VIEWS = /** @type {const} */ ([
   ["servers", "Servers", true],
   ["recipes", "Locks", false],
 ]);
+const WHOLE_TREE = ["gone", "recipes"];
 const KEYS = [
   ["/", "Search names and values"],
   ["Arrows", "Move, open and close in the tree"],
@@ -51,7 +52,7 @@ let live = null;
 const pane = new ZnodePane();
 const tree = new Tree(() => watch());
 let shown = Promise.resolve();
-/** Whether the displayed znode changed while a dialog was open. */
+/** Whether the displayed znode changed while it could not be drawn. */
 let isBehind = false;
 let lostLogIn = "";
 /** The server's last status. @type {{mode?: string, zxid?: string}} */
@@ -70,6 +71,13 @@ const treeView = h("div", { class: "split" }, h("aside", { "aria-label": "Tree" 
 /** Return the views that there are: files have no servers. */
 const offered = () => VIEWS.filter(([name]) => about.is_live || name !== "servers");
 
+/** Return where the link to a view leads. Deleted and Locks begin with the whole tree, and Tree returns to its znode. @param {string} view */
+function entrance(view) {
+  const { at, path, view: from } = here();
+  if (WHOLE_TREE.includes(view)) return { view, path: "/", at: view === "gone" ? "" : at };
+  return { view, path: view === "tree" && path === "/" && WHOLE_TREE.includes(from) ? tree.path : path };
+}
+
 /** Register the visible znodes for live updates. */
 function watch() {
   const { at, view } = here();
@@ -87,7 +95,7 @@ function top() {
     /** @type {HTMLElement} */ (document.getElementById("top")),
     h("a", { class: "brand", href: link({ view: HOME, path: "/", at: "", tab: "" }), title: about.name }, icon("logo"), h("span", {}, "zkstore")),
     h("nav", { "aria-label": "Views" }, offered().map(([name, text]) =>
-      h("a", { href: link({ view: name, at: name === "gone" ? "" : here().at }), "aria-current": name === view ? "page" : null, title: text }, icon(name), h("span", {}, text)))),
+      h("a", { href: link(entrance(name)), "aria-current": name === view ? "page" : null, title: text }, icon(name), h("span", {}, text)))),
     search.element,
     state,
     button({ icon: "sun", label: "Light or dark", onclick: toggleTheme }),
@@ -98,6 +106,8 @@ function top() {
 async function show() {
   const place = here();
   top();
+  search.follow(place.at);
+  if (!about.is_live) showFiles(place.at);
   showLimits(freshness, lostLogIn);
   timeline.draw();
   timeline.element.hidden = about.is_live && !place.at && VIEWS.some(([name, , needsServer]) => needsServer && name === place.view); // they do not show history
@@ -118,13 +128,16 @@ async function show() {
   watch();
 }
 
+/** Return whether drawing the znode would disturb a dialog, close its menu, or swallow a click on a button. */
+const isInUse = () => document.querySelector("dialog[open], .menu:popover-open, .actions:active") !== null;
+
 /** @param {{path: string, what: string}} change */
 async function hear({ path, what }) {
   tree.hear(path, what);
   if (here().view === "tree" && !here().at && (pane.missing || pane.znode?.path) === path) {
     const isNews = what === "data" && !isBehind && !isEcho(pane.readAt);
     const tell = () => note(`${nameOf(path)} has changed`);
-    isBehind = document.querySelector("dialog[open]") !== null;
+    isBehind = isInUse();
     if (isBehind) return isNews ? tell() : undefined; // registering the stale Stat would repeat the event
     const known = pane.znode?.stat.mzxid; // it may have been read after the change, and then needs no notice
     await (what === "children" ? pane.renew() : pane.show(here()));
@@ -133,9 +146,9 @@ async function hear({ path, what }) {
   watch();
 }
 
-/** Show the changes that arrived while a dialog was open. */
+/** Show the changes that arrived while the znode was in use. */
 async function catchUp() {
-  if (!isBehind || document.querySelector("dialog[open]")) return;
+  if (!isBehind || isInUse()) return;
   isBehind = false;
   if (here().view === "tree") await pane.show(here());
   watch();
@@ -163,6 +176,12 @@ async function readAgain(wasAway) {
   if (!wasAway) await Promise.all(polled.filter((each) => each.element.isConnected).map((each) => each.renew()));
 }
 
+/** Name the files in the header, and the point in time that is shown. @param {string} at */
+function showFiles(at) {
+  const moment = at.startsWith("@") ? time(Number(at.slice(1))) : at || about.zxid;
+  fill(state, h("span", { class: "tag files", title: `${about.name}, read-only` }, h("span", {}, about.name.split("/").slice(-2).join("/")), ` at ${moment}`));
+}
+
 /** Show in the header whether the page is current. */
 function showState() {
   const { doubt } = freshness;
@@ -182,6 +201,7 @@ function learnFacts(facts) {
   views.sessions.hear();
   views.recipes.found.hear(facts);
   pane.hear(facts);
+  attempt(catchUp);
   views.servers.hear();
   showState();
 }
@@ -219,7 +239,7 @@ function press(event) {
     u: () => go({ path: parentOf(place.path) }),
     Escape: () => (place.view === "overview" ? go({ tab: "" }) : place.at && go({ at: "" })),
   });
-  offered().forEach(([name], index) => (acts[index] = () => go({ view: name })));
+  offered().forEach(([name], index) => (acts[index] = () => go(entrance(name))));
   const key = acts[event.key] ? event.key : latin(event);
   if (!acts[key]) return;
   event.preventDefault();
@@ -235,6 +255,10 @@ async function begin() {
     return;
   }
   if (about.light) document.documentElement.dataset.light = about.light;
+  if (!about.is_live && !about.zxid) {
+    const how = ["Open the whole link that ", h("code", {}, "zkstore inspect --web"), " has printed, or has written to the file that it names."];
+    return fill(main, h("div", { class: "empty" }, icon("lock"), h("h1", {}, "This address lacks its token"), h("p", {}, how)));
+  }
   addEventListener("hashchange", ({ oldURL, newURL }) => {
     if (oldURL !== newURL) leave();
     shown = attempt(show);
@@ -256,8 +280,6 @@ async function begin() {
     document.addEventListener("close", () => attempt(catchUp), true); // `close` does not bubble
     watch();
     setInterval(() => timeline.learn().catch(() => {}), 30_000);
-  } else {
-    fill(state, h("span", { class: "tag files", title: `${about.name}, read-only` }, [about.name.split("/").slice(-2).join("/"), about.zxid].filter(Boolean).join(" at ")));
   }
   await timeline.learn().catch(() => {});
 }

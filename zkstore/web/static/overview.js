@@ -2,11 +2,12 @@ import { about } from "./about.js";
 import { apiGet } from "./api.js";
 import { txnShown } from "./changes.js";
 import { hourChart, meter, percent } from "./charts.js";
-import { ago, counted, duration, minute, number, rate, size, time } from "./display.js";
+import { clientAddress, counted, duration, minute, number, passed, rate, size, time } from "./display.js";
 import { button, fill, h, table } from "./dom.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
 import { faultsShown, healthOf, OVERVIEW_BACKOFF, withCode } from "./faults.js";
 import { claim } from "./freshness.js";
+import { largestOnRequest } from "./largest.js";
 import { askLimits, clientActions, limitsShown } from "./limits.js";
 import { refill, Refresher } from "./refresh.js";
 import { link } from "./router.js";
@@ -30,6 +31,7 @@ export class OverviewView {
     this.rows = ROWS;
     const ask = () => Promise.all([apiGet("overview", { minute: this.minute }), askLimits()]);
     this.refresher = new Refresher(this.element, ask, ([found, limits]) => this.draw(found, limits), { backoff: OVERVIEW_BACKOFF, health: ([found]) => healthOf(found) });
+    this.largest = largestOnRequest();
     this.txns = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
     this.news = new Refresher(this.txns, () => apiGet("txns", { path: "/", count: ROWS }), ({ txns }) =>
       refill(this.txns, txns.length ? txns.map(txnShown) : h("p", { class: "quiet box" }, "Nothing has changed yet.")), { backoff: HISTORY_BACKOFF });
@@ -60,6 +62,7 @@ export class OverviewView {
       faultsShown(found),
       warnings(found),
       load ? [standout(load), peak(load), chart(load), limitsShown(limits), ...this.tables(load)] : closed("the load"),
+      this.largest,
       changes,
     );
   }
@@ -81,7 +84,7 @@ export class OverviewView {
     const hidden = "ACLs hide paths from you. Log in as super to see them.";
     const slowMs = Math.max(...answered.map((/** @type {any} */ each) => each.slow_ms));
     const clientCells = (/** @type {any} */ row) => [[clientName(row), details(request(row), row.identity, serverOf(row, load))], ...usage(row)];
-    const pathCells = (/** @type {any} */ row) => [[pathName(row.path), details(row.operation, row.client && `mostly by ${row.client}`)], ...usage(row)];
+    const pathCells = (/** @type {any} */ row) => [[pathName(row.path), details(row.operation, row.client && `mostly by ${clientAddress(row.client)}`)], ...usage(row)];
     const slowCells = (/** @type {any} */ row) => [
       [...request(row), details(time(row.time_ms), clientName(row), row.identity, serverOf(row, load), size(row.bytes))],
       row.duration_ms < 10_000 ? `${number(row.duration_ms)} ms` : duration(row.duration_ms),
@@ -110,12 +113,12 @@ function period({ minutes, minute_ms }) {
   const earlier = times.findLast((/** @type {number} */ each) => !minute_ms || each < minute_ms);
   const later = minute_ms && times.find((/** @type {number} */ each) => each > minute_ms);
   const step = (/** @type {string} */ text, /** @type {number | string} */ to) => h("a", { class: "button", href: link({ tab: String(to) }) }, text);
-  const said = minute_ms ? h("strong", {}, `The minute from ${minute(minute_ms)}${times.includes(minute_ms) ? "" : " is not recorded"}`) : h("span", { class: "quiet" }, "The last 10 seconds");
+  const said = minute_ms ? h("strong", {}, `The minute from ${minute(minute_ms)}${times.includes(minute_ms) ? "" : " is not recorded"}`) : h("span", { class: "quiet now" }, "The last 10 seconds");
   return h("div", { class: "actions period" }, said, earlier && step("Earlier", earlier), later && step("Later", later), minute_ms && step("Back to now", ""));
 }
 
 /** @param {any} found */
-function tiles({ mode, doubt, zxid, znodes, connections, data_bytes, disk_bytes, backup_ms, load, warnings, health: judged }) {
+function tiles({ mode, doubt, zxid, znodes, connections, data_bytes, disk_bytes, backup_ms, snapshot, load, warnings, health: judged }) {
   const tile = (/** @type {string} */ name, /** @type {string} */ view, /** @type {any} */ value, /** @type {any[]} */ ...more) =>
     h("a", { class: "card tile", href: link({ view, path: "/" }) }, h("small", {}, name), h("strong", {}, value), details(...more));
   const servers = load?.servers ?? [];
@@ -130,8 +133,8 @@ function tiles({ mode, doubt, zxid, znodes, connections, data_bytes, disk_bytes,
   return h(
     "div",
     { class: "cards graphs" },
-    tile("Health", "servers", doubt ? [dot, health] : claim(dot, health), !doubt && claim(dotted(roles, spare)), load && (backup_ms ? `backup ${ago(backup_ms)}` : "no backup")),
-    tile("Size", "tree", zxid ? counted(znodes, "znode") : "–", load && zxid && `${size(data_bytes)} of data`, load && `${size(disk_bytes)} on disk`),
+    tile("Health", "servers", doubt ? [dot, health] : claim(dot, health), !doubt && claim(dotted(roles, spare)), load && (backup_ms ? ["backup ", passed(backup_ms)] : "no backup")),
+    tile("Size", "tree", zxid ? counted(znodes, "znode") : "–", load && zxid && `${size(data_bytes)} of data`, load && `${size(disk_bytes)} on disk`, load && (snapshot ? ["last snapshot ", passed(snapshot.time_ms)] : "no snapshot yet")),
     load && tile("Load", "servers", `${rate(load.total.requests)} requests/s`, `${rate(load.total.writes)} writes/s`, `${number(load.total.slow_requests)} slow`),
     tile("Clients", "sessions", zxid ? clients : "–", zxid && watches),
   );
@@ -182,8 +185,8 @@ function chart(load) {
 /** @param {any} row */
 function clientName({ kind, session, host, address, is_delayed }) {
   const limited = is_delayed ? [" ", h("span", { class: "tag deleted" }, "limited")] : [];
-  if (session) return h("span", {}, h("a", { href: link({ view: "sessions", path: "/", tab: session }), title: `Session ${session}` }, address), limited);
-  return host ? `${host} (${kind === "short" ? "short" : "other"} sessions)` : "all other clients";
+  if (session) return h("span", {}, h("a", { href: link({ view: "sessions", path: "/", tab: session }), title: `Session ${session}` }, clientAddress(address)), limited);
+  return host ? `${clientAddress(host)} (${kind === "short" ? "short" : "other"} sessions)` : "all other clients";
 }
 
 /** A pattern stands for many znodes, so it is no link. @param {string | null} path */

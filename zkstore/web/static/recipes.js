@@ -1,6 +1,6 @@
 import { about } from "./about.js";
 import { apiGet } from "./api.js";
-import { counted, exactTime, number, passed } from "./display.js";
+import { clientAddress, counted, exactTime, number, passed } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { claim, markFailure } from "./freshness.js";
@@ -8,6 +8,8 @@ import { link } from "./router.js";
 
 const ROWS = 20;
 const ROWS_MAX = 1000;
+/** A client moves to another server without a txn, so a list of contenders is also fetched after this long. */
+const AGE_MS_MAX = 10_000;
 
 /** Shows a response about locks and services, and fetches it again when the tree changes. */
 export class Recipes {
@@ -16,7 +18,7 @@ export class Recipes {
     this.element = element;
     this.question = question;
     this.draw = draw;
-    this.query = { path: "", at: "", count: ROWS };
+    this.query = { path: "", at: "", count: ROWS, filter: "" };
     this.zxid = this.said = "";
     this.nextMs = this.turn = 0;
     /** @type {Promise<any>} */
@@ -26,7 +28,7 @@ export class Recipes {
   /** @param {string} path @param {string} at */
   turnTo(path, at) {
     if (path !== this.query.path || at !== this.query.at) {
-      this.query = { path, at, count: ROWS };
+      this.query = { ...this.query, path, at, count: ROWS };
       this.turn++;
       this.said = "";
       fill(this.element);
@@ -56,7 +58,9 @@ export class Recipes {
 
   /** @param {{zxid?: string}} facts */
   hear({ zxid }) {
-    if (this.element.isConnected && !this.query.at && zxid !== this.zxid && performance.now() > this.nextMs) this.renew();
+    const overdueMs = performance.now() - this.nextMs;
+    const isDue = zxid !== this.zxid ? overdueMs > 0 : overdueMs > AGE_MS_MAX && this.element.querySelector(".use");
+    if (this.element.isConnected && !this.query.at && isDue) this.renew();
   }
 
   renew() {
@@ -81,26 +85,34 @@ export class RecipesView {
   constructor(crumbs) {
     this.crumbs = crumbs;
     this.element = h("section", { class: "pane wide", "aria-label": "Locks and services" });
-    this.filter = h("input", { type: "search", class: "filter", placeholder: "Filter by path, name or address", "aria-label": "Filter the locks and services", oninput: () => fill(this.found.element, this.listed()) });
-    this.answer = { uses: /** @type {any[]} */ ([]), is_cut: false };
+    this.filter = h("input", { type: "search", class: "filter", placeholder: "Filter by path, name or address", "aria-label": "Filter the locks and services", oninput: () => this.sift() });
+    this.typing = 0;
     /** @type {Recipes} */
-    this.found = new Recipes(h("div", { class: "uses" }), "recipes", (answer) => ((this.answer = answer), this.listed()));
+    this.found = new Recipes(h("div", { class: "uses" }), "recipes", (answer) => this.listed(answer));
   }
 
-  /** Return the locks and then the services that pass the filter, each under a summary. */
-  listed() {
-    const { uses, is_cut } = this.answer;
-    const wanted = this.filter.value.trim().toLowerCase();
-    const shown = uses.filter((use) => [use.path, use.recipe, ...use.rows.flatMap((/** @type {any} */ each) => [each.name, each.address, each.session])].join(" ").toLowerCase().includes(wanted));
+  /** The server applies the filter, because it sends only a few contenders of each lock. */
+  sift() {
+    const { found } = this;
+    clearTimeout(this.typing);
+    this.typing = window.setTimeout(() => {
+      found.query.filter = this.filter.value.trim();
+      found.said = "";
+      fillOrExplain(found.element, "locks and services", () => found.learn());
+    }, 200);
+  }
+
+  /** Return the locks and then the services, each under a summary. @param {{uses: any[], is_cut: boolean}} answer */
+  listed({ uses, is_cut }) {
     const group = (/** @type {boolean} */ isService, /** @type {string[]} */ [one, many], /** @type {string} */ member) => {
-      const some = shown.filter((use) => (use.recipe === "service") === isService);
+      const some = uses.filter((use) => (use.recipe === "service") === isService);
       const summary = `${counted(some.length, one, many)}, with ${counted(some.reduce((sum, use) => sum + use.total, 0), member)}`;
       return some.length ? [h("p", { class: "group" }, summary), ...some.map((use) => card(use, this.found.query.at, true, false))] : [];
     };
     return [
       ...group(false, ["lock or election", "locks and elections"], "contender"),
       ...group(true, ["service", "services"], "instance"),
-      !shown.length && h("p", { class: "quiet box" }, uses.length ? "Nothing matches." : claim("No lock, election or service is in use here.")),
+      !uses.length && h("p", { class: "quiet box" }, this.found.query.filter ? "Nothing matches." : claim("No lock, election or service is in use here.")),
       is_cut && h("p", { class: "quiet box" }, "The search stops after 200 results or 200,000 znodes. Choose a znode in the tree to search below it."),
     ];
   }
@@ -122,28 +134,33 @@ function card(use, at, hasPath, more) {
   const mayLead = use.recipe === "lock or election";
   const said = (/** @type {string} */ state) => (mayLead && state === "holds" ? "holds or leads" : state);
   const left = use.total - use.rows.length;
-  const heads = ["State", isService ? "Address" : "Name", "Session", "Since", isService ? "Details" : "Fence"];
+  const rest = `and ${number(left)} more`;
+  // A znode says when its client joined the queue, but not when its turn came.
+  const heads = ["State", isService ? "Address" : "Name", "Session", "Joined", isService ? "Details" : "Fence"];
   return h(
     "article",
     { class: isService ? "use service" : "use", "aria-label": use.path },
     h("h2", {}, hasPath && h("a", { href: link({ view: "tree", path: use.path }) }, use.path), h("span", {}, use.recipe), h("small", {}, use.caption && [at ? use.caption : claim(use.caption), " · "], `${use.style} style`)),
     use.has_gaps && h("p", { class: "quiet" }, "Some have gone since, and only super users see those.", isService ? "" : " So this cannot show who was first."),
-    h("table", {}, h("thead", {}, h("tr", {}, heads.map((head) => h("th", {}, head)))), h("tbody", {}, use.rows.map((/** @type {any} */ each) => row(each, at, isService, said(each.state))))),
-    left > 0 && h("p", { class: "quiet" }, `and ${number(left)} more `, more && button({ text: "Show more", onclick: more })),
+    h("table", {}, h("thead", {}, h("tr", {}, heads.map((head) => h("th", {}, head)))), h("tbody", {}, use.rows.map((/** @type {any} */ each) => row(each, at, use, said(each.state))))),
+    left > 0 && h("p", { class: "quiet" }, hasPath && !more ? h("a", { href: link({ view: "tree", path: use.path }) }, rest) : rest, " ", more && button({ text: "Show more", onclick: more })),
   );
 }
 
-/** @param {any} each @param {string} at @param {boolean} isService @param {string} state */
-function row(each, at, isService, state) {
+/** @param {any} each @param {string} at @param {any} use @param {string} state */
+function row(each, at, use, state) {
+  const isService = use.recipe === "service";
+  const isLinked = about.is_live && !at && use.links_sessions && Boolean(each.session);
+  const where = each.address ? `from ${clientAddress(each.address)}${each.server ? `, on server ${each.server}` : ""}` : isLinked && "no known connection";
   const isGood = ["holds", "leads", "alive"].includes(each.state);
-  const session = about.is_live && !at && each.address ? h("a", { href: link({ view: "sessions", path: "/", tab: each.session }) }, each.session) : each.session || "none";
+  const session = isLinked ? h("a", { href: link({ view: "sessions", path: "/", tab: each.session }) }, each.session) : each.session || "none";
   return h(
     "tr",
     {},
     h("td", {}, h("span", { class: isGood ? "tag created" : "tag" }, state && !at ? claim(state) : state || "unknown", each.mode && ` (${each.mode})`)),
     h("td", {}, h("a", { href: link({ view: "tree", path: each.path }), title: each.path }, each.is_closed ? "(closed to you)" : each.name || "(no name)")),
     each.is_closed ? h("td", { colspan: 3 }) : [
-      h("td", {}, h("span", { class: "zxid" }, session), each.address && h("small", {}, `from ${each.address}`)),
+      h("td", {}, h("span", { class: "zxid" }, session), where && h("small", {}, where)),
       h("td", { title: exactTime(each.since_ms) }, at ? exactTime(each.since_ms) : passed(each.since_ms)),
       h("td", { class: isService ? null : "fence" }, isService ? each.details : each.fence),
     ],

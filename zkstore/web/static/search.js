@@ -1,4 +1,4 @@
-import { stream } from "./api.js";
+import { apiGet, stream } from "./api.js";
 import { counted } from "./display.js";
 import { fill, h, icon } from "./dom.js";
 import { go, here, link } from "./router.js";
@@ -14,13 +14,13 @@ export class Search {
       "aria-label": "Search names and values",
       "aria-controls": "found",
       oninput: () => this.wait(),
-      onfocus: () => this.found.childElementCount && this.open(),
+      onfocus: () => (this.found.childElementCount ? this.open() : this.look()),
       onkeydown: (/** @type {KeyboardEvent} */ event) => this.press(event),
     });
     this.found = h("div", { id: "found", class: "found", hidden: true, onkeydown: (/** @type {KeyboardEvent} */ event) => this.move(event) });
     this.element = h("div", { class: "search", role: "search" }, icon("search"), this.input, h("kbd", {}, "/"), this.found);
     this.waiting = 0;
-    this.sought = "";
+    this.sought = this.at = "";
     this.stopping = new AbortController();
     document.addEventListener("click", (event) => {
       if (!this.element.contains(/** @type {Node} */ (event.target))) this.found.hidden = true;
@@ -29,6 +29,30 @@ export class Search {
 
   open() {
     this.found.hidden = false;
+  }
+
+  /** Drop the hits of another point in time. @param {string} at */
+  follow(at) {
+    if (at === this.at) return;
+    this.at = at;
+    this.sought = "";
+    this.stopping.abort();
+    this.found.hidden = true;
+    fill(this.found);
+  }
+
+  /** Open a typed path. If there is no such znode, but a value or path contains the text, open that. @param {string} text */
+  async openPath(text) {
+    const path = text.replace(/(.)\/+$/, "$1");
+    const isMissing = await apiGet("znode", { path, at: here().at }).then(() => false, ({ status }) => status === 404 || status === 400);
+    clearTimeout(this.waiting);
+    this.stopping.abort();
+    if (isMissing) await this.look();
+    if (text !== this.input.value) return;
+    const hit = isMissing && this.found.querySelector(".hit");
+    if (hit) hit.click();
+    else go({ view: "tree", path });
+    this.found.hidden = true;
   }
 
   wait() {
@@ -95,10 +119,8 @@ export class Search {
       hits[0].focus();
     } else if (event.key === "Enter") {
       const text = this.input.value;
-      if (text.startsWith("/")) go({ view: "tree", path: text.replace(/(.)\/+$/, "$1") });
-      else if (text === this.sought && hits.length) hits[0].click();
-      else return; // the results are for an earlier text, or have not arrived yet
-      this.found.hidden = true;
+      if (text.startsWith("/")) this.openPath(text);
+      else if (text === this.sought) hits[0]?.click(); // otherwise the results are for an earlier text
     }
   }
 }

@@ -1,6 +1,6 @@
 import { apiGet } from "./api.js";
 import { hourChart, percent } from "./charts.js";
-import { counted, duration, number, rate, size, time } from "./display.js";
+import { counted, duration, number, passed, rate, size, time } from "./display.js";
 import { h, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { faultsShown, healthOf, OVERVIEW_BACKOFF, sentence } from "./faults.js";
@@ -53,6 +53,7 @@ export class ServersView {
         ["Last zxid", found.zxid],
         ["Uptime", figures.uptime && duration(figures.uptime)],
         ["On disk", found.log_bytes === undefined ? "" : onDisk(found.data_bytes, found.log_bytes)],
+        ["Last snapshot", found.snapshot ? h("span", {}, passed(found.snapshot.time_ms), `, at ${time(found.snapshot.time_ms)}, of zxid ${found.snapshot.zxid}`) : found.zxid && "none yet"],
         ["History", used === undefined ? "" : `${size(used)} of ${size(figures.history_budget_bytes ?? 0)}`],
         ["Sync to disk", figures.avg_fsynctime === undefined ? "" : `${Number(figures.avg_fsynctime).toFixed(2)} ms on average, ${Math.round(figures.max_fsynctime)} ms at most`],
         ["Watches", found.zxid && number(figures.watch_count ?? 0)],

@@ -1,6 +1,6 @@
 import { apiGet } from "./api.js";
 import { meter } from "./charts.js";
-import { counted, duration, number, passed, rate, size } from "./display.js";
+import { clientAddress, counted, duration, number, passed, rate, size } from "./display.js";
 import { button, fill, h, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { claim } from "./freshness.js";
@@ -24,6 +24,8 @@ export class SessionsView {
     this.list = h("div", { class: "part" });
     this.count = h("span", { class: "quiet" });
     this.typing = 0;
+    /** The rows that are shown. @type {any[]} */
+    this.rows = [];
     const oninput = (/** @type {any} */ { target }) => {
       clearTimeout(this.typing);
       this.typing = window.setTimeout(() => this.change({ filter: target.value, first: 0 }), 200);
@@ -46,8 +48,22 @@ export class SessionsView {
 
   /** @param {Partial<SessionsView["query"]>} change */
   async change(change) {
+    if ("first" in change) this.rows = []; // the user wants other rows
     Object.assign(this.query, change);
     await fillOrExplain(this.element, "the sessions", () => this.refresher.learn());
+  }
+
+  /** Return the rows to show. While the pointer is on one, the rows keep their order, so that a click hits the intended client. @param {any[]} sessions */
+  steadied(sessions) {
+    const pointed = [...this.list.querySelectorAll("tbody tr")].findIndex((row) => row.matches(":hover"));
+    if (pointed < 0) return sessions;
+    const unplaced = new Map(sessions.map((each) => [each.session, each]));
+    const kept = this.rows.flatMap((old, index) => {
+      const now = unplaced.get(old.session);
+      unplaced.delete(old.session);
+      return now ?? (index <= pointed ? { ...old, has_left: true, load: null } : []);
+    });
+    return [...kept, ...unplaced.values()];
   }
 
   /** @param {any} found @param {any[]} limits */
@@ -60,6 +76,7 @@ export class SessionsView {
       troubles.map((/** @type {string} */ trouble) => h("p", { class: "alarm" }, `${trouble}, so its clients lack their details.`)),
       selected ? card(selected) : session && h("p", { class: "quiet box" }, `Session ${session} `, claim("has ended.")),
     );
+    this.rows = this.steadied(sessions);
     refill(this.limits, limitsShown(limits));
     const heads = Object.entries(COLUMNS).map(([name, text]) => {
       const isAscending = name === sort ? order !== "ascending" : ASCENDING.includes(name);
@@ -69,8 +86,8 @@ export class SessionsView {
     const turn = (/** @type {string} */ text, /** @type {number} */ to) => button({ text, disabled: to < 0 || to >= matching, onclick: () => this.change({ first: to }) });
     refill(
       this.list,
-      sessions.length
-        ? table([...heads, ""], sessions.map((/** @type {any} */ each) => cells(each, work_ms)), "figures sessions")
+      this.rows.length
+        ? table([...heads, ""], this.rows.map((each) => cells(each, work_ms)), "figures sessions")
         : h("p", { class: "quiet box" }, claim(total ? "No session matches." : "No client has a session.")),
       matching > ROWS && h("div", { class: "actions further period" }, turn("Previous", first - ROWS), `${number(first + 1)} to ${number(first + sessions.length)}`, turn("Next", first + ROWS)),
     );
@@ -83,7 +100,7 @@ const actions = ({ session, host, names }) => clientActions({ session, host, ide
 /** @param {any} each @param {number} workMs the work of all sessions */
 function cells(each, workMs) {
   const { load } = each;
-  const name = h("a", { href: link({ tab: each.session, at: "" }) }, each.address ?? "no known connection");
+  const name = h("a", { href: link({ tab: each.session, at: "" }) }, each.address ? clientAddress(each.address) : "no known connection");
   return [
     [name, " ", each.is_delayed && h("span", { class: "tag deleted" }, "limited"), h("small", { class: "zxid" }, each.session)],
     each.names.join(", "),
@@ -91,13 +108,13 @@ function cells(each, workMs) {
     ...(load ? [meter(load.work_ms, workMs), rate(load.requests), size(Math.round(load.bytes)), rate(load.events), number(Math.round(load.watches))] : Array(5).fill("")),
     number(each.ephemerals_count),
     passed(each.since_ms),
-    actions(each),
+    each.has_left ? h("small", { class: "left" }, "no longer listed") : actions(each),
   ];
 }
 
 /** @param {any} session */
 function card(session) {
-  const where = session.address ? `from ${session.address} to server ${session.server}, ` : "no known connection";
+  const where = session.address ? `from ${clientAddress(session.address)} to server ${session.server}, ` : "no known connection";
   return h(
     "article",
     { class: "card selected", "aria-label": session.session },

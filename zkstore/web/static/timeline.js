@@ -10,6 +10,9 @@ import { go, here, link } from "./router.js";
 const WIDTH = 1000;
 const BARS = 100;
 
+/** Files may be years old, so their newest tree is not that of now. */
+const latest = () => (about.is_live ? "Now" : "End of the files");
+
 /**
  * A slider over the whole history, with bars that show the write rate. Busy periods get more width than quiet ones,
  * so that a busy minute can be found in a month.
@@ -28,6 +31,7 @@ export class Timeline {
     /** @type {number | null} the slider position that has not been navigated to yet */
     this.wanted = null;
     this.isFollowing = false;
+    this.learntFor = "";
     this.moment = h("output");
     this.bars = h("div", { class: "bars", "aria-hidden": "true" });
     this.more = h("div", { class: "actions" });
@@ -80,20 +84,25 @@ export class Timeline {
   draw() {
     const { at } = here();
     document.body.classList.toggle("is-past", Boolean(at));
-    if (!this.first || !about.sees_past) return fill(this.element);
+    if (!(this.first || at) || !about.sees_past) return fill(this.element);
+    if (!this.first && at !== this.learntFor) {
+      this.learntFor = at; // a new server had no history when the page last asked
+      this.learn().catch(() => {});
+    }
+    this.slider.disabled = !this.first;
     if (!this.element.childElementCount) {
       fill(this.element, h("span", { class: "moment" }, icon("clock"), this.moment), h("div", { class: "strip" }, this.bars, this.slider), this.exact, this.more);
     }
     const chosen = at ? this.timeOf(at) : this.last;
     const isThere = this.wanted !== null || (at && this.timeAt(Number(this.slider.value)) === chosen);
     if (!isThere) this.slider.value = String(this.position(chosen ?? this.near(at)));
-    this.say(at ? `As of ${chosen ? time(chosen) : at}` : "Now");
+    this.say(at ? `As of ${chosen ? time(chosen) : at}` : latest());
     fill(
       this.more,
       at
         ? [
             h("a", { class: "button since", href: link({ view: "changes" }), title: "What changed since", "aria-label": "What changed since" }, icon("changes"), h("span", {}, "What changed since")),
-            button({ text: "Back to now", kind: "main", onclick: () => go({ at: "" }) }),
+            button({ text: about.is_live ? "Back to now" : "Back to the end", kind: "main", onclick: () => go({ at: "" }) }),
           ]
         : h("span", { class: "quiet reach" }, `${duration(this.last - this.first)} of history`),
     );
@@ -108,7 +117,7 @@ export class Timeline {
   /** Navigate to the slider's position. While one navigation is in flight, only the latest position is kept. */
   async move() {
     this.wanted = Number(this.slider.value);
-    this.say(this.wanted === WIDTH ? "Now" : `As of ${time(this.timeAt(this.wanted))}`);
+    this.say(this.wanted === WIDTH ? latest() : `As of ${time(this.timeAt(this.wanted))}`);
     if (this.isFollowing) return;
     this.isFollowing = true;
     try {

@@ -1,7 +1,7 @@
 import { about } from "./about.js";
 import { apiGet, bytes, wholeData } from "./api.js";
 import { difference } from "./diff.js";
-import { ago, exactTime, time } from "./display.js";
+import { ago, clientAddress, exactTime, time } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { comparable } from "./formats.js";
 import { aclDifference } from "./preview.js";
@@ -96,6 +96,6 @@ export function who({ session, origin }) {
   if (session === "server") return h("small", {}, "by the server itself");
   if (!session) return null;
   const names = origin?.names.length ? origin.names.join(", ") : "";
-  const from = origin?.address ? `from ${origin.address}` : `session ${session}`;
+  const from = origin?.address ? `from ${clientAddress(origin.address)}` : `session ${session}`;
   return h("small", { title: `session ${session}` }, [names, from].filter(Boolean).join(" "));
 }
