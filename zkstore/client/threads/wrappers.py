@@ -233,10 +233,11 @@ class OpenableWrapper(BlockingWrapper[A]):
     def _new_block(self) -> OpenBlock[Any]:
         client = self._loop_thread.client
         manager = cast("AbstractAsyncContextManager[A]", self._object)
+        needs_server = self._needs_server()  # The block must not refer to `self`, or a dropped wrapper would stay.
 
         @asynccontextmanager
         async def once_connected() -> AsyncIterator[None]:
-            if not client._session.waits and not self._needs_server():
+            if not client._session.waits and not needs_server:
                 await client.session_lease()
             async with manager:
                 yield
