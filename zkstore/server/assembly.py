@@ -136,7 +136,7 @@ def _attach_history(service: Service, config: Config, store: Store) -> None:
         from zkstore.server.history.service import HistoryService
 
         reader = HistoryService(*parts)
-        service.checkpoints.backups.append(reader.is_sending_tree)
+        service.checkpoints.backups.add(reader.is_sending_tree)
         return started(reader)
 
     @cache

@@ -186,7 +186,7 @@ async def test_a_member_that_had_to_skip_does_not_wait_for_another_interval(
     timer = files.timer(None, server_id=1)
     files.write()
     files.set_age(90_000)
-    files.checkpoints.backups.append(lambda: True)
+    files.checkpoints.backups.add(lambda: True)
     nursery.start_soon(timer.run)
     await pass_time(mock_clock, 0)
     await pass_time(mock_clock, 301)

@@ -106,7 +106,7 @@ class Checkpoints:
     def __init__(
         self, tree: Tree, machine: Machine, *, checkpoint_txns: int, snapshot_every_s: float = SNAPSHOT_EVERY_S
     ) -> None:
-        self.backups: list[Callable[[], bool]] = []
+        self.backups: set[Callable[[], bool]] = set()
         self.before_purge: Callable[[], None] | None = None
         self.duration_ms = Summary()
         self.is_compacting = False
