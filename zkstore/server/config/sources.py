@@ -64,8 +64,6 @@ def from_file(path: Path) -> list[RawSetting]:
     Raises ConfigError if the file cannot be read or parsed.
     """
     text = _read(path)
-    if not text.strip("\0 \t\r\n"):  # A full disk or a power loss can leave such a file.
-        raise ConfigError(f"{path}: there is nothing in this file; restore it, or give none to start with the defaults")
 
     source = list(_from_toml(text, path) if path.suffix.lower() == ".toml" else from_properties(text, path))
     names = {given.key for given in source}
@@ -198,7 +196,11 @@ def _read(path: Path) -> str:
         raise ConfigError(f"{path}: cannot be read ({error.strerror}); make it readable for this user") from None
     if len(content) > _FILE_BYTES_MAX:
         raise ConfigError(f"{path}: longer than {_FILE_BYTES_MAX >> 20} MiB; name a zoo.cfg or a .toml file")
-    return decoding.decode(content, path)
+    is_zeroed = not content.strip(b"\0 \t\r\n")  # A full disk or a power loss can leave such a file.
+    text = "" if is_zeroed else decoding.decode(content, path)
+    if not text.strip():
+        raise ConfigError(f"{path}: there is nothing in this file; restore it, or give none to start with the defaults")
+    return text
 
 
 def _from_toml(text: str, path: Path) -> Iterator[RawSetting]:
