@@ -573,6 +573,15 @@ _LOCAL_COLUMN: Final = 1  # in /proc/net/tcp
 _REMOTE_COLUMN: Final = 2
 _INODE_COLUMN: Final = 9
 
+_NETLINK_SOCK_DIAG: Final = 4
+_SOCK_DIAG_BY_FAMILY: Final = 20
+_NLM_F_REQUEST: Final = 1
+_DIAG_ANY: Final = 0xFFFF_FFFF  # As the states, and as both halves of the cookie.
+_DIAG_HEADER: Final = struct.Struct("=IHH8x")  # length, type, flags
+_DIAG_QUERY: Final = struct.Struct("=BB2xI4s16s16s4xII")  # family, protocol, states, ports, both hosts, cookie
+_DIAG_REPLY: Final = struct.Struct("=4xH74xI")  # type, user id
+_DIAG_REPLY_BYTES_MAX: Final = 1024
+
 
 def adopt_orphans() -> None:
     """Become a subreaper: the parent of every orphaned descendant. Linux only."""
@@ -629,6 +638,26 @@ def owners_of_connection(pids: Iterable[int], port: int, peer_port: int) -> set[
                     if link.readlink().name in sockets:
                         owners.add(pid)
     return owners
+
+
+def user_of_socket(local: tuple[str, int], remote: tuple[str, int]) -> int | None:
+    """Return the user id of this machine's TCP socket with these two ends, or None if the system does not tell.
+
+    Source: Linux, sock_diag(7) and linux/inet_diag.h. Unlike /proc/net/tcp, it finds one socket without listing all.
+    """
+    if sys.platform != "linux":
+        return None
+    family = socket.AF_INET6 if ":" in local[0] else socket.AF_INET
+    ports = struct.pack("!HH", local[1], remote[1])
+    try:
+        hosts = [socket.inet_pton(family, host) for host, _ in (local, remote)]
+        query = _DIAG_QUERY.pack(family, socket.IPPROTO_TCP, _DIAG_ANY, ports, *hosts, _DIAG_ANY, _DIAG_ANY)
+        with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
+            kernel.send(_DIAG_HEADER.pack(_DIAG_HEADER.size + len(query), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST) + query)
+            kind, user_id = _DIAG_REPLY.unpack_from(kernel.recv(_DIAG_REPLY_BYTES_MAX, socket.MSG_DONTWAIT))
+    except (OSError, struct.error):
+        return None
+    return user_id if kind == _SOCK_DIAG_BY_FAMILY else None
 
 
 def wait_for_signal(numbers: Collection[int]) -> tuple[int, bool]:

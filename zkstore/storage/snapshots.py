@@ -61,14 +61,6 @@ class Snapshot(NamedTuple):
         return os.path.lexists(self.path / _TIMED_NAME)
 
 
-class SnapshotInfo(NamedTuple):
-    """A snapshot's zxid, the wall-clock time at which it was written, and its size on disk."""
-
-    zxid: int
-    time_ms: int
-    size_bytes: int
-
-
 class Snapshots:
     """All snapshots in the directory `path`, which need not exist yet.
 
