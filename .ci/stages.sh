@@ -10,7 +10,7 @@ once_per_release="browsers python-alone chart newest debian"
 only_long="operator migration faults endurance mutants clickhouse"
 
 # These read the README or the manual, so they run again after a change to prose alone.
-reading_prose="change slow manual systemd operator migration chart debian"
+reading_prose="change slow manual systemd browsers operator migration chart debian"
 
 # The stages of one commit share an installation.
 prepare() {

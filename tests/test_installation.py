@@ -432,7 +432,7 @@ def served(code: Path, capsys: pytest.CaptureFixture[str], *flags: str, compiled
         capsys.readouterr()
         assert status.main(["--json", address]) == 0
         [row] = json.loads(capsys.readouterr().out)["servers"]
-        assert status.main([address]) == 0
+        assert status.main(["--versions", address]) == 0
         _, log = server.communicate(timeout=DEADLINE_S)
     assert server.returncode == 0, log
     [line] = [line for line in log.splitlines() if "C extension" in line]

@@ -24,7 +24,7 @@ SHARED = None, True, False, 0, 1, 5, b"", (), ROOT, OPEN_ACL, UNKNOWN_TXN, Propo
 
 def run_and_count(scripts: list[list[object]], counts: array[int]) -> None:
     """An array holds no objects, so the counts do not count themselves."""
-    for script in scripts:
+    for script in scripts * 2:  # The number of blocks can alternate by one between rounds, whereas a leak adds up.
         replay(script)
     sys._clear_type_cache()
     gc.collect()

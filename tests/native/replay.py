@@ -1,7 +1,7 @@
-"""Replicas that run a script of steps and record their output, in either build or in release 735a9d00.
+"""Replicas that run a script of steps and record their output, in either build or in the last release.
 
 As a program, it reads a list of scripts and prints their transcripts, both in marshal's format. It imports only what
-that release has too, and `_RELEASED_NAMES` bridges what has been renamed since.
+that release has too.
 """
 
 from __future__ import annotations
@@ -10,14 +10,13 @@ import marshal
 import sys
 from collections import deque
 from functools import partial
-from importlib import import_module
 from typing import Any
 
+from tools.harness.turns import NoPeers
 from zkstore.model import apply, record
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CREATE, CreateTxn
-from zkstore.replica import role
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
 
@@ -35,30 +34,7 @@ ZNODES: dict[bytes, tuple[bytes | None, dict[str, int]]] = {
 }
 """The first tree: each znode's data, and the fields of its Stat that are not as after a create."""
 
-_HAS_GATE = hasattr(Replica, "serve_queue")
-_CLOCK: dict[str, Any] = {"clock": int} if _HAS_GATE else {}
 _LINK = 7
-_RELEASED_NAMES = {
-    "NoPeers": "Alone",
-    "abort_proposals": "lose_proposals",
-    "checks_acl_early": "refuses_early",
-    "extend_sessions": "postpone",
-    "on_message": "take",
-    "on_socket_closed": "lost",
-    "open_connection": "converse",
-    "resume_clients": "settle",
-}
-
-
-def _name(name: str) -> str:
-    return _RELEASED_NAMES.get(name, name) if hasattr(role, "Alone") else name
-
-
-_NoPeers: Any = getattr(role, _name("NoPeers"), None) or import_module("tools.harness.turns").NoPeers
-
-
-def _call(owner: object, method: str, *arguments: object) -> Any:
-    return getattr(owner, _name(method))(*arguments)
 
 
 def _tree() -> Tree:
@@ -70,7 +46,13 @@ def _tree() -> Tree:
     return tree
 
 
-class _Link(_NoPeers):
+class _Alone(NoPeers):
+    def set_standalone_version(self, version: int) -> bool:
+        """Release 0.10.0 asks for this before a counter overflows."""
+        return True
+
+
+class _Link(_Alone):
     """The messages from one server to the other, in order. A zxid stands for a commit, and a list for a segment."""
 
     def __init__(self) -> None:
@@ -102,32 +84,29 @@ class Replicas:
     def _start(
         self, has_learner: bool, leader_id: int = 1, epoch: int = 1, time_ms: int = 1 << 40, **more: Any
     ) -> None:
-        if _HAS_GATE:  # The releases ran these scripts without turns.
-            more = {"turn_ns": 1 << 50, "window_ns": 1 << 50, **more}
+        more = {"turn_ns": 1 << 50, "window_ns": 1 << 50, **more}
         has_history = more.pop("has_history", False)
         for server_id in range(leader_id, leader_id + 1 + has_learner):
-            settings = ReplicaSettings(server_id=server_id, **{_name(name): value for name, value in more.items()})
+            settings = ReplicaSettings(server_id=server_id, **more)
             server = Replica(
-                _tree(), settings, now_ms=1, time_ms=time_ms, last_crc=0, make_password=partial(bytes, 16), **_CLOCK
+                _tree(), settings, now_ms=1, time_ms=time_ms, last_crc=0, make_password=partial(bytes, 16), clock=int
             )
             if has_history:
                 server.read_history = self._history_reads.append
             self.servers.append(server)
-        self._leading = self.servers[0].lead(epoch, self._down) if has_learner else self.servers[0].lead(0, _NoPeers())
+        self._leading = self.servers[0].lead(epoch, self._down) if has_learner else self.servers[0].lead(0, _Alone())
         self._learning = self.servers[1].follow(self._up, _LINK, epoch) if has_learner else None
 
     def do(self, step: str, *arguments: Any) -> None:
         self.script.append((step, *arguments))
         self.transcript.append(getattr(self, f"_do_{step}")(*arguments))
         for server in self.servers:
-            if not _HAS_GATE:
-                _call(server, "resume_clients")
-            while _HAS_GATE and server.turns.is_busy:
+            while server.turns.is_busy:
                 server.serve_queue()
 
     def _do_connect(self, server: int, host: str, port: int) -> None:
         self._homes.append(self.servers[server])
-        self.connections.append(_call(self.servers[server], "open_connection", (host, port)))
+        self.connections.append(self.servers[server].open_connection((host, port)))
 
     def _do_receive(self, server: int, arrivals: list[tuple[int, bytes]]) -> None:
         self.servers[server].receive_all([(self.connections[number], data) for number, data in arrivals])
@@ -143,20 +122,16 @@ class Replicas:
         connection.out_bytes = 0
         server.ready.pop(connection, None)
         has_ended = connection.state.name == "ENDED"  # Then nothing shows its stats any more.
-        stats = getattr(connection, "stats", connection)
+        stats = connection.stats
         seen = output, None if has_ended else (stats.sent, stats.last_zxid)
-        if _HAS_GATE:
-            server.gate.on_sent(connection)
-        elif connection.paused and not server.is_blocked(connection):
-            server.receive(connection, b"")
+        server.gate.on_sent(connection)
         return seen
 
     def _do_seal(self) -> bytes | None:
         if (segment := self._leading.next_segment()) is None:
             return None
         self.sealed.append(segment)
-        queue: Any = getattr(self._leading, "queue", self._leading)  # In the releases, the role has the claims.
-        self._down.sent.append([segment, queue.claims.get(_LINK, ())])
+        self._down.sent.append([segment, self._leading.queue.claims.get(_LINK, ())])
         return segment.data
 
     def _do_commit(self) -> int:
@@ -169,7 +144,7 @@ class Replicas:
         if self._learning is not None:
             self._learning.send()
         while self._up.sent:
-            _call(self._leading, "on_message", _LINK, self.servers[1].settings.server_id, self._up.sent.popleft())
+            self._leading.on_message(_LINK, self.servers[1].settings.server_id, self._up.sent.popleft())
 
     def _do_learn(self) -> int:
         while self._down.sent and self._learning is not None:
@@ -179,7 +154,7 @@ class Replicas:
             elif isinstance(message, list):
                 self.servers[1].learn(*message)
             else:
-                _call(self._learning, "on_message", message)
+                self._learning.on_message(message)
         return self.servers[-1].tree.digest
 
     def _do_wait(self, by_ms: int) -> None:
@@ -189,19 +164,14 @@ class Replicas:
             server.tick()
 
     def _do_drop(self, number: int) -> None:
-        _call(self.connections[number], "on_socket_closed")
+        self.connections[number].on_socket_closed()
 
     def _do_extend_sessions(self, by_ms: int) -> None:
-        if hasattr(self.servers[0], "on_paused"):
-            self.servers[0].on_paused(by_ms, is_long=True)
-        elif hasattr(self.servers[0], "paused_ms"):
-            self.servers[0].paused_ms += by_ms
-        else:
-            _call(self.servers[0], "extend_sessions", by_ms)
+        self.servers[0].on_paused(by_ms, is_long=True)
 
     def _do_fill_disk(self) -> None:
         self.sealed.clear()
-        _call(self._leading, "abort_proposals")
+        self._leading.abort_proposals()
 
 
 def replay(script: list[Any]) -> list[Any]:

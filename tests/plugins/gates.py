@@ -75,6 +75,7 @@ PARTS: Final = {
             "access/test_(cases|proxies).py",
             "client/test_types.py",
             "interop/test_client_examples.py",
+            "interop/test_followers_on_hosts.py",
             "testing/servers/test_ordinary_tests.py",
             "tools/crash/test_churn.py",
             "tools/bench/test_distance.py",

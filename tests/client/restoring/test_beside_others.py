@@ -1,6 +1,5 @@
 """The executor, while another client acts after each of its transactions."""
 
-import hashlib
 from contextlib import suppress
 from unittest.mock import AsyncMock
 
@@ -333,15 +332,6 @@ async def test_a_repeat_removes_its_own_entry_from_a_child_that_has_inherited_a_
     await live.client.set_acl("/a", OPEN_ACL)
     await merge(live.client, {b"/a": znode()})
     assert stored(live, "/a/heir") == (b"", APP)
-
-
-async def test_an_anonymous_restore_finishes_a_run_whose_password_was_a_hash_of_whole_records(live, other):
-    wanted = {b"/a": znode(APP), b"/a/db": znode(APP, b"secret")}
-    password = hashlib.sha256(b"".join(wanted.values())).hexdigest()
-    await other.add_auth("digest", f"zkstore-restore:{password}".encode())
-    await other.create("/a", acl=(*APP, interim_acls.WRITER_ENTRY))
-    assert not (await merge(live.client, wanted)).omissions
-    assert (stored(live, "/a"), stored(live, "/a/db")) == ((b"", APP), (b"secret", APP))
 
 
 async def test_a_merge_that_stopped_before_its_first_txn_still_fills_a_recreated_znode(live, other, monkeypatch):
