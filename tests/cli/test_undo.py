@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from tests.interop.processes import ServerProcess
 from tests.replica.keeper.frames import remove_recursive
 from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import RawClient, request
-from zkstore.cli import undo
+from zkstore.cli import push, undo
 from zkstore.client import connect_blocking
 from zkstore.control import local_servers
 from zkstore.model.acl import digest_id
@@ -296,3 +297,74 @@ def test_a_terminal_gets_few_writes_and_the_warnings_after_them(
     shown = capsys.readouterr().out
     assert shown.count("\n") < 24
     assert shown.rindex("create /app/n") < shown.index("holds 40 subtrees") < shown.index("warning:")
+
+
+# --- pushed folders -------------------------------------------------------------------------------
+
+
+class Pushed:
+    """A pushed folder with the files `ours` and `shared`. `push` returns what the command has complained of."""
+
+    def __init__(self, server: ServerProcess, folder: Path, capsys: Captured) -> None:
+        self._server, self._folder, self._capsys = server, folder, capsys
+        assert not self.push(ours="1", shared="1")
+
+    def push(self, *flags: str, **files: str) -> str:
+        folder = Path(tempfile.mkdtemp(dir=self._folder))
+        for name, text in files.items():
+            (folder / name).write_text(text)
+        self._capsys.readouterr()
+        push.main([str(folder), "/app/shop", "--server", f"127.0.0.1:{self._server.port}", "--apply", *flags])
+        return self._capsys.readouterr().err
+
+    def undo(self, *selection: str) -> None:
+        assert undo.main([str(self._server.data_dir), *selection, *to(self._server), "--apply"]) == 0
+
+
+@pytest.fixture
+def pushed(server: ServerProcess, client: KazooClient, tmp_path: Path, capsys: Captured) -> Pushed:
+    return Pushed(server, tmp_path, capsys)
+
+
+def assert_only_the_programs_value_is_protected(pushed: Pushed, client: KazooClient) -> None:
+    refusal = pushed.push(ours="3", shared="1")
+    assert ("/app/shop/shared" in refusal, "/app/shop/ours" in refusal) == (True, False), refusal
+    assert client.get("/app/shop/shared")[0] == b"program"
+    assert not pushed.push(ours="3", shared="program")
+
+
+def test_a_programs_value_stays_protected_when_an_earlier_push_is_undone(pushed: Pushed, client: KazooClient) -> None:
+    assert not pushed.push(ours="2", shared="1", new="1")
+    client.set("/app/shop/shared", b"program")
+    pushed.undo("--txn", hex(client.exists("/app/shop/new").czxid))
+    assert_only_the_programs_value_is_protected(pushed, client)
+
+
+def test_a_programs_value_is_protected_again_when_its_overwrite_is_undone(pushed: Pushed, client: KazooClient) -> None:
+    zxid = client.set("/app/shop/shared", b"program").mzxid
+    assert not pushed.push("--overwrite", hex(zxid), ours="1", shared="1", new="1")
+    pushed.undo("--subtree", "/app/shop", "--since", hex(zxid))
+    assert_only_the_programs_value_is_protected(pushed, client)
+
+
+def test_a_programs_value_stays_protected_when_a_deletion_is_undone(pushed: Pushed, client: KazooClient) -> None:
+    zxid = client.set("/app/shop/shared", b"program").mzxid
+    client.delete("/app/shop", recursive=True)
+    pushed.undo("--subtree", "/app/shop", "--deleted", f"{zxid + 1:#x}..{client.last_zxid:#x}")
+    assert_only_the_programs_value_is_protected(pushed, client)
+
+
+def test_an_undone_push_leaves_the_old_listing_if_nobody_else_has_written(pushed: Pushed, client: KazooClient) -> None:
+    before = client.get("/app/shop")[0]
+    assert not pushed.push("--delete", shared="1", new="1")
+    pushed.undo("--subtree", "/app/shop")
+    assert client.get("/app/shop")[0] == before
+    assert not pushed.push(ours="3", shared="3")
+
+
+def test_a_push_does_not_replace_an_undone_value_unasked(pushed: Pushed) -> None:
+    assert not pushed.push(ours="2", shared="1")
+    pushed.undo("--subtree", "/app/shop")
+    assert "/app/shop/ours was written by somebody else" in pushed.push(ours="2", shared="1")
+    assert not pushed.push(ours="1", shared="1")
+    assert not pushed.push(ours="3", shared="1")

@@ -15,6 +15,7 @@ from zkstore.client.restoring import subtrees
 from zkstore.client.session.state import SessionState
 from zkstore.history.access import HistoryAccess
 from zkstore.history.live_undo import LiveUndo
+from zkstore.model import listing
 from zkstore.model.acl import SUPER
 from zkstore.net.http import memory
 from zkstore.net.http.messages import HttpError
@@ -248,3 +249,17 @@ async def test_acls_of_a_long_list_are_copied_and_changed(tmp_path: Path) -> Non
             assert (await live.client.get_acl(f"/b/{number}"))[0] == (Acl(may, "world", "anyone"),)
         order = {"path": "/a", "acl": READERS, "version": 0, "with_subtree": True}
         assert (await browser.order("acl", **order))["kind"] == "NoAuth"
+
+
+async def test_an_undone_listing_leaves_out_the_file_that_a_program_has_written(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        client, trees = live.client, live.web_ui.app.trees
+        old, new = listing.encode(["ours", "shared"]), listing.encode(["new", "ours", "shared"])
+        await client.transaction().create("/shop", old).create("/shop/ours").create("/shop/shared").commit()
+        await client.transaction().create("/shop/new").set("/shop", new).commit()
+        pushed = hex(trees.end_zxid)
+        await client.set("/shop/shared", b"program")
+
+        plan = await trio.to_thread.run_sync(LiveUndo(trees, HistoryAccess((SUPER,)), b"/").of_txn, pushed)
+        await undo_review.carry_out(client, plan)
+        assert (await client.get("/shop"))[0] == listing.encode(["ours"])

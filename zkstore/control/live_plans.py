@@ -14,7 +14,7 @@ from shlex import quote
 from typing import Final, NamedTuple
 
 from zkstore.client.client import Client
-from zkstore.client.restoring import containers, logins, openings, pipelining, planner, refreshing, subtrees
+from zkstore.client.restoring import containers, listings, logins, openings, pipelining, planner, refreshing, subtrees
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
 from zkstore.history.deleted_records import DeletedRecords
@@ -37,6 +37,7 @@ async def for_undo(client: Client, plan: Plan, *, merges: bool = False) -> Plan:
     if not merges:
         planner.check_childless(plan.changes)
         await _require_parents(client, plan.changes)
+    plan = await _with_true_listings(client, plan)
     return plan.with_live_ephemerals(await _ephemerals_below(client, plan.paths_with_new_acl))
 
 
@@ -45,17 +46,15 @@ async def for_deletion(client: Client, deleted: DeletedRecords, progress: Callab
     # The deleted znodes come first, because their records stay the same between runs. A parent may be written.
     await logins.resume_login(client, deleted.znodes.values(), deleted.parents.values())
     await client.sync()
+    # A parent that is unreadable exists, so it need not be recreated.
+    found = await _readable_records(client, [path.decode() for path in deleted.parents])
+    live_parents = {path.encode(): record for path, record in found.items()}
+    plan = await for_merge(client, deleted.wanted(live_parents), progress, deleted.recreated.get)
+    return deleted.noted_in(await _with_true_listings(client, plan))
 
-    async def read(path: str) -> dict[bytes, bytes | None]:
-        try:
-            return {path.encode(): await subtrees.record(client, path)}
-        except NoAuthError:  # The parent exists, so it need not be recreated.
-            return {}
 
-    live_parents: dict[bytes, bytes | None] = {}
-    async for _, found in pipelining.pipelined([path.decode() for path in deleted.parents], read):
-        live_parents |= found
-    return deleted.noted_in(await for_merge(client, deleted.wanted(live_parents), progress, deleted.recreated.get))
+async def _with_true_listings(client: Client, plan: Plan) -> Plan:
+    return listings.without_others_files(plan, await _readable_records(client, listings.paths_to_read(plan)))
 
 
 async def for_merge(
@@ -120,6 +119,19 @@ async def _read(
         live.records[path.encode()] = record
         progress(f"{len(live.records):,} {'znode' if len(live.records) == 1 else 'znodes'} read from the server")
     return live
+
+
+async def _readable_records(client: Client, wanted_paths: list[str]) -> dict[str, bytes | None]:
+    """Return the record of each znode, or None if it is missing. Those that the client may not read are left out."""
+    records: dict[str, bytes | None] = {}
+
+    async def read(path: str) -> None:
+        with suppress(NoAuthError):
+            records[path] = await subtrees.record(client, path)
+
+    async for _ in pipelining.pipelined(wanted_paths, read):
+        pass
+    return records
 
 
 async def _ephemerals_below(client: Client, parents: list[str]) -> list[bytes]:

@@ -8,8 +8,8 @@ import pytest
 
 from zkstore.client import ClientError, Znode
 from zkstore.client.chroot import parent_of
-from zkstore.control.folders import listing
 from zkstore.control.folders.contents import files_of
+from zkstore.model import listing
 from zkstore.model.stat import Stat
 
 

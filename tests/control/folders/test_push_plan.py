@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 from tests.trials import trials
 from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.recipes.mirror_copy import Znode
-from zkstore.control.folders import listing
 from zkstore.control.folders.push_plan import Choices, Verb, plan
+from zkstore.model import listing
 from zkstore.model.stat import Stat
 
 TOP = "/shop"

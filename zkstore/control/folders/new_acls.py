@@ -31,14 +31,16 @@ class AclNeededError(ClientError):
 
 
 async def missing_parents(client: Client, path: str) -> list[str]:
-    """Return the ancestors of `path` that do not exist, from the top down."""
+    """Return the ancestors of `path` that do not exist, from the top down. Raises ClientError for a missing chroot."""
+    if (chroot := client._chroot.prefix) and not await _exists(client, "/"):
+        raise ClientError(f"the chroot {chroot} does not exist; create it first")
     missing: list[str] = []
-    while (path := parent_of(path)) != "/" and not await exists(client, path):
+    while (path := parent_of(path)) != "/" and not await _exists(client, path):
         missing.insert(0, path)
     return missing
 
 
-async def exists(client: Client, path: str) -> bool:
+async def _exists(client: Client, path: str) -> bool:
     """Return whether a znode exists, even if the client may not read it."""
     try:
         return await client.exists(path) is not None
