@@ -24,6 +24,7 @@ def test_once_writes_a_file_and_runs_the_command_or_exits_with_1(zk_server: Serv
 
     for arguments, problem in {
         ("/shop/.env", str(live)): "for its value, add --file",
+        ("/missing/", str(live)): "/missing is missing",
         ("/shop", str(live), "--", "no-such-program"): "the command cannot be run: no-such-program",
         ("/shop", str(tmp_path)): f"name {live}",
     }.items():

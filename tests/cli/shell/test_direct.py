@@ -46,6 +46,10 @@ def test_put_creates_a_deep_key_in_one_txn_and_then_sets_it(run, tmp_path):
     assert run("get /a/b/c --raw") == "x\ny\n"
 
 
+def test_put_names_a_missing_chroot(run, server):
+    assert "the chroot /none does not exist" in run(f"put /a 1 --server {server.address}/none", 1)
+
+
 def test_put_opens_nothing(run):
     run(f"put /private/a 1 --acl auth::cdrwa {ANN}")
     run(f"put /private/b/c 2 {ANN}")

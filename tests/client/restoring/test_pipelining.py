@@ -42,3 +42,10 @@ async def test_the_error_of_the_first_path_that_fails_is_raised_alone(autojump_c
         async for path, _ in pipelining.pipelined(["/a", "/late", "/soon"], ask):
             found.append(path)
     assert found == ["/a"]
+
+
+async def test_a_repeated_path_is_answered_each_time() -> None:
+    async def ask(path: str) -> str:
+        return path.upper()
+
+    assert [answer async for _, answer in pipelining.pipelined(["/a", "/b", "/a"], ask)] == ["/A", "/B", "/A"]

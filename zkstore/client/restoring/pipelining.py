@@ -24,7 +24,7 @@ async def pipelined(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) ->
             for path in part:
                 group.start_soon(_ask_one, ask, path, results)
         for path in part:
-            reply = results.pop(path)
+            reply = results[path]
             if isinstance(reply, ZkStoreError):
                 raise reply
             yield path, reply
