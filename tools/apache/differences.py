@@ -177,8 +177,7 @@ DIFFERENCES: Final = {
     "long queues": KnownDifference(
         "After 2147483647, the numbers of sequential znodes continue at -2147483648. Apache's server answers -110 "
         "(NodeExists) from then on.",
-        "ZooKeeper's documentation describes this overflow. An ensemble that still uses format version 5 "
-        "continues at 0 instead: see `zkstore manual upgrade`.",
+        "ZooKeeper's documentation describes this overflow.",
     ),
     "early pings": KnownDifference(
         "A ping is answered at once, ahead of requests in progress.",

@@ -23,8 +23,8 @@ _SEGMENT_LINE: Final = "{first_zxid:<14}  {zxid:<14}  {txns:>7}  {bytes:>10}  {c
 _SNAPSHOT_LINE: Final = "{zxid:<14}  {znodes:>10}  {bytes:>12}  {kind:<10}  {name:<16}  {time}"
 _NEWEST_MAX: Final = 20
 _WHEN_WRITTEN: Final = """\
-By default, a server takes a snapshot every 5 minutes if a tree below 4 MiB has changed (--snapshot-interval), and of
-any tree after many writes (--checkpoint-txns). To take one now, run `zkstore backup DIR FILE`."""
+By default, a server takes a snapshot of a changed tree every 5 minutes, or less often above 4 MiB
+(--snapshot-interval), and after many writes (--checkpoint-txns). To take one now, run `zkstore backup DIR FILE`."""
 
 
 def add_arguments(parser: Parser, name: str) -> None:
