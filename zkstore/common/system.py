@@ -573,6 +573,7 @@ _LOCAL_COLUMN: Final = 1  # in /proc/net/tcp
 _REMOTE_COLUMN: Final = 2
 _INODE_COLUMN: Final = 9
 
+_AF_NETLINK: Final = 16
 _NETLINK_SOCK_DIAG: Final = 4
 _SOCK_DIAG_BY_FAMILY: Final = 20
 _NLM_F_REQUEST: Final = 1
@@ -645,14 +646,14 @@ def user_of_socket(local: tuple[str, int], remote: tuple[str, int]) -> int | Non
 
     Source: Linux, sock_diag(7) and linux/inet_diag.h. Unlike /proc/net/tcp, it finds one socket without listing all.
     """
-    if sys.platform != "linux":
+    if not _is_linux():
         return None
     family = socket.AF_INET6 if ":" in local[0] else socket.AF_INET
     ports = struct.pack("!HH", local[1], remote[1])
     try:
         hosts = [socket.inet_pton(family, host) for host, _ in (local, remote)]
         query = _DIAG_QUERY.pack(family, socket.IPPROTO_TCP, _DIAG_ANY, ports, *hosts, _DIAG_ANY, _DIAG_ANY)
-        with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
+        with socket.socket(_AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
             kernel.send(_DIAG_HEADER.pack(_DIAG_HEADER.size + len(query), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST) + query)
             kind, user_id = _DIAG_REPLY.unpack_from(kernel.recv(_DIAG_REPLY_BYTES_MAX, socket.MSG_DONTWAIT))
     except (OSError, struct.error):

@@ -46,6 +46,7 @@ from zkstore.testing import environment
 _REPLY_HEADER: Final = Struct(">iiqi")
 _QUERY_S_MAX: Final = 60.0
 _SETTINGS: Final = "tickTime=300\ninitLimit=60\nsyncLimit=20\nautopurge.snapRetainCount=3\n"
+_RECORDED_ID: Final = 3
 _MANY: Final = 400
 _SOME: Final = 60
 
@@ -196,7 +197,7 @@ def _record_learner(seed: int, root: Path) -> Iterator[Recording]:
         port = _port(first)
         trio.run(_write, port, random, _MANY, 8)
         for _ in range(2):
-            with _recorded(root, about, {}, config(3, root / startup.DATA)) as third:
+            with _recorded(root, about, {}, config(_RECORDED_ID, root / startup.DATA)) as third:
                 _port(third)
                 trio.run(_write, port, random, _SOME, 4)
                 recordings.append(_stop(third, root))
@@ -231,11 +232,23 @@ def query(root: Path, about: Mapping[str, Any], expected: Tree) -> str | None:
     arguments = ["serve", "--data-dir", str(root / startup.DATA), "--host", "127.0.0.1", "--client-port", "0"]
     if about.get("has_own_log_directory"):
         arguments += ["--data-log-dir", str(root / startup.LOG)]
+    if about.get("is_member"):
+        arguments.append(_as_sole_survivor(root))
     with tempfile.NamedTemporaryFile() as log, ServerProcess(arguments, Path(log.name)) as server:
         port = server.wait_for_port()
         if port is None:
             return f"the server did not start serving: {server.log_tail()}"
         return trio.run(_compare, port, expected)
+
+
+def _as_sole_survivor(root: Path) -> str:
+    """Return a zoo.cfg with which the recorded member goes on alone, and so serves all that it has."""
+    path = root / "zoo.cfg"
+    line = ServerNetwork((_RECORDED_ID,)).line(_RECORDED_ID)
+    path.write_text(f"tickTime=100\ninitLimit=10\nstandaloneEnabled=false\n{line}\n")
+    (root / startup.DATA).mkdir(exist_ok=True)
+    (root / startup.DATA / "myid").write_text(f"{_RECORDED_ID}\n")
+    return str(path)
 
 
 async def _compare(port: int, expected: Tree) -> str | None:

@@ -204,7 +204,7 @@ def _cut(outcome: BatchOutcome, recording: Recording, images_max: int, scratch: 
 
 
 def _query_servers(outcome: BatchOutcome, recording: Recording, random: Random, scratch: Path) -> None:
-    """Start and query real servers on some images. They run standalone, so that they serve all that they have."""
+    """Start and query real servers on some images. They run alone, so that they serve all that they have."""
     about = {**recording.about, "is_member": False}
     oracle = Oracle(recording)
     for _ in range(outcome.batch.servers):
@@ -218,7 +218,7 @@ def _query_servers(outcome: BatchOutcome, recording: Recording, random: Random, 
         if content_of(tree) not in oracle.contents(plan.taken):
             complaint = "the recovered tree is not one of the expected trees"
         startup.write_image(image, scratch / "asked")
-        complaint = complaint or real_servers.query(scratch / "asked", about, tree)
+        complaint = complaint or real_servers.query(scratch / "asked", recording.about, tree)
         outcome.servers += 1
         if complaint is not None:
             _keep(outcome, recording, Defect(plan, f"a real server: {complaint}"))
