@@ -9,6 +9,7 @@ import pytest
 
 from tests.web.in_process import live_web_ui
 from zkstore.server.reports import ensemble_reports
+from zkstore.web import session_table
 
 pytestmark = pytest.mark.trio
 
@@ -37,3 +38,13 @@ async def test_one_page_of_ten_thousand_sessions_is_sent(tmp_path: Path, monkeyp
         assert (found["selected"]["server"], found["selected"]["watches"]) == ("2", ["/w"])
         assert found["troubles"] == ["Server 3 cannot be reached"]
         assert "`sort` has to be" in (await browser.ask("sessions", sort="colour"))["error"]
+
+
+async def test_a_report_for_locating_sessions_has_only_their_addresses(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        rights = ensemble_reports.rights_of(live.view, "127.0.0.1", ())
+        (whole,) = (await session_table.report(live.view, rights, {}))["rows"]
+
+        brief = await session_table.report(live.view, rights, session_table._ADDRESSES_ONLY)
+
+        assert brief == {"rows": [(live.client.session_id, "127.0.0.1", whole.port)]}

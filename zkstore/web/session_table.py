@@ -27,7 +27,7 @@ _PATHS_MAX: Final = 50
 _REPORTED_MAX: Final = 15_000
 """A server reports only this many of its busiest connections, so that the report fits into the reply to a query."""
 
-_NAMED_MAX: Final = 30  # So many session ids fit into a query.
+_ADDRESSES_ONLY: Final = {"columns": "address"}
 _LOCATING_S: Final = 0.5
 
 _WORK: Final = USAGE.index("work_ms")
@@ -63,30 +63,32 @@ class Location(NamedTuple):
 
 
 async def locations(view: ServerView, rights: HttpRights, wanted: Collection[int] | None) -> dict[int, Location]:
-    """Return the locations of at least these sessions, or of all, as far as they are connected.
+    """Return the locations of these sessions, or of all, as far as they are connected.
 
     A member that is slow to answer is left out, because who holds a lock matters more than where it is.
     """
     own_id = view.member.peer.state.settings.server_id
-    own = "" if view.queries is None else str(own_id)
-    connections = list(view.member.replica.by_session.values())
-    found = {each.session_id: Location(host_and_port(*each.peer), own) for each in connections}
-    missing = None if wanted is None else set(wanted) - found.keys()
-    if view.queries is None or missing == set():
-        return found
-    query = {"only": ",".join(map(hex_text, missing))} if missing and len(missing) <= _NAMED_MAX else {}
+    by_server = {"" if view.queries is None else str(own_id): await report(view, rights, _ADDRESSES_ONLY)}
 
     async def ask(server_id: int) -> None:
-        answer = await ensemble_reports.ask(view, server_id, ensemble_reports.SESSIONS_REPORT, rights, query)
-        for fields in answer.get("rows", ()):
-            session = _Session(*fields)
-            found.setdefault(session.session_id, Location(session.address, str(server_id)))
+        name = ensemble_reports.SESSIONS_REPORT
+        by_server[str(server_id)] = await ensemble_reports.ask(view, server_id, name, rights, _ADDRESSES_ONLY)
 
-    with trio.move_on_after(_LOCATING_S):
-        async with trio.open_nursery() as nursery:
-            for server_id in view.member.members.by_id.keys() - {own_id}:
-                nursery.start_soon(ask, server_id)
-    return found
+    def located() -> dict[int, Location]:
+        return {
+            session_id: Location(host_and_port(host, port), server)
+            for server, each in by_server.items()
+            for session_id, host, port, *_ in each.get("rows", ())
+            if wanted is None or session_id in wanted
+        }
+
+    are_all_here = wanted is not None and all(each in view.member.replica.by_session for each in wanted)
+    if view.queries is not None and not are_all_here:
+        with trio.move_on_after(_LOCATING_S):
+            async with trio.open_nursery() as nursery:
+                for server_id in view.member.members.by_id.keys() - {own_id}:
+                    nursery.start_soon(ask, server_id)
+    return await report_thread.run(located)
 
 
 async def table(view: ServerView, rights: HttpRights, request: Request) -> Fields:
@@ -205,16 +207,18 @@ def _watches(replica: Replica, session_id: int | None, visible_paths: PathFilter
 async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str]) -> Fields:
     """Return the sessions that are connected to this server, and the watches of the selected one.
 
-    The parameter `only` limits the report to some sessions, whose ids are separated by commas.
+    With `_ADDRESSES_ONLY`, each row ends after the port, which makes the report far cheaper.
     """
     replica = view.member.replica
-    only = {parse_long(each) for each in query["only"].split(",")} if "only" in query else None
+
+    def addresses() -> Fields:
+        return {"rows": [(each.session_id, *each.peer) for each in list(replica.by_session.values())]}
 
     def fields() -> Fields:
         rows = []
         for details in view.connections():
             stats = details.session
-            if stats is None or (only is not None and stats.session_id not in only):
+            if stats is None:
                 continue
             connection = replica.by_session.get(stats.session_id)
             if connection is None:
@@ -236,4 +240,4 @@ async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str])
         busiest = sorted_in_steps(rows, key=_by_figure(_WORK))[-_REPORTED_MAX:]
         return {"rows": busiest, "selected": _watches(replica, _selected(query), rights.path_filter())}
 
-    return await report_thread.run(fields)
+    return await report_thread.run(addresses if query == _ADDRESSES_ONLY else fields)
