@@ -5,13 +5,14 @@ A use is one lock, election or service that was found. Its participants are its 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from zkstore.client.recipes import detection
 from zkstore.client.recipes.detection import Participant
+from zkstore.common.slicing import batches
 from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.history.tree_at import TreeAt
 from zkstore.model import record as records_
@@ -20,6 +21,7 @@ from zkstore.model.integers import hex_text
 from zkstore.model.paths import ROOT, join, parent_of
 from zkstore.model.stat import Stat
 from zkstore.offline.inspection.origins import OriginNotes
+from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.web import values
 from zkstore.web.reading import UserView
 
@@ -28,6 +30,7 @@ _ROWS_IN_LIST: Final = 5
 _CHILDREN_MAX: Final = 100_000
 _FOUND_MAX: Final = 200
 _SCANNED_MAX: Final = 200_000
+"""A running server reads this many znodes besides its ephemerals. Files are read whole, as no client waits."""
 _SEGMENTS_FOR_ORIGINS: Final = 500
 
 
@@ -97,8 +100,14 @@ def at_znode(reader: UserView, path: bytes, moment: str, rows: int) -> dict[str,
     return {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), Filter())}
 
 
-def below(reader: UserView, top: bytes, moment: str, wanted: Filter) -> Iterator[dict[str, Any]]:
-    """Search a subtree for recipes, one slice at a time. Each item is the complete result so far."""
+def below(
+    reader: UserView, top: bytes, moment: str, wanted: Filter, ephemerals: Mapping[int, Collection[bytes]]
+) -> Iterator[dict[str, Any]]:
+    """Search a subtree for recipes, one slice at a time. Each item is the complete result so far.
+
+    `ephemerals` has a running server's paths by session. They are searched first, so that no lock is missed in a tree
+    that is too large to be read whole.
+    """
     tree = reader.trees.at(moment)
     reader.record(tree, top)
     uses: dict[str, dict[str, Any]] = {}
@@ -120,15 +129,30 @@ def below(reader: UserView, top: bytes, moment: str, wanted: Filter) -> Iterator
                 uses[use["path"]] = use
         return False
 
-    looked_at = 0
-    for rows in tree.slices(top):
-        is_cut = looked_at >= _SCANNED_MAX  # whether a limit has ended the search early
-        if not is_cut:
-            is_cut = search(rows)
-        looked_at += len(rows)
-        yield {"zxid": zxids.text(tree.zxid), "uses": [uses[path] for path in sorted(uses)], "is_cut": is_cut}
+    def result(*, is_cut: bool) -> dict[str, Any]:
+        """`is_cut` says whether a limit has ended the search early."""
+        return {"zxid": zxids.text(tree.zxid), "uses": [uses[path] for path in sorted(uses)], "is_cut": is_cut}
+
+    for rows in _ephemeral_slices(tree, top, ephemerals) if tree.is_now else ():
+        is_cut = search(rows)
+        yield result(is_cut=is_cut)
         if is_cut:
             return
+
+    looked_at = 0
+    for rows in tree.slices(top):
+        is_cut = (reader.trees.is_live and looked_at >= _SCANNED_MAX) or search(rows)
+        looked_at += len(rows)
+        yield result(is_cut=is_cut)
+        if is_cut:
+            return
+
+
+def _ephemeral_slices(tree: TreeAt, top: bytes, ephemerals: Mapping[int, Collection[bytes]]) -> Iterator[Rows]:
+    """Yield the ephemerals below `top` in batches. The lists are copied, because the server changes them meanwhile."""
+    prefix = top.rstrip(b"/") + b"/"
+    for paths in batches(path for owned in list(ephemerals.values()) for path in list(owned)):
+        yield [(path, record) for path in paths if path.startswith(prefix) and (record := tree.get(path)) is not None]
 
 
 def _recipe_at(reader: UserView, tree: TreeAt, path: bytes, rows: int, wanted: Filter) -> dict[str, Any] | None:
@@ -139,9 +163,10 @@ def _recipe_at(reader: UserView, tree: TreeAt, path: bytes, rows: int, wanted: F
 
     is_named = wanted.text in f"{use.path} {use.recipe}".lower()
     shown = use.participants[:rows] if is_named else use.participants
-    addresses = _past_addresses(reader, shown) if reader.sees_sessions and not tree.is_now else {}
+    is_running = tree.is_now and reader.trees.is_live  # Then the servers know the addresses, and otherwise the log.
+    addresses = _past_addresses(reader, shown) if reader.sees_sessions and not is_running else {}
     if not is_named:
-        known = wanted.addresses if tree.is_now else addresses
+        known = wanted.addresses if is_running else addresses
         shown = [each for each in shown if wanted.text in _searched_text(each, known)][:rows]
         if not shown:
             return None
