@@ -148,3 +148,15 @@ async def test_a_write_begins_another_session_before_its_client_has_learnt_of_th
             successor = await live.web_ui.sessions.client(visitor, ("127.0.0.1", 1), "127.0.0.1")
         assert successor.session_id != ended_id
         await successor.create("/b")
+
+
+async def test_a_poll_tells_only_of_znodes_that_the_user_may_read(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data", admin_znodes_need_login=True) as live:
+        await live.client.create("/open")
+        await live.client.create("/closed", acl=(Acl(ALL, "ip", "192.0.2.99"),))
+        shown = dict.fromkeys(("/open", "/closed", "/missing"))
+
+        found = await live.browser().order("poll", znodes=shown)
+
+        assert (found["facts"]["doubt"], found["changes"]) == ("", [{"path": "/open", "what": "created"}])
+        assert (await live.browser("192.0.2.1").order("poll", znodes=shown))["kind"] == "NoAuth"

@@ -210,14 +210,26 @@ def test_a_tab_that_was_hidden_or_asleep_catches_up_without_an_alarm(
     assert {each["text"] for each in states()} == {"standalone", "updating"}
 
 
-def test_a_slow_request_is_no_silence_and_a_failed_one_is_labelled(browser: Browser, server: WebUiServer) -> None:
-    page = open_page(browser, server.address)
-    expect_current(page, "Serving")
-    states = record(page, ".state span:last-child")
+def test_a_view_whose_request_hangs_or_fails_is_labelled_and_its_server_is_not_blamed(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    client.create("/lock/a__lock__", ephemeral=True, sequence=True, makepath=True)
+    overview = open_page(browser, server.address)
+    locks = beside(overview, "recipes")
+    views = {overview: (".pane", "Serving"), locks: (".uses", "holds or leads")}
+    for page, (_, text) in views.items():
+        expect_current(page, text)
+    states = record(overview, ".state span:last-child")
     held = []
-    page.route("**/api/overview", lambda route: held.append(route))
-    page.wait_for_timeout(9000)  # The request is due within three seconds, and then waits for more than five.
+    overview.context.route(re.compile("/api/(overview|recipes)"), lambda route: held.append(route))
+    client.set("/app", b"a txn, after which the locks are read again")
+    for page, (part, text) in views.items():
+        expect(page.locator(part)).to_have_attribute("data-held", "Not updated: The server is slow to answer")
+        assert text not in page.locator("main").inner_text()
     assert {each["text"] for each in states()} == {"standalone"}
-    held[0].fulfill(status=500, body="it broke")
-    expect(page.locator(".pane")).to_have_attribute("data-held", "Not updated: It broke")
-    expect(page.get_by_text("Serving")).to_be_hidden()
+
+    for route in held.copy():
+        route.fulfill(status=500, body="it broke")
+    for page, (part, text) in views.items():
+        expect(page.locator(part)).to_have_attribute("data-held", "Not updated: It broke")
+        assert text not in page.locator("main").inner_text()

@@ -11,6 +11,8 @@ const SILENCE_MS = 5000;
 const CHECK_MS = 250;
 /** A longer gap between two checks means that the browser has paused the page. */
 const PAUSE_MS = 2000;
+/** An answer can be slow for good reasons, such as a silent member or a large tree, but hardly this slow. */
+const LATE_MS = 10_000;
 
 /**
  * Why the page is not current, or "". It is "behind" through no fault of the server: the tab was hidden, the machine
@@ -29,6 +31,11 @@ export function markFailure(element, error) {
   element.classList.toggle("is-stale", Boolean(error));
   if (error) element.dataset.held = `Not updated: ${error.message}`;
   else delete element.dataset.held;
+}
+
+/** Label a part whose update hangs although the server still sends its status. @param {HTMLElement} element @param {number} askedMs */
+export function markIfLate(element, askedMs) {
+  if (performance.now() - askedMs > LATE_MS) markFailure(element, new Error("The server is slow to answer"));
 }
 
 export class Freshness {

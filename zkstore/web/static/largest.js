@@ -21,8 +21,10 @@ export function largestOnRequest() {
   const when = h("small");
   const find = async () => {
     fill(when, "Searching …");
-    await fillOrExplain(list, "the largest znodes", async () => fill(list, largestShown(await apiGet("largest", { path: "/" }))));
-    fill(when, `at ${time(serverNow())}, of those that you may read`);
+    await fillOrExplain(list, "the largest znodes", async () => {
+      fill(list, largestShown(await apiGet("largest", { path: "/" }).finally(() => fill(when))));
+      fill(when, `at ${time(serverNow())}, of those that you may read`);
+    });
   };
   const title = h("div", { class: "title" }, h("h2", {}, "Largest znodes"), when, button({ text: "Find the largest", onclick: doing(find) }));
   return h("section", { class: "part", "aria-label": "Largest znodes" }, title, list);

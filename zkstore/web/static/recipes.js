@@ -3,7 +3,7 @@ import { apiGet } from "./api.js";
 import { clientAddress, counted, exactTime, number, passed } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
-import { claim, markFailure } from "./freshness.js";
+import { claim, markFailure, markIfLate } from "./freshness.js";
 import { link } from "./router.js";
 
 const ROWS = 20;
@@ -20,7 +20,7 @@ export class Recipes {
     this.draw = draw;
     this.query = { path: "", at: "", count: ROWS, filter: "" };
     this.zxid = this.said = "";
-    this.nextMs = this.turn = 0;
+    this.askedMs = this.nextMs = this.turn = 0;
     /** @type {Promise<any>} */
     this.asking = Promise.resolve();
   }
@@ -39,7 +39,7 @@ export class Recipes {
     const turn = ++this.turn;
     await this.asking.catch(() => {}); // one request at a time, however fast the slider moves
     if (turn !== this.turn) return;
-    const beginMs = performance.now();
+    const beginMs = (this.askedMs = performance.now());
     this.nextMs = Infinity;
     try {
       const { zxid, ...answer } = await (this.asking = apiGet(this.question, this.query));
@@ -58,6 +58,7 @@ export class Recipes {
 
   /** @param {{zxid?: string}} facts */
   hear({ zxid }) {
+    if (this.nextMs === Infinity && this.said) markIfLate(this.element, this.askedMs);
     const overdueMs = performance.now() - this.nextMs;
     const isDue = zxid !== this.zxid ? overdueMs > 0 : overdueMs > AGE_MS_MAX && this.element.querySelector(".use");
     if (this.element.isConnected && !this.query.at && isDue) this.renew();
@@ -112,8 +113,8 @@ export class RecipesView {
     return [
       ...group(false, ["lock or election", "locks and elections"], "contender"),
       ...group(true, ["service", "services"], "instance"),
-      !uses.length && h("p", { class: "quiet box" }, this.found.query.filter ? "Nothing matches." : claim("No lock, election or service is in use here.")),
-      is_cut && h("p", { class: "quiet box" }, "The search stops after 200 results or 200,000 znodes. Choose a znode in the tree to search below it."),
+      !uses.length && h("p", { class: "quiet box" }, this.found.query.filter ? "Nothing matches." : claim(`No lock, election or service ${is_cut ? "was found" : "is in use here"}.`)),
+      is_cut && h("p", { class: "quiet box" }, "The search stops after 200 results, or after the living ephemerals and 200,000 more znodes. Choose a znode in the tree to search below it."),
     ];
   }
 

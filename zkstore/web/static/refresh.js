@@ -1,6 +1,6 @@
 /** Keeps a view up to date without getting in the user's way. */
 import { fill } from "./dom.js";
-import { markFailure } from "./freshness.js";
+import { markFailure, markIfLate } from "./freshness.js";
 
 const PAUSE_MS = 2500;
 
@@ -19,12 +19,13 @@ export class Refresher {
     this.element = element;
     this.ask = ask;
     this.draw = draw;
-    this.turn = this.nextMs = 0;
+    this.turn = this.askedMs = this.nextMs = 0;
   }
 
   /** Only the latest call draws. @param {boolean} [mayWait] */
   async learn(mayWait = false) {
     const [turn, beginMs] = [++this.turn, performance.now()];
+    this.askedMs = beginMs;
     this.nextMs = Infinity;
     try {
       const answer = await this.ask();
@@ -52,6 +53,7 @@ export class Refresher {
 
   /** Refresh if it is due. */
   hear() {
+    if (this.nextMs === Infinity && this.drawnHealth) markIfLate(this.element, this.askedMs);
     if (this.element.isConnected && performance.now() > this.nextMs) this.renew();
   }
 
