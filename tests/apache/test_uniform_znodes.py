@@ -29,7 +29,7 @@ STANDING = ("", "/zookeeper", "/zookeeper/quota", "/a", "/b", "/a/00000000", "/a
 ZNODE = st.tuples(
     st.sampled_from(("/a", "/b", "/zookeeper/quota", "/a/00000000/b")),
     st.sampled_from((b"", b"four", None)),
-    st.sampled_from((-1, -1, 2)),
+    st.sampled_from((-1, 1, 2)),
     st.sampled_from((0, 0, 0, 0, 0, 7)),  # a session, or a counter
     st.integers(0, 3),  # letters after the name, in place of data
 )
@@ -61,7 +61,8 @@ def test_siblings_are_read_as_one_by_one(runs: list[Run], piece_bytes: int) -> N
         stream.feed(sent[at : at + piece_bytes])
 
     each = ApacheTree()
-    each.acls.update(stream.tree.acls)
+    for key in ACLS:
+        each.load_acl(key, stream.tree.acls[key])
     for path, znode in znodes:
         each.load(path.encode(), znode[4 + len(path.encode()) :])
     assert stream.tree.nodes == each.nodes
@@ -80,6 +81,18 @@ def test_siblings_are_read_as_one_by_one(runs: list[Run], piece_bytes: int) -> N
     arrived = ConvertedSnapshot(ReceivedSnapshot(stream.tree, 2_000_000)).tree
     assert arrived.digest == sum(digest_of(*row) for row in arrived.records.items()) & DIGEST_MASK
     assert arrived.data_bytes == sum(len(path) + arrived.stat(path).data_length for path in arrived.records)
+
+
+def test_znodes_with_apaches_key_for_the_open_acl_load_like_those_with_none() -> None:
+    trees = []
+    for key in (1, -1):
+        stream = SnapshotStream(BYTES_MAX)
+        znodes = written_znodes([(("/a", b"four", key, 0, 0), 100), (("/b", None, key, 0, 1), 1)])
+        stream.feed(formats.stream(formats.snapshot([znode for _, znode in znodes], acls=ACLS)))
+        trees.append(stream.tree)
+    with_key, without = trees
+    assert len(with_key.odd) <= len(STANDING)
+    assert conversion.convert(with_key) == conversion.convert(without)
 
 
 def test_a_run_ends_where_the_siblings_do() -> None:
