@@ -6,6 +6,7 @@ import codecs
 import io
 import re
 import signal
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +16,7 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.waiting import DEADLINE_S
 from zkstore.cli.shell import program, repl
 from zkstore.cli.shell.commands import COMMANDS
 from zkstore.cli.shell.formatting import CommandResult
@@ -22,6 +24,7 @@ from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.repl import LineJoiner, read_commands
 from zkstore.cli.shell.shell import INTERRUPTED, Settings
 from zkstore.cli.shell.syntax import data_of, quote_left_open, split
+from zkstore.client import connect_blocking
 from zkstore.testing.servers import Server
 
 
@@ -92,6 +95,37 @@ def test_ctrl_c_ends_a_whole_script_but_only_the_watch_that_it_is_meant_for(
         monkeypatch.setitem(COMMANDS, name, COMMANDS[name]._replace(run=interrupted))
     assert run_repl(server, iter(["watch /\n", "create /a\n", "ls /\n", "create /b\n"]), monkeypatch) == INTERRUPTED
     assert capsys.readouterr().err == "Created /a\n"
+
+
+@pytest.mark.own_process
+def test_no_command_begins_after_a_ctrl_c_that_was_too_late_for_the_one_before(
+    server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def interrupted_at_its_end(*_: object) -> CommandResult:
+        signal.raise_signal(signal.SIGINT)
+        return await finish(*_)
+
+    finish = COMMANDS["version"].run
+    monkeypatch.setitem(COMMANDS, "version", COMMANDS["version"]._replace(run=interrupted_at_its_end))
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"create /a\nversion\ncreate /b\n")))
+    assert program.main(["--server", server.address]) == INTERRUPTED
+    assert capsys.readouterr().err == "Created /a\n"
+    with connect_blocking(server.address) as client:
+        assert client.exists("/b") is None
+
+
+def test_a_line_from_a_slow_pipe_runs_at_once_and_ctrl_c_ends_the_wait_for_the_next(server: Server) -> None:
+    command = [sys.executable, "-m", "zkstore", "shell", "--server", server.address]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as shell:
+        assert shell.stdin is not None
+        assert shell.stderr is not None
+        for written, path in ((b"create /a\ncreate /", b"/a"), (b"b\n", b"/b")):
+            shell.stdin.write(written)
+            shell.stdin.flush()
+            assert shell.stderr.readline() == b"Created %b\n" % path
+        shell.send_signal(signal.SIGINT)
+        assert shell.wait(DEADLINE_S) in (INTERRUPTED, -signal.SIGINT)
+        assert b"Traceback" not in shell.stderr.read()
 
 
 def test_ctrl_c_that_comes_too_late_to_stop_a_command_leaves_its_exit_status(
@@ -178,6 +212,16 @@ def test_what_editors_and_shells_save_means_the_same(encoding: str, mark: bytes,
     for last in (end, ""):
         content = mark + (end.join(lines) + last).encode(encoding)
         assert words(content) == [["create", "/größe"], ["set", "/größe", '{\n "a": 1\n}'], ["quit"]]
+
+
+@pytest.mark.parametrize("read_bytes", [4, 5, 7])
+@pytest.mark.parametrize(("encoding", "mark"), ENCODINGS)
+def test_it_does_not_matter_in_which_pieces_the_input_arrives(
+    encoding: str, mark: bytes, read_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(repl, "_READ_BYTES", read_bytes)
+    lines = ["create /größe\r\n", "ls /\r", "\r\n", "set /größe \u2028\x0c€\n", "quit"]
+    assert commands(mark + "".join(lines).encode(encoding)) == ["create /größe\n", *lines[1:]]
 
 
 def test_line_ends_that_are_data_stay() -> None:

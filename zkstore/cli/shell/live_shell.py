@@ -24,7 +24,6 @@ from zkstore.errors import ClientError
 SLOW_CONNECT_S: Final = 2.0
 """After this long without a connection, the shell reports that it is still trying."""
 
-_POLL_INTERVAL_S: Final = 0.1
 _NO_LISTENER_MS: Final = 3_000
 
 
@@ -66,6 +65,7 @@ class LiveShell(Shell):
         """The exit status of the last command that ran to its end."""
         self._given_up_s = inf
         """The trio time at which a disconnected session counts as expired, or `inf` if there is no such deadline."""
+        self._command_scope = trio.CancelScope()  # the last result of `until_given_up`
         self._client: Client | None = None
         self._release = trio.Event()  # tells `_run_client` to close the client
         self._released = trio.Event()  # says that it has done so
@@ -153,10 +153,10 @@ class LiveShell(Shell):
             hint = no_listener_hint(self.servers) or refusal_hint(self.servers, str(client.failure))
             terminal.print_error(f"still trying {self.servers} ({client.failure}){hint}")
 
-    async def wait_given_up(self) -> None:
-        """Wait until the servers have been unreachable for so long that the session must have expired."""
-        while (left_s := self._given_up_s - trio.current_time()) > 0:
-            await trio.sleep(min(left_s, _POLL_INTERVAL_S))
+    def until_given_up(self) -> trio.CancelScope:
+        """Return a scope that is cancelled once the servers have been unreachable for a whole session timeout."""
+        self._command_scope = trio.CancelScope(deadline=self._given_up_s)
+        return self._command_scope
 
     # --- output -------------------------------------------------------------------------------------
 
@@ -175,6 +175,7 @@ class LiveShell(Shell):
         async for state in client.states():
             is_waiting = state is SessionState.SUSPENDED and not self.settings.wait
             self._given_up_s = trio.current_time() + client.timeout_ms / 1000 if is_waiting else inf
+            self._command_scope.deadline = self._given_up_s
             block = formatting.state_text(state)
             if self.prints_states and self.prints_watches and not self.settings.as_json and block:
                 print(block, flush=True)
