@@ -83,6 +83,28 @@ def test_numbers_of_64_bits_are_text_and_data_that_is_no_text_is_base64(tmp_path
     assert lines["/x"]["acl"] == [[31, "world", "anyone"]]
 
 
+def test_a_znodes_line_is_compact_json_with_its_keys_in_a_fixed_order(tmp_path: Path) -> None:
+    record = records_.make('ü"\n'.encode(), Stat(-1, 2, 3, 4, -5, 6, 7, 0, 4, 0, 8), (Acl(1, "sasl", "é"),), CONTAINER)
+    assert written(tmp_path, tree_of((b"/x", record))).read_text().splitlines()[2] == (
+        r'{"path":"/x","data":"ü\"\n","stat":{"czxid":"0xffffffffffffffff","mzxid":"0x2","ctime_ms":3,"mtime_ms":4,'
+        '"version":-5,"cversion":6,"aversion":7,"ephemeral_owner":"0x0","data_length":4,"num_children":0,'
+        '"pzxid":"0x8"},"acl":[[1,"sasl","é"]],"owner":"0x8000000000000000"}'
+    )
+
+
+def test_an_untouched_export_is_read_without_the_general_parser(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    values = (None, b"", b"text", b"\xff", 'ü"\\\n'.encode())
+    stats = [Stat(1 << 60, 2, 3, 4, -5, 6, 7, 0, len(data or b""), 0, 8) for data in values]
+    znodes = [
+        (b"/%d" % at, records_.make(data, stats[at], owner=TTL if at % 2 else 0)) for at, data in enumerate(values)
+    ]
+    tree = tree_of((b"/", records_.make(b"", Stat(*[0] * 9, 1 + len(values), 0))), *znodes)
+    monkeypatch.delattr(jsonlines_reader._LineParser, "_add_line")
+    assert jsonlines_reader.read(written(tmp_path, tree), lambda _: None).records == tree.records
+
+
 def test_a_line_written_by_hand_needs_its_path_only(tmp_path: Path) -> None:
     file = tmp_path / "hand.jsonl"
     file.write_text(
