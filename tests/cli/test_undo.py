@@ -21,6 +21,7 @@ from zkstore.cli import push, undo
 from zkstore.client import connect_blocking
 from zkstore.control import local_servers
 from zkstore.model.acl import digest_id
+from zkstore.offline.inspection.overlay import Overlay
 from zkstore.testing.servers import Server
 
 Captured = pytest.CaptureFixture[str]
@@ -264,6 +265,44 @@ def test_super_gets_the_same_plans_from_a_server_as_from_its_directory(tmp_path:
         assert re.search("there is no txn 0x999 .*only the user super", capsys.readouterr().err, re.DOTALL)
         assert undo.main([*live, *asked, "--apply"]) == 0
         assert [path for path in paths if client.get(path)[0] == b"new"] == ["/ap", "/app-old", "/app0"]
+
+
+def test_a_few_znodes_are_undone_without_a_replay_of_the_whole_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with (
+        Server(tmp_path / "data", super_digest=digest_id(b"super:pw")) as server,
+        connect_blocking(server.address) as client,
+    ):
+        for path in ("/app", "/app/setting", "/app/lost", "/other"):
+            client.create(path, b"good")
+        since = hex(client.exists("/other").czxid)
+        client.delete("/app/lost")
+        client.set("/app/setting", b"bad")
+        client.set("/other", b"later")
+        monkeypatch.delattr(Overlay, "_apply")
+        login = ["--to", server.address, "--auth", "digest:super:pw"]
+        assert undo.main([str(server.data_dir), "--subtree", "/app", "--since", since]) == 0
+        assert undo.main([*login, "/app/setting", "--apply"]) == 0
+        assert undo.main([*login, "--subtree", "/app", "--since", since, "--apply"]) == 0
+        assert [client.get(path)[0] for path in ("/app/setting", "/app/lost", "/other")] == [b"good", b"good", b"later"]
+
+
+def test_a_deletion_is_undone_although_its_paths_do_not_fit_into_one_request(tmp_path: Path) -> None:
+    with (
+        Server(tmp_path / "data", super_digest=digest_id(b"super:pw"), frame_bytes_max=2000) as server,
+        connect_blocking(server.address) as client,
+    ):
+        paths = ["/app", *(f"/app/{number:0200}" for number in range(12))]
+        for path in paths:
+            client.create(path, b"good")
+        first_zxid = client.exists(paths[-1]).czxid + 1
+        for path in reversed(paths):
+            client.delete(path)
+        deleted = f"{first_zxid:#x}..{first_zxid + len(paths) - 1:#x}"
+        login = ["--to", server.address, "--auth", "digest:super:pw"]
+        assert undo.main([*login, "--subtree", "/app", "--deleted", deleted, "--apply"]) == 0
+        assert len(client.children("/app")) == 12
 
 
 def test_a_merging_undo_names_a_znode_that_its_user_may_not_read_and_does_the_rest(

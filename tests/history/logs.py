@@ -89,6 +89,6 @@ class Log:
                 self.read += 1
                 yield zxid, txn
 
-    def view(self, zxid: int | None = None) -> WholeTree:
+    def traced_view(self, zxid: int | None = None) -> WholeTree:
         newest_zxid = max(each for each in self._trees if zxid is None or each <= zxid)
         return WholeTree(newest_zxid, self._trees[newest_zxid])

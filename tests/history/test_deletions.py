@@ -32,7 +32,7 @@ def text(found: list[Deletion]) -> str:
 
 
 def records_of(log: Log, selection: Selection) -> deleted_records.DeletedRecords:
-    return deleted_records.read(log, selection, log.view(selection.first_zxid - 1))
+    return deleted_records.read(log, selection, log.traced_view(selection.first_zxid - 1))
 
 
 @pytest.mark.parametrize(
@@ -161,7 +161,7 @@ def test_each_delete_of_a_lasting_znode_is_in_exactly_one_deletion(seed: int) ->
     expected = [
         zxid
         for zxid, txn in log.by_zxid.items()
-        if isinstance(txn, DeleteTxn) and not stat_of(log.view(zxid - 1).records[txn.path]).ephemeral_owner
+        if isinstance(txn, DeleteTxn) and not stat_of(log.traced_view(zxid - 1).records[txn.path]).ephemeral_owner
     ]
     found = listed(log)
     assert sorted(delete.zxid for each in found for delete in each.deletes) == expected
@@ -171,7 +171,7 @@ def test_each_delete_of_a_lasting_znode_is_in_exactly_one_deletion(seed: int) ->
 @given(SEEDS, st.sampled_from([b"/", b"/a/b"]))
 def test_a_selection_gives_the_listed_znodes_from_just_before_their_deletes(seed: int, below: bytes) -> None:
     log = drawn_log(seed)
-    trees = [log.view(zxid).records for zxid in range(log.zxid + 1)]
+    trees = [log.traced_view(zxid).records for zxid in range(log.zxid + 1)]
     for deletion in listed(log, below):
         found = records_of(log, deletion.selection)
         assert found.znodes.keys() == deletion.paths

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,15 +13,18 @@ from tests.web.in_process import LiveWebUi, live_web_ui
 from zkstore.client import Acl, Client, connect
 from zkstore.errors import RequestError, StorageError
 from zkstore.history.files import HistoryFiles
-from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
+from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, base_zxid_for
 from zkstore.history.tree_at import TreeAt
-from zkstore.history.trees import TreeHistory, TreeInMemory
+from zkstore.history.trees import TreeHistory, TreeInFiles, TreeInMemory
 from zkstore.model import record as records
 from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.tracer import ZnodeTracer
+from zkstore.offline.inspection.view import View
 from zkstore.protocol.segment import Segment
 
 pytestmark = pytest.mark.trio
 
+KEPT_BYTES = 1 << 20
 NAMES = ("a", "b", "c")
 PATHS = ["/" + "/".join(names) for names in [(one,) for one in NAMES] + [(one, two) for one in NAMES for two in NAMES]]
 
@@ -55,9 +59,8 @@ async def fill(directory: Path, rounds: int = 25) -> None:
                             continue
 
 
-def refuse() -> TreeAt:
-    """Fail the test, in place of building the full tree."""
-    raise AssertionError("the whole tree was asked for")
+def full_tree(files: HistoryFiles, zxid: int) -> TreeAt:
+    return TreeInFiles(files.view(zxid), {}, is_now=False)
 
 
 @pytest.mark.thorough
@@ -75,9 +78,11 @@ async def test_a_partial_tree_agrees_with_the_full_tree(
         rng.shuffle(zxids)
         for zxid in zxids:
             base_zxid = base_zxid_for(trees.source().info, zxid)
-            base = trees.at(f"{base_zxid:#x}")
-            trail = trails.setdefault(base_zxid, ZnodeTracer(lambda base=base: base, files.segments))
-            whole, quick = trees.at(f"{zxid:#x}"), PartialTree(zxid, trees.current, refuse, growth, trail)
+            trail = trails.setdefault(
+                base_zxid, ZnodeTracer(partial(files.view, base_zxid), files.segments, KEPT_BYTES)
+            )
+            only_base = {base_zxid: full_tree(files, base_zxid)}.__getitem__
+            whole, quick = full_tree(files, zxid), PartialTree(zxid, trees.current, only_base, growth, trail)
             for path in rng.sample([b"/", *map(str.encode, PATHS)], 6):
                 if rng.random() < 0.5:
                     assert quick.get(path) == whole.get(path), (zxid, path)
@@ -150,13 +155,13 @@ async def test_a_trail_begins_anew_after_the_log_could_not_be_read(tmp_path: Pat
                 raise StorageError("not now")
             return files.segments(after_zxid, end_zxid)
 
-        trail = ZnodeTracer(lambda: trees.at("0x0"), segments)
+        trail = ZnodeTracer(lambda: files.view(0), segments, KEPT_BYTES)
         trail.trace([b"/app"], then)
         with pytest.raises(StorageError, match="not now"):
             trail.trace([b"/app"], trees.end_zxid)
         trail.trace([], trees.end_zxid)
         trail.trace([b"/app"], trees.end_zxid)
-        assert trail.record(b"/app", then) == trees.at(f"{then:#x}").get(b"/app")
+        assert trail.record(b"/app", then) == files.view(then).get(b"/app")
         files.close()
 
 
@@ -165,21 +170,21 @@ async def test_the_full_tree_is_used_if_history_was_purged_meanwhile(
 ) -> None:
     async with live_web_ui(tmp_path / "data", checkpoint_txns=10, history_bytes_max=0) as live:
         trees, files = live.web_ui.app.trees, HistoryFiles(tmp_path / "data", None)
-        dropped = trees.at(f"{trees.end_zxid:#x}")
+        dropped = files.view(trees.end_zxid)
         while trees.first_zxid <= dropped.zxid:
             await live.client.set("/", b"")
         then = await with_two_children(live)
         await live.client.delete("/app/one")
 
-        def unreadable() -> TreeAt:
+        def unreadable() -> View:
             raise StorageError("it is not kept any more")
 
-        whole, kept = trees.at(then), trees.at(f"{trees.first_zxid:#x}")
+        whole, kept = files.view(int(then, 16)), files.view(trees.first_zxid)
         for number, base in enumerate((unreadable, lambda: dropped, lambda: kept)):
             if number == 2:  # The end of the history is purged while the log is read.
                 monkeypatch.setattr(Source, "segments", lambda *_: ())
-            trail = ZnodeTracer(base, files.segments)
-            quick = PartialTree(whole.zxid, trees.current, lambda: whole, ChildCreationIndex(0), trail)
+            trail = ZnodeTracer(base, files.segments, KEPT_BYTES)
+            quick = PartialTree(whole.zxid, trees.current, partial(full_tree, files), ChildCreationIndex(0), trail)
             assert quick.names(b"/app") == [b"one", b"two"]
             assert quick.get(b"/") == whole.get(b"/")
         files.close()

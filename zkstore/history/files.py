@@ -17,6 +17,7 @@ from zkstore.errors import DamageError, StorageError
 from zkstore.model.zxid import lag_text
 from zkstore.offline.inspection.overlay import GUARD
 from zkstore.offline.inspection.source import Source, open_source
+from zkstore.offline.inspection.traced_view import TracedView
 from zkstore.offline.inspection.view import View
 from zkstore.protocol.segment import Segment
 
@@ -24,9 +25,13 @@ Guard = Callable[[str, str], Callable[..., None]]
 """The type of `server.runtime.memory.guard`, which aborts building a view before it exhausts memory."""
 
 _VIEWS_MAX: Final = 4  # Each open view holds files and memory, so only a few are cached.
+_TRACED_ZXIDS_MAX: Final = 8  # A source keeps what it has traced, so it is replaced after this many points in time.
 _ATTEMPTS: Final = 16  # How often to reopen the files while waiting for a txn to appear in them.
 _PAUSE_S: Final = 0.01
 _SOURCE_S_MAX: Final = 5.0  # A source is reopened at this age, so that it reflects the current files.
+_MEMORY_ADVICE: Final = (
+    "Ask for fewer znodes, run `zkstore inspect`, `undo` or `backup` with the server's data directory as SOURCE"
+)
 
 
 class HistoryFiles:
@@ -54,9 +59,12 @@ class HistoryFiles:
         self._replaced: list[Source] = []
         self._opened_s = 0.0
         self._views: dict[int, tuple[Source, View]] = {}
+        self._tracing: Source | None = None  # the source of the traced views
+        self._traced_zxids: set[int] = set()
 
     def close(self) -> None:
         """Close all files. The next query reopens them."""
+        self._stop_tracing()
         self.close_replaced()
         for source, _ in self._views.values():
             source.close()
@@ -112,6 +120,34 @@ class HistoryFiles:
         self._check_intact(source)
         return view
 
+    def traced_view(self, zxid: int) -> View | TracedView:
+        """Like `view`, but far cheaper if only a few znodes or a small subtree are read."""
+        if zxid in self._views:
+            return self.view(zxid)
+        zxids = self._traced_zxids
+        # After those zxids, the source may have seen txns that were never committed.
+        is_newer = zxid > max(zxids, default=zxid)
+        if is_newer or len(zxids | {zxid}) > _TRACED_ZXIDS_MAX or (self._tracing and self._tracing.damage):
+            self._stop_tracing()
+        if self._tracing is None:
+            self._tracing = self._open_source(zxid)
+        source = self._tracing
+        zxids.add(zxid)
+
+        def view_if_intact(zxid: int) -> View:
+            self._check_intact(source)  # The tracing may have found damage that a view would miss.
+            return self.view(zxid)
+
+        return view_if_intact(zxid) if source.damage else source.traced_view(zxid, view_if_intact)
+
+    def _stop_tracing(self) -> None:
+        if self._tracing is not None:
+            self._replaced.append(self._tracing)
+        self._tracing = None
+        self._traced_zxids.clear()
+        if not self._stays_open:
+            self.close_replaced()
+
     def _open_view(self, zxid: int) -> tuple[Source, View]:
         """Open a view. If it turns out to be the same tree as an open view, return that one instead."""
         source = self._open_source(zxid)
@@ -136,7 +172,7 @@ class HistoryFiles:
         A view holds every znode that has changed since a snapshot, and these may not fit in memory.
         """
         if self._guard is not None:
-            GUARD.set(self._guard("the tree at that point in time", "Run the command on a copy of the data directory"))
+            GUARD.set(self._guard("the tree at that point in time", _MEMORY_ADVICE))
         return source.view(zxid)
 
     def check_intact(self, view: View) -> None:

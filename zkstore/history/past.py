@@ -43,8 +43,8 @@ class History(Protocol):
     def txns(self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None = None) -> Iterator[tuple[int, Txn]]:
         """Yield the known txns in this range. Segments that lack the bytes `containing` may be skipped."""
 
-    def view(self, zxid: int | None = None) -> PastTree:
-        """Return the tree at `zxid`, or the newest."""
+    def traced_view(self, zxid: int | None = None) -> PastTree:
+        """Return the tree at `zxid`, or the newest. It is cheap if only a few znodes are read, in few calls."""
 
 
 @contextmanager

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Protocol
 
 from zkstore.errors import StorageError
@@ -31,6 +31,9 @@ class TreeAt(Protocol):
 
     def get(self, path: bytes) -> bytes | None:
         """Return a znode's record, or None."""
+
+    def get_many(self, paths: Collection[bytes]) -> dict[bytes, bytes | None]:
+        """Return the result of `get` for each path."""
 
     def names(self, path: bytes) -> list[bytes]:
         """Return the sorted names of a znode's children."""

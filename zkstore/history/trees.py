@@ -14,7 +14,7 @@ from typing import Final
 
 from zkstore.common.slicing import batches, sorted_in_steps
 from zkstore.history.files import Guard, HistoryFiles
-from zkstore.history.partial_tree import KEPT_BYTES_MAX, ChildCreationIndex, PartialTree, ZnodeTracer, base_zxid_for
+from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, base_zxid_for
 from zkstore.history.past import PastTree
 from zkstore.history.recent_origins import RecentOrigins
 from zkstore.history.tree_at import TreeAt, zxid_of
@@ -24,6 +24,8 @@ from zkstore.model.paths import ROOT
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
 from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.traced_view import TracedView
+from zkstore.offline.inspection.tracer import ZnodeTracer
 from zkstore.offline.inspection.view import View
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.log_metadata import ErasureRecord
@@ -33,6 +35,7 @@ _SHORT_LIST_NAMES_MAX: Final = 1000  # Only a longer list of the in-memory tree'
 _LISTS_MAX: Final = 32  # The number of cached lists of names.
 _TIME_MS: Final = re.compile("@[0-9]{1,19}")  # milliseconds since 1970, as in "@1700000000000"
 _PARTIAL_TREES_MAX: Final = 8
+_TRACED_BYTES_MAX: Final = 64 << 20  # The memory that the tracers of partial trees may keep.
 _RESOLVED_TIMES_MAX: Final = 8  # The number of points in time whose zxids are cached.
 _CHILDREN_IN_FILES_MAX: Final = 3_000  # How many children one query may read from files.
 _CHILDREN_IN_MEMORY_MAX: Final = 1_000_000
@@ -112,7 +115,7 @@ class TreeInMemory:
 class TreeInFiles:
     """The tree at one zxid, rebuilt from checkpoints, snapshots and the log."""
 
-    def __init__(self, view: View, known: dict[tuple[int, bytes], list[bytes]], *, is_now: bool) -> None:
+    def __init__(self, view: View | TracedView, known: dict[tuple[int, bytes], list[bytes]], *, is_now: bool) -> None:
         self._view = view
         self._known = known
         self.zxid = view.zxid
@@ -126,6 +129,10 @@ class TreeInFiles:
     def get(self, path: bytes) -> bytes | None:
         """Return a znode's record, or None."""
         return self._prefetched[path] if path in self._prefetched else self._view.get(path)
+
+    def get_many(self, paths: Collection[bytes]) -> dict[bytes, bytes | None]:
+        """Return the result of `get` for each path."""
+        return self._view.get_many(paths)
 
     def names(self, path: bytes) -> list[bytes]:
         """Return the sorted names of a znode's children."""
@@ -197,10 +204,10 @@ class TreeHistory:
         """Return the tree at a point in time (see `resolve`), or the newest one for "". Raises StorageError."""
         if not when:
             return self.current()
-        return self._full_tree(self.resolve(when))
+        return TreeInFiles(self._files.traced_view(self.resolve(when)), self._past_names, is_now=False)
 
     def partial_at(self, when: str) -> TreeAt:
-        """Like `at`, but much faster if only a few znodes are read. Raises StorageError."""
+        """Like `at`, but much faster if the same few znodes are read at many points in time. Raises StorageError."""
         if not when:
             return self.current()
         zxid = self.resolve(when)
@@ -209,19 +216,17 @@ class TreeHistory:
             if base_zxid is None:
                 return self._full_tree(zxid)  # Its error says which zxids are available.
             tracer = self._tracer(base_zxid)
-            self._partial_trees[zxid] = PartialTree(
-                zxid, self.current, lambda: self._full_tree(zxid), self._child_index, tracer
-            )
+            self._partial_trees[zxid] = PartialTree(zxid, self.current, self._full_tree, self._child_index, tracer)
             while len(self._partial_trees) > _PARTIAL_TREES_MAX:
                 del self._partial_trees[next(iter(self._partial_trees))]  # the oldest entry
         return self._partial_trees[zxid]
 
     def _tracer(self, base_zxid: int) -> ZnodeTracer:
         tracer = self._tracers.pop(base_zxid, None) or ZnodeTracer(
-            lambda: self._full_tree(base_zxid), self._files.segments
+            lambda: self._files.view(base_zxid), self._files.segments, _TRACED_BYTES_MAX
         )
         self._tracers[base_zxid] = tracer
-        while len(self._tracers) > 1 and sum(each.kept_bytes for each in self._tracers.values()) > KEPT_BYTES_MAX:
+        while len(self._tracers) > 1 and sum(each.kept_bytes for each in self._tracers.values()) > _TRACED_BYTES_MAX:
             del self._tracers[next(iter(self._tracers))]  # the oldest entry
         return tracer
 
@@ -232,7 +237,7 @@ class TreeHistory:
         """Return the tree at `zxid`, or the newest. Raises StorageError."""
         if zxid is None and self._live_tree is not None:
             return TreeInMemory(self._live_tree(), self._names_now)
-        return self._files.view(self.end_zxid if zxid is None else zxid)
+        return self._files.view(self.end_zxid) if zxid is None else self._files.traced_view(zxid)
 
     def current_record(self, path: bytes) -> bytes | None:
         """Return a znode's current record, which decides who may see its history."""
@@ -318,3 +323,5 @@ class CachedHistory:
     def view(self, zxid: int | None = None) -> PastTree:
         """See `TreeHistory.view`."""
         return self._trees.view(zxid)
+
+    traced_view = view

@@ -10,7 +10,8 @@ client may see. A server that is not configured to serve history still answers t
     GET         the znode `path` at `zxid`, as the body of a getData reply
     CHILDREN    [GET's body, [name, ...], whether more follow], for `path` at `zxid`, after the name `after`
     SLICE       a dictionary of znodes at `zxid` in path order, after the path `after`; always refused unless the
-                requester may read the whole tree
+                requester may read the whole tree. If `path` is a `selection`, and the server finds those znodes without
+                building the whole tree, the super user gets {"selected": [[path, record], ...]} instead
     SEGMENTS    [[segment, ...], whether that is all]: the raw segments after `zxid`; only for the super user
     EVENTS      [[[zxid, time in ms, event type, path], ...], last zxid searched, last zxid available]: the events
                 that a persistent recursive watch on `path` would have delivered after `zxid`
@@ -19,6 +20,7 @@ client may see. A server that is not configured to serve history still answers t
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple
@@ -49,6 +51,16 @@ class Kind(IntEnum):
 
 
 BACKUP_KINDS: Final = frozenset({Kind.FACTS, Kind.RESOLVE, Kind.SLICE, Kind.SEGMENTS, Kind.BACKED_UP})
+
+
+def selection(paths: Iterable[bytes]) -> bytes:
+    """Encode paths for a SLICE request. A path that ends with a slash stands for its whole subtree, except the root."""
+    return b"".join(path + b"\0" for path in paths)
+
+
+def selected_paths(encoded: bytes | None) -> list[bytes]:
+    """Decode a `selection`. An ordinary path selects nothing."""
+    return (encoded or b"").split(b"\0")[:-1]
 
 
 class HistoryRequest(NamedTuple):

@@ -50,6 +50,8 @@ class SimulatedHistoryStore:
         self._learned = len(self._history.txns)
         return self._states.at(zxid)
 
+    traced_view = view
+
     def check_intact(self, view: TreeState) -> None:
         pass
 

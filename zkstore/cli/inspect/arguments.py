@@ -9,6 +9,7 @@ from zkstore.cli.common.screen import Screen
 from zkstore.errors import StorageError
 from zkstore.model.paths import ROOT, text_of
 from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.traced_view import TracedView
 from zkstore.offline.inspection.tree_usage import ProgressCounter
 from zkstore.offline.inspection.view import View
 
@@ -33,7 +34,12 @@ def view_of(source: Source, options: argparse.Namespace) -> View:
     return source.view(None if options.at is None else source.resolve(options.at))
 
 
-def record_of(view: View, path: bytes) -> bytes:
+def traced_view_of(source: Source, options: argparse.Namespace) -> View | TracedView:
+    """Like `view_of`, for a command that may read only a few znodes."""
+    return source.traced_view(None if options.at is None else source.resolve(options.at))
+
+
+def record_of(view: View | TracedView, path: bytes) -> bytes:
     """Return a znode's record. Raises StorageError if it does not exist."""
     record = view.get(path)
     if record is None:

@@ -7,10 +7,11 @@ from collections.abc import Iterator
 from zkstore.cli.common.parsing import Parser, non_negative
 from zkstore.cli.common.screen import Screen, data_value, path_text, preview, table, time_text
 from zkstore.cli.common.terminal import counted
-from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, record_of, view_of
+from zkstore.cli.inspect.arguments import PATH_HELP, cursor_of, path_of, record_of, traced_view_of
 from zkstore.cli.inspect.context import Context
 from zkstore.model import record as records_
 from zkstore.model.paths import ROOT, join
+from zkstore.offline.inspection.traced_view import TracedView
 from zkstore.offline.inspection.view import View
 
 _ROWS_PER_BATCH: int = 500
@@ -36,13 +37,14 @@ def run(context: Context) -> int:
 def _ls(context: Context) -> int:
     options, screen = context.options, context.screen
     path = path_of(options.znode)
-    view = view_of(context.source, options)
+    view = traced_view_of(context.source, options)
+    listed = view.children(path, cursor_of(options))  # Begin with these, so that one trace finds the znode too.
     record_of(view, path)  # Raises if the znode does not exist.
     limit = screen.limit(options.limit)
     count = 0
     rows: list[tuple[str, ...]] = []
     last = b""
-    for child, record in view.children(path, cursor_of(options)):
+    for child, record in listed:
         if count == limit:
             _print(rows, screen, is_long=options.long)
             context.print_next_page_hint(last.decode("utf-8", "surrogateescape"))
@@ -84,7 +86,9 @@ def _print(rows: list[tuple[str, ...]], screen: Screen, *, is_long: bool) -> Non
 def _tree(context: Context) -> int:
     options, screen = context.options, context.screen
     path = path_of(options.znode)
-    view = view_of(context.source, options)
+    view = traced_view_of(context.source, options)
+    if isinstance(view, TracedView):
+        view.select((), (path,))  # One trace then serves the whole walk.
     after = None if options.after is None else path_of(options.after)
     limit = screen.limit(options.limit)
     count = 0
@@ -118,7 +122,7 @@ def _level(descendant: bytes, path: bytes) -> int:
 
 
 def _branches(
-    view: View, path: bytes, record: bytes, depth: int | None, after: bytes | None
+    view: View | TracedView, path: bytes, record: bytes, depth: int | None, after: bytes | None
 ) -> Iterator[tuple[bytes, bytes, str]]:
     """Yield (path, record, line-drawing prefix) for each znode, depth first, resuming after the path `after`."""
     # Start at the top, unless `after` is inside this subtree. The walk sets `after` to None when it passes that path.
@@ -156,7 +160,7 @@ def _name_after(path: bytes, after: bytes | None) -> bytes | None:
     return name or None
 
 
-def _with_last(view: View, path: bytes, first: bytes | None) -> Iterator[tuple[bytes, bytes, bool]]:
+def _with_last(view: View | TracedView, path: bytes, first: bytes | None) -> Iterator[tuple[bytes, bytes, bool]]:
     """Yield (name, record, is_last) for each child, starting with `first`."""
     # Each child is held back until the next one shows that it is not the last. `view.children` starts after `first`, so
     # `first` itself is read separately.

@@ -90,7 +90,7 @@ class Overlay:
         return TreeCounts(*(number + change for number, change in zip(known, self.change, strict=True)))
 
     def _apply(self, image: TreeImage, log: SegmentLog, zxid: int, step_bytes: int | None) -> None:
-        touched = _Touched()
+        touched = Touched()
         size = 0
         try:
             for segment in log.segments(image.mark.zxid, zxid):
@@ -129,41 +129,41 @@ class Overlay:
         self.records.update((path, None) for path in before if path not in tree.records)
 
 
-class _Touched:
+class Touched:
     """The paths that some txns touch. A tree needs only these znodes to apply the txns."""
 
     def __init__(self) -> None:
-        self._paths = {ROOT}
+        self.paths = {ROOT}
         # Any txn may count against a quota, and a new quota counts the subtree that it governs.
         self._subtrees = {quota_paths.QUOTA_ROOT}
 
     def add(self, txn: Txn) -> None:
         """Add the paths that a txn touches."""
         if isinstance(txn, CreateTxn):
-            self._paths.add(parent_of(txn.path))
+            self.paths.add(parent_of(txn.path))
             governed = quota_paths.governed_by(txn.path)
             if governed is not None:
                 self._subtrees.add(governed)
         elif isinstance(txn, DeleteTxn):
-            self._paths.add(parent_of(txn.path))
+            self.paths.add(parent_of(txn.path))
         elif isinstance(txn, CloseSessionTxn):
-            self._paths.update(txn.paths)
-            self._paths.update(map(parent_of, txn.paths))
+            self.paths.update(txn.paths)
+            self.paths.update(map(parent_of, txn.paths))
             return
         elif isinstance(txn, MultiTxn):
             for part in txn.changes:
                 self.add(part)
             return
         elif isinstance(txn, ReconfigTxn):
-            self._paths.add(CONFIG)
+            self.paths.add(CONFIG)
             return
         elif isinstance(txn, CreateSessionTxn | ErrorTxn):
             return
-        self._paths.add(txn.path)
+        self.paths.add(txn.path)
 
     def read(self, image: TreeImage) -> dict[bytes, bytes]:
         """Return the records of those paths that exist in the image. Raises DamageError and MovedOnError."""
-        paths = sorted(self._paths | self._subtrees)
+        paths = sorted(self.paths | self._subtrees)
         found = zip(paths, guarded(image.get_many(paths), GUARD.get()), strict=True)
         records = {path: record for path, record in found if record is not None}
         for subtree in self._subtrees:

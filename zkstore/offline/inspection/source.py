@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
+from functools import cache, partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final
@@ -31,6 +32,7 @@ from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.offline.inspection.source_kind import Identity, SourceKind, identify
 from zkstore.offline.inspection.stored_image import StoredImage
 from zkstore.offline.inspection.time_parsing import time_text
+from zkstore.offline.inspection.traced_view import TracedView, TracedViews
 from zkstore.offline.inspection.view import Opener, View, replaced_error
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
@@ -127,6 +129,7 @@ class Source:
         self._log = log
         self._close = close
         self._views: list[View] = []
+        self._traced = None if log is None else TracedViews(log, self.damage, self._views.append)
 
     def __enter__(self) -> Source:
         return self
@@ -138,7 +141,8 @@ class Source:
         """Close all files, including those of views."""
         for view in self._views:
             view.close()
-        self._views = []
+        self._views.clear()
+        self._traced = None
         self._close()
 
     # --- the tree -----------------------------------------------------------------------------------
@@ -149,8 +153,7 @@ class Source:
         Raises StorageError if the history does not cover that zxid, or cannot be read.
         """
         wanted = self._wanted(zxid)
-        start = self.info.start.zxid
-        bases = [opener for at, opener in self._images if at == wanted or start <= at <= wanted]
+        bases = [opener for _, opener in self._images_for(wanted)]
         if not bases:
             raise self._out_of_reach(wanted)
         view = View(bases, self._log, wanted, self.damage)
@@ -158,6 +161,15 @@ class Source:
         if view.zxid > wanted and wanted < self.info.end.zxid:
             raise replaced_error(wanted)
         return view
+
+    def traced_view(self, zxid: int | None = None, view_at: Callable[[int], View] | None = None) -> View | TracedView:
+        """Like `view`, but far cheaper if only a few znodes or a small subtree are read.
+
+        `view_at` replaces `view` for building the whole tree, if that is needed after all.
+        """
+        wanted = self._wanted(zxid)
+        whole = cache(partial(self.view, wanted)) if view_at is None else partial(view_at, wanted)
+        return whole() if self._traced is None else self._traced.at(wanted, self._images_for(wanted), whole)
 
     def whole_view(self, zxid: int | None = None) -> View:
         """Like `view`, for a caller that writes the tree somewhere.
@@ -194,10 +206,7 @@ class Source:
 
         This is for a caller that distrusts an image even though it can be opened. Errors go to `damage`.
         """
-        start = self.info.start.zxid
-        for at, opener in self._images:
-            if at != zxid and not start <= at <= zxid:
-                continue
+        for _, opener in self._images_for(zxid):
             try:
                 view = View([opener], self._log, zxid, self.damage)
             except DamageError as error:
@@ -466,6 +475,10 @@ class Source:
         if wanted > self.info.end.zxid:
             raise StorageError(f"there is no {zxids.text(wanted)} yet: history ends at {self._end_text()}")
         return wanted
+
+    def _images_for(self, zxid: int) -> list[tuple[int, Opener]]:
+        """Return the images from which the log may lead to `zxid`, newest first."""
+        return [(at, opener) for at, opener in self._images if at == zxid or self.info.start.zxid <= at <= zxid]
 
     def _out_of_reach(self, wanted: int) -> StorageError:
         return StorageError(f"the tree at {zxids.text(wanted)} cannot be seen any more: {self._reach_text()}")
