@@ -20,6 +20,7 @@ from tests.storage.histories import History, create
 from zkstore.common.clock import wall_ms
 from zkstore.errors import ConfigError, DiskFullError, StorageError
 from zkstore.server.config.loading import load
+from zkstore.server.host import snapshot_timer
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.server.host.machine import RealMachine
 from zkstore.server.host.snapshot_timer import SnapshotTimer, default_interval_s, pause_s
@@ -154,6 +155,71 @@ async def test_the_interval_counts_from_a_snapshot_that_writes_have_caused(
     await files.checkpoints.write(with_snapshot=True)
     files.set_age(-200)  # The real clock has stood still.
     assert await seconds_to_snapshot(files, mock_clock) == pytest.approx(300, abs=11)
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("server_id", [None, 1])
+@pytest.mark.parametrize(
+    ("setting", "age_s", "is_copied"),
+    [(None, 1_900, True), (None, 600, False), (3_000, 1_900, False)],
+    ids=["second half", "first half", "set interval"],
+)
+async def test_a_checkpoint_late_in_a_default_interval_is_copied_so_that_the_txns_after_it_stay_quick_to_read(
+    files: Files,
+    mock_clock: trio.testing.MockClock,
+    nursery: trio.Nursery,
+    monkeypatch: pytest.MonkeyPatch,
+    server_id: int | None,
+    setting: int | None,
+    age_s: int,
+    is_copied: bool,
+) -> None:
+    monkeypatch.setattr(snapshot_timer, "default_interval_s", lambda _: 3_000)
+    files.write()
+    await files.checkpoints.write(with_snapshot=True)
+    files.set_age(age_s)
+    monkeypatch.setattr(files.checkpoints, "_is_snapshot_worthwhile", lambda: False)  # as for a large tree
+    nursery.start_soon(files.timer(setting, server_id).run)
+    await pass_time(mock_clock, 0)
+    files.write()
+    await files.checkpoints.write()
+    files.write()
+    for _ in range(3):
+        await pass_time(mock_clock, 300)
+    assert files.zxids() == (2, [1, 2] if is_copied else [1])
+    assert files.store.history().timed_zxids == ({2} if is_copied else set())
+
+    next_s = 3_000 - 600 if is_copied else 3_000 - 900 - age_s
+    assert await seconds_to_snapshot(files, mock_clock, step_s=50) == pytest.approx(next_s, abs=200)
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("interval_s", [120, 420, 480, 720])
+async def test_a_member_keeps_a_set_interval_of_any_length(
+    files: Files, mock_clock: trio.testing.MockClock, nursery: trio.Nursery, interval_s: int
+) -> None:
+    nursery.start_soon(files.timer(interval_s, server_id=1).run)
+    await seconds_to_snapshot(files, mock_clock, step_s=10)
+    for _ in range(2):
+        assert await seconds_to_snapshot(files, mock_clock, step_s=10) == pytest.approx(interval_s, abs=11)
+
+
+@pytest.mark.trio
+async def test_a_failure_is_no_longer_reported_once_writes_have_caused_a_snapshot(
+    files: Files, mock_clock: trio.testing.MockClock, nursery: trio.Nursery
+) -> None:
+    timer = files.timer(3_600)
+    nursery.start_soon(timer.run)
+    await pass_time(mock_clock, 0)
+    files.write()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(files.store.checkpoint, "copy_to", Mock(side_effect=DiskFullError("the quota is exceeded")))
+        await timer.write()
+    await pass_time(mock_clock, 20)
+    assert "has failed" in timer.skip_reason
+    await files.checkpoints.write(with_snapshot=True)
+    await pass_time(mock_clock, 20)
+    assert not timer.skip_reason
 
 
 @pytest.mark.trio

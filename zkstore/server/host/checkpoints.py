@@ -96,7 +96,7 @@ class Checkpoints:
         backups: each returns whether a backup is reading the checkpoint. The timer then waits.
         before_purge: runs in a thread before the log may lose its oldest segments.
         duration_ms: how long checkpoints took.
-        is_compacting: a compaction has yet to check the room on the disks, so no snapshot or purge is due.
+        is_compacting: a compaction is running. It has planned the room on the disks, so no snapshot is due.
         lock: held while the checkpoint is written, copied or replaced.
         scrubbed: the file that a scrub is reading. Routine work leaves that file alone, unless the log grows too much.
         skipped_zxid: the zxid at which a snapshot was last skipped to spare the disk. A learner should not be sent an

@@ -5,6 +5,10 @@ its *moment* that is nearest to that time, or at its next moment if it is overdu
 differ between members, so that the members do not all load their disks at once, whenever they have started.
 For a standalone server, any time is a moment.
 
+Once the checkpoint has advanced, the trees just before it must be replayed from the previous snapshot. So if writes
+cause a checkpoint in the second half of a default interval, the timer copies that one, early. Thus the timer at most
+doubles a replay. Such a copy costs half as much as a checkpoint and its copy, so a day costs no more.
+
 The timer's work is extra. It purges no log, and `Checkpoints` schedules its own checkpoints, snapshots and purges as if
 there were no timer. `storage.retention` says which timed snapshots stay.
 """
@@ -14,6 +18,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 from zkstore.errors import DamageError, GivenUpError, StorageError
@@ -69,6 +74,8 @@ class SnapshotTimer:
         self._newest_zxid: int | None = None  # of the newest snapshot, when the timer last looked
         self._newest_bytes = 0
         self._counted_from_s = -math.inf  # by the loop's clock, which nobody sets
+        self._seen_checkpoint_zxid = self._checkpoint_zxid()
+        self._seen_checkpoint_s = -math.inf  # when the timer first saw that checkpoint
 
     async def run(self, sleep: Callable[[float], Awaitable[None]] | None = None) -> None:
         """Write whenever a snapshot is due, until cancelled. `sleep` waits between two polls."""
@@ -78,11 +85,16 @@ class SnapshotTimer:
         settled_s = self._machine.loop_time_s() + min(_RETRY_S, self._interval_s() * _SETTLING_SHARE)
         while True:
             await self._sleep_until_moment(sleep or self._machine.sleep)
-            if self._machine.loop_time_s() < settled_s or not self._is_due():
+            self._look_at_checkpoint()
+            if self._machine.loop_time_s() < settled_s:
+                continue
+            if not (self._is_due() or self._is_due_early() or self.skip_reason):
                 continue
             await self._look_at_newest()  # Writes, or a learner, may have caused a snapshot meanwhile.
             if self._is_due():
                 await self.write()
+            elif self._is_due_early():
+                await self.write(is_early=True)
 
     async def _sleep_until_moment(self, poll: Callable[[float], Awaitable[None]]) -> None:
         if self.skip_reason:  # Without earlier retries, a regular backup could coincide with each moment.
@@ -104,12 +116,23 @@ class SnapshotTimer:
         """Return the time between two moments. It does not follow the tree's size, so all members agree on it."""
         if self._server_id is None:
             return _POLL_INTERVAL_S
-        return min(self._set_interval_s or _INTERVAL_S_MIN, _INTERVAL_S_MIN)
+        interval_s = self._set_interval_s or _INTERVAL_S_MIN
+        return interval_s / math.ceil(interval_s / _INTERVAL_S_MIN)  # A set interval must end at a moment.
 
     def _is_due(self) -> bool:
         if self._checkpoints.tree.zxid == self._newest_zxid:
             return False
         return self._machine.loop_time_s() - self._counted_from_s >= self._interval_s() - self._period_s() / 2
+
+    def _is_due_early(self) -> bool:
+        """Return whether a checkpoint from the second half of a default interval has no snapshot yet."""
+        if self._set_interval_s or self._seen_checkpoint_zxid == self._newest_zxid:
+            return False
+        return self._seen_checkpoint_s - self._counted_from_s >= max(self._interval_s() / 2, _INTERVAL_S_MIN)
+
+    def _look_at_checkpoint(self) -> None:
+        if (zxid := self._checkpoint_zxid()) != self._seen_checkpoint_zxid:
+            self._seen_checkpoint_zxid, self._seen_checkpoint_s = zxid, self._machine.loop_time_s()
 
     async def _look_at_newest(self) -> None:
         """Count the interval from the newest snapshot, unless it is already known."""
@@ -124,11 +147,11 @@ class SnapshotTimer:
             # A time in the future means that the clock was set back. That must not put the next snapshot off.
             self._counted_from_s = self._machine.loop_time_s() - age_s if age_s >= 0 else -math.inf
 
-    async def write(self) -> None:
-        """Take a timed snapshot now, or set `skip_reason`."""
+    async def write(self, *, is_early: bool = False) -> None:
+        """Take a timed snapshot now, or set `skip_reason`. An early one copies the checkpoint as it is."""
         began_s = self._machine.loop_time_s()
         try:
-            reason = await self._try_to_write()
+            reason = await self._try_to_write(not is_early and self._is_checkpoint_behind())
         except DamageError as error:
             self._store.report_damage(error)
             reason = _FAILED
@@ -144,12 +167,12 @@ class SnapshotTimer:
             logger.info("a periodic snapshot has to wait, because %s", reason)
         self.skip_reason = reason
 
-    async def _try_to_write(self) -> str:
+    async def _try_to_write(self, updates_checkpoint: bool) -> str:
         """Write the checkpoint and its copy. Return why that was not done, or "". Raises StorageError."""
         checkpoints = self._checkpoints
-        if reason := self._why_busy() or await self._locked_in_thread(self._prepare):
+        if reason := self._why_busy() or await self._locked_in_thread(partial(self._prepare, updates_checkpoint)):
             return reason
-        if self._is_checkpoint_behind() and not await checkpoints.write(is_timed=True):
+        if updates_checkpoint and not await checkpoints.write(is_timed=True):
             return _FAILED if checkpoints.may_continue() else ""
         return await self._locked_in_thread(self._copy_checkpoint)
 
@@ -172,13 +195,13 @@ class SnapshotTimer:
         finally:
             checkpoints.lock.release()
 
-    def _prepare(self) -> str:
+    def _prepare(self, updates_checkpoint: bool) -> str:
         """Remove the timed snapshots that the next one replaces. Return why the disk cannot take it, or ""."""
         # A refused checkpoint stops the server, although its log may still take writes.
         if self._machine.is_tree_read_only():
             return "the data directory or its checkpoint is read-only; check their owner and their disk"
         self._store.drop_timed_snapshots(keeps_previous=False)
-        if not self._is_checkpoint_behind():
+        if not updates_checkpoint:
             return ""
         # At worst, each page of the checkpoint is written anew.
         added_bytes = _SPARSE_FACTOR * _tree_bytes(self._checkpoints.tree)
