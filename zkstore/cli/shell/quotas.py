@@ -14,9 +14,10 @@ from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path
 from zkstore.cli.shell.znodes import subtree
+from zkstore.client.chroot import parent_of
 from zkstore.client.operations import Operations
 from zkstore.errors import ClientError, NoAuthError, NodeExistsError, NoNodeError, NotEmptyError
-from zkstore.model.acl import OPEN_ACL
+from zkstore.model.acl import OPEN_ACL, Acl, is_hidden
 
 _ROOT: Final = "/zookeeper/quota"
 _LIMITS: Final = "zookeeper_limits"
@@ -95,14 +96,14 @@ async def _setquota(shell: Shell, line: CommandLine) -> CommandResult:
     quota = QuotaLimits(**{_OPTIONS[option]: limit})
     await _create_parents(client, _znode(path))
     try:
-        await client.create(limits_path, quota.encode())
+        await _create(client, limits_path, quota.encode())
     except NodeExistsError:
         data, stat = await client.get(limits_path)
         quota = QuotaLimits.parse(data)._replace(**{_OPTIONS[option]: limit})
         await client.set(limits_path, quota.encode(), version=stat.version)
     if await client.exists(stats_path) is None:  # An interrupted command may have left only the limits.
         with suppress(NodeExistsError):
-            await client.create(stats_path, b"count=0,bytes=0")
+            await _create(client, stats_path, b"count=0,bytes=0")
 
     stats, _ = await client.get(stats_path)
     warnings = _warnings(quota, _numbers(stats))
@@ -148,7 +149,17 @@ async def _create_parents(client: Operations, path: str) -> None:
     parts = path.split("/")
     for length in range(len(_ROOT.split("/")) + 1, len(parts) + 1):
         with suppress(NodeExistsError):
-            await client.create("/".join(parts[:length]), None)
+            await _create(client, "/".join(parts[:length]), None)
+
+
+async def _create(client: Operations, path: str, data: bytes | None) -> None:
+    """Create a znode with its parent's ACL, or an open one if the server hides any of that from this client."""
+    acl: tuple[Acl, ...] = OPEN_ACL
+    with suppress(NoAuthError):
+        parents, _ = await client.get_acl(parent_of(path))
+        if not any(map(is_hidden, parents)):
+            acl = parents
+    await client.create(path, data, acl=acl)
 
 
 def _warnings(quota: QuotaLimits, used: dict[str, int]) -> list[str]:

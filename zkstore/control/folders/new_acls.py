@@ -73,7 +73,7 @@ async def acl_below(
             if differs:
                 raise AclNeededError(parent, f"{path} has another ACL than {parent}")
 
-    if not any(map(_is_hidden, acl)):
+    if not any(map(acls.is_hidden, acl)):
         return acl
     same = with_auth(acl, await _identities(client))
     if same is None:
@@ -98,21 +98,17 @@ async def _identities(client: Client) -> list[Identity]:
         return []
 
 
-def _is_hidden(entry: Acl) -> bool:
-    return entry.scheme == "digest" and entry.id.endswith(":x")
-
-
 def with_auth(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...] | None:
     """Return `acl` with `auth` in place of its hidden digest, or None if that might be another ACL.
 
     `identities` are as whoAmI shows them, so a digest is only a user name. The create itself proves that the password
     is the same too, provided that no other entry would allow it.
     """
-    hidden = [entry for entry in acl if _is_hidden(entry)]
-    visible = tuple(entry for entry in acl if not _is_hidden(entry))
+    hidden = [entry for entry in acl if acls.is_hidden(entry)]
+    visible = tuple(entry for entry in acl if not acls.is_hidden(entry))
     logins = [identity for identity in identities if identity.scheme != "ip"]
     if len(hidden) != 1 or logins != [Identity("digest", hidden[0].id.removesuffix(":x"))]:
         return None
     if visible and acls.allows(visible, acls.CREATE, identities):
         return None
-    return tuple(Acl(entry.perms, "auth", "") if _is_hidden(entry) else entry for entry in acl)
+    return tuple(Acl(entry.perms, "auth", "") if acls.is_hidden(entry) else entry for entry in acl)

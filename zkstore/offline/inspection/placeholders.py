@@ -62,6 +62,6 @@ def report_hidden_digests(znodes: Iterable[tuple[bytes, bytes]], report: Report)
     """Add a finding for each znode whose ACL has `user:x`, as in an export by somebody who may not see digests."""
     for path, record in znodes:
         for entry in records_.acl_of(record):
-            if entry.scheme == "digest" and acls.redact((entry,)) == (entry,):
+            if acls.is_hidden(entry):
                 problem = f"the ACL of {text_of(path)} has the hidden digest {entry.id}, which no password matches"
                 report.add(Kind.PLACEHOLDER, problem)
