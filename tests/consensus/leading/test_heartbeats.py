@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+import pytest
+
+from tests.consensus.harness import members
+from tests.consensus.leading.learners import FIVE, OBSERVER, THREE, Elected
 from tests.consensus.script import leading
 from zkstore.consensus import effects as fx
+from zkstore.consensus.membership import Membership
 from zkstore.protocol import messages as m
 
 
@@ -89,3 +96,62 @@ def test_a_pong_leaves_later_pings_unanswered() -> None:
     script.pass_ms(1_000)
     script.receive(2, m.Pong(m.PONG, 1, 0, ()))
     assert [ping.number for ping in script.role.handlers()[0].pings_ms] == [2]
+
+
+def confirming_alone(script: Elected) -> set[int]:
+    """Return the learners whose syncs need no Ping."""
+    role = script.role
+    return {handle.server_id for handle in role.handlers() if role.heartbeats.is_confirmed_by(handle.link)}
+
+
+@pytest.mark.parametrize(
+    ("config", "expected"),
+    [
+        (THREE, {2, 3}),
+        (members(1, 2, 3, 4), set()),
+        (FIVE, set()),
+        (members(1, 2, 3, more="group.1=1:2:3\nweight.3=0"), {2}),
+        (members(1, 2, 3, 4, 5, more="group.1=1:2:3:4:5\nweight.4=3"), {4}),
+        (members(1, 2, 3, 4, 5, more="group.1=1\ngroup.2=2\ngroup.3=3:4:5"), {2}),
+    ],
+)
+def test_a_request_confirms_the_leader_only_if_the_two_servers_are_a_quorum(
+    config: Membership, expected: set[int]
+) -> None:
+    script = Elected(config=config).begin().serving(*sorted(config.by_id.keys() - {1}))
+    assert confirming_alone(script) == expected
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "meanwhile", "afterwards"),
+    [
+        (THREE, FIVE, set(), set()),
+        (FIVE, THREE, set(), {2, 3}),
+        (THREE, members(1, 2, OBSERVER, observers=(3,)), {2}, {2, OBSERVER}),
+    ],
+)
+def test_during_a_change_of_voters_the_two_servers_must_be_a_quorum_of_both(
+    old: Membership, new: Membership, meanwhile: set[int], afterwards: set[int]
+) -> None:
+    learners = sorted(old.by_id.keys() - {1})
+    script = Elected(config=old).begin().serving(*learners)
+    script.propose(new_config=replace(new, version=script.role.epoch << 32 | 1))
+    assert confirming_alone(script) == meanwhile
+    script.disk_all()
+    script.ack_all(2, 3)
+    assert confirming_alone(script) == afterwards
+
+
+@pytest.mark.parametrize("enrolment", [m.FRESH, m.LEARNING, m.LOST])
+def test_a_follower_that_may_have_forgotten_a_promise_confirms_nothing_until_it_is_enrolled(enrolment: int) -> None:
+    script = Elected(config=THREE).begin().serving(2).serving(3, enrolment=enrolment)
+    assert confirming_alone(script) == {2}
+    script.write(2)
+    assert confirming_alone(script) == {2, 3}
+
+
+def test_a_follower_confirms_nothing_before_it_has_adopted_the_epoch_or_after_its_link_has_broken() -> None:
+    script = Elected(config=THREE).begin().serving(2).syncing(3)
+    assert confirming_alone(script) == {2}
+    script.role.on_link_broken(20)
+    assert not script.role.heartbeats.is_confirmed_by(20)

@@ -11,7 +11,7 @@ from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from zkstore.model.acl import READ_ACL
 from zkstore.protocol import jute
-from zkstore.protocol.messages import Commit, Forward, Forwards, LeaderAck, Ping, SyncRequest
+from zkstore.protocol.messages import Commit, Forward, Forwards, LeaderAck, LinkMessage, Ping, Synced, SyncRequest
 from zkstore.protocol.opcodes import Opcode
 
 NODE_EXISTS = -110
@@ -210,9 +210,40 @@ def test_a_deposed_leader_that_does_not_know_it_yet_answers_no_sync(ensemble: En
     assert client.replies() == []
 
 
+def test_a_sync_at_a_follower_of_three_takes_one_round_trip(ensemble: Ensemble) -> None:
+    client = ensemble.followers()[0].client()
+    ensemble.log.clear()
+    client.send.sync(b"/")
+    ensemble.turn()
+    assert [reply.code for reply in client.replies()] == [0]
+    assert [type(message) for _, _, message in ensemble.log if isinstance(message, LinkMessage)] == [
+        SyncRequest,
+        Synced,
+    ]
+
+
+@pytest.mark.parametrize(("voters", "observers"), [((1, 2, 3, 4, 5), ()), ((2, 3, 4), (1,))])
+def test_a_learner_gets_no_sync_from_a_leader_with_which_it_is_no_quorum(
+    voters: tuple[int, ...], observers: tuple[int, ...]
+) -> None:
+    ensemble = Ensemble(*voters, observers=observers)
+    ensemble.settle()
+    client, leader_id = ensemble[1].client(), ensemble.leader().server_id
+    assert leader_id != 1
+    ensemble.mute(leader_id, *(ensemble.nodes.keys() - {1, leader_id}))
+    client.send.sync(b"/")
+    ensemble.settle()
+    assert client.replies() == []
+    ensemble.heal()
+    ensemble.settle()
+    assert [reply.code for reply in client.replies()] == [0]
+
+
 @pytest.mark.parametrize("where", ["leader", "follower"])
-def test_a_later_write_that_is_committed_confirms_a_sync_before_it(ensemble: Ensemble, where: str) -> None:
+def test_a_later_write_that_is_committed_confirms_a_sync_before_it(where: str) -> None:
     """A quorum that accepts a later write confirms the leader as well as a heartbeat round would."""
+    ensemble = Ensemble(1, 2, 3, 4, 5)  # With three, a follower's sync would need no confirmation.
+    ensemble.settle()
     client = (ensemble.leader() if where == "leader" else ensemble.followers()[0]).client()
     ensemble.held += [Ping]
     sent = [client.send.create(b"/a"), client.send.sync(b"/"), client.send.exists(b"/b"), client.send.create(b"/b")]

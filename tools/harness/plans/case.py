@@ -16,7 +16,7 @@ DRIFT_PPM_MAX: Final = 20_000
 
 
 class LeaderRequest(NamedTuple):
-    """A request to the leader: a write of `txns` txns of `size` bytes, or a sync if `txns` is 0."""
+    """A write of `txns` txns of `size` bytes at the leader, or a sync at every server if `txns` is 0."""
 
     at_ms: int
     txns: int

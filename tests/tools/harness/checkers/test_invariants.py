@@ -350,6 +350,21 @@ def test_a_deposed_leader_that_is_confirmed_is_detected(stage: Stage) -> None:
     assert stage.broken() == ["R17"]
 
 
+def test_a_learners_sync_must_cover_what_clients_had_seen_before_its_request_and_no_more(stage: Stage) -> None:
+    stage.propose(ONE)
+    stage.log(ONE)
+    stage.apply(ONE, on=(2,))
+    stage.observer.sync_requested(3, -1, 1)
+    stage.observer.acknowledged(2, ONE.last_zxid)
+    stage.observer.sync_requested(3, -1, 2)
+    stage.observer.sync_requested(3, -1, 3)
+    stage.observer.synced(3, -1, 1, 0)
+    stage.observer.synced(3, -1, 2, ONE.last_zxid)
+    assert stage.broken() == []
+    stage.observer.synced(3, -1, 3, 0)
+    assert stage.broken() == ["R17"]
+
+
 def test_pending_confirmations_are_discarded_when_a_role_ends(stage: Stage) -> None:
     stage.observer.confirm_requested(1, 1, 5)
     stage.observer.discard_confirms(1)
