@@ -1,4 +1,4 @@
-"""A client port with a real replica and real sockets. The test drives its turns, its clock and its disk."""
+"""A client port with a real member and real sockets. The test drives its turns, its clock and its disk."""
 
 from __future__ import annotations
 
@@ -14,14 +14,17 @@ from trio.testing import MockClock
 
 from tests.net.peers.ensemble import Ensemble, Server, ensemble_of
 from tools.harness.raw_client import Reply, connect_request, create
-from tools.harness.turns import NO_PEERS, SteppingClock
+from tools.harness.turns import SteppingClock
+from zkstore.consensus.effects import Append
 from zkstore.model.tree import Tree
 from zkstore.net.clients.client_port import ClientPort
 from zkstore.net.clients.client_socket import PortSettings
 from zkstore.net.listeners import Encryption, Listener, listen
 from zkstore.net.tls.certificates import Certificates
+from zkstore.replica.batching import Batching
 from zkstore.replica.replica import Replica
 from zkstore.replica.settings import ReplicaSettings
+from zkstore.replica.standalone import standalone_member
 
 _LENGTH: Final = struct.Struct(">i")
 _REPLY: Final = struct.Struct(">iqi")
@@ -35,6 +38,7 @@ class World:
     Attributes:
         now_ms: the time that the port reads at each turn.
         timer: the clock that times the turns. It stands still unless a test gives it a step.
+        batch_timer: the clock that times the batches. Its steps are so long that no batch waits for many turns.
         holds_disk: segments wait for `finish_disk` instead of being durable at once.
         segment_sizes: how many txns each segment had.
     """
@@ -49,6 +53,7 @@ class World:
     ) -> None:
         self.now_ms = 1_000_000
         self.timer = SteppingClock(0)
+        self.batch_timer = SteppingClock(10**9)
         self.holds_disk = False
         self.segment_sizes: list[int] = []
         self.replica = Replica(
@@ -60,8 +65,10 @@ class World:
             clock=self.timer,
             make_password=lambda: b"p" * 16,
         )
-        self.leading = self.replica.lead(0, NO_PEERS)
-        self._held: list[int] = []
+        self._member = standalone_member(self.replica)
+        self._member.start()
+        self._unstored: list[Append] = []
+        batching = Batching(self._member, self._run_effects, self.batch_timer)
         listeners = listen("127.0.0.1", 0, None, encryption) if listener is None else [Listener(listener)]
         self.address = listeners[0].socket.getsockname()
         self.port = ClientPort(
@@ -69,7 +76,7 @@ class World:
             listeners,
             settings,
             clock=self._read_clock,
-            batching=self,
+            batching=batching,
             certificates=certificates,
         )
         self.callers: list[Caller] = []
@@ -77,26 +84,22 @@ class World:
     def _read_clock(self) -> None:
         self.replica.now_ms = self.replica.time_ms = self.now_ms
 
-    is_waiting = False
-
-    def before_wait(self) -> float:
-        self.gather()
-        return 0.001
-
-    def gather(self) -> None:
-        segment = None if self._held else self.leading.next_segment()
-        if segment is None:
-            return
-        self.segment_sizes.append(segment.last_zxid - segment.first_zxid + 1)
-        self._held.append(segment.last_zxid)
+    def _run_effects(self) -> None:
+        for effect in self._member.effects:
+            if isinstance(effect, Append):
+                self.segment_sizes.append(effect.segment.last_zxid - effect.segment.first_zxid + 1)
+                self._unstored.append(effect)
+        self._member.effects.clear()
         if not self.holds_disk:
-            self.finish_disk()
+            self._store()
+
+    def _store(self) -> None:
+        while self._unstored:
+            self._member.on_disk_done(self._unstored.pop(0))
 
     def finish_disk(self) -> None:
         """Report the pending segments as durable."""
-        held, self._held = self._held, []
-        for zxid in held:
-            self.replica.commit_to(zxid)
+        self._store()
         self.port.settle()
 
     def turn(self) -> None:

@@ -17,8 +17,10 @@ Read the modules in this order:
     commit        applies txns, fires watches and replies
     replica       ties these together
     member        joins a replica to its consensus peer (`consensus`); `tick_schedule` says when it ticks
+    batching      decides when a leader proposes its writes
 
 Each module imports only those to its right.
 
-    member > replica > commit > failover/ > leading/  learning  read_only > clients/ > state > leases/ > flow/ > role
+    batching > member > replica > commit > failover/ > leading/  learning  read_only > clients/ > state >
+    leases/ > flow/ > role
 """

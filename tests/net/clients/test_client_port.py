@@ -72,26 +72,42 @@ def test_a_write_costs_one_poll(world: World, monkeypatch: pytest.MonkeyPatch) -
     assert [reply.xid for reply in caller.replies()] == [0, 1, 2, 3]
 
 
+def open_a_batch(world: World) -> Caller:
+    """Return a client whose write waits for company, because the last batch had two writes."""
+    caller = world.join()
+    caller.say(create(1, b"/a") + create(2, b"/b"))
+    assert len(caller.replies()) == 2
+    world.segment_sizes.clear()
+    caller.socket.sendall(create(3, b"/c"))
+    assert world.port.turn(may_wait=False)
+    assert world.segment_sizes == []
+    return caller
+
+
 def test_the_port_does_not_sleep_on_a_batch_that_time_makes_due(world: World) -> None:
     assert not world.port.turn(may_wait=True)
-    world.is_waiting = True
+    open_a_batch(world)
+    world.batch_timer.step_ns = 0
+    assert world.port.turn(may_wait=False)
+    assert world.segment_sizes == []
+    world.batch_timer.step_ns = 10**9
     assert world.port.turn(may_wait=True)
+    assert world.segment_sizes == [1]
 
 
 def test_replies_that_become_ready_just_before_the_port_waits_are_sent_first(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def write_at_once() -> float:
-        world.replica.commit_to(world.replica.learned_zxid)
-        return 0.001
+    def poll(wait_s: float, events_max: int) -> list[tuple[int, int]]:
+        assert not wait_s
+        return []
 
-    caller = world.join()
-    world.holds_disk = True
-    caller.say(create(1, b"/a"))
-    monkeypatch.setattr(world, "before_wait", write_at_once)
-    world.port.turn(may_wait=True)
+    caller = open_a_batch(world)
+    with monkeypatch.context() as patch:
+        patch.setattr(world.port, "_epoll", SimpleNamespace(poll=poll))
+        world.port.turn(may_wait=True)
     assert not world.replica.ready
-    assert [(reply.xid, reply.code) for reply in caller.replies()] == [(1, 0)]
+    assert [(reply.xid, reply.code) for reply in caller.replies()] == [(3, 0)]
 
 
 def test_a_single_reply_is_sent_before_the_digest_is_updated(world: World) -> None:

@@ -31,7 +31,6 @@ client is alive for as long as the client's socket accepts all replies.
     costs       forecasts that work
     turns       the fair queue of connections and jobs
     limiter     an operator's rate limits and refusals
-    batching    decides when a leader proposes its writes
     loop        the order of one turn, for the client port, the simulator and the tests
     host        the parts of the replica that these modules use
 """

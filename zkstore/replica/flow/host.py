@@ -1,6 +1,6 @@
-"""The parts of the replica and the member that flow control uses.
+"""The parts of the replica that flow control uses.
 
-They are protocols, because the real classes import this package, and so cannot be imported here.
+They are protocols, because the real class imports this package, and so cannot be imported here.
 """
 
 from __future__ import annotations
@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol
 
-from zkstore.consensus.peer import Peer
 from zkstore.model.watches import Watches
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.gate import Gate, GateHost
@@ -43,19 +42,3 @@ class LoopHost(FlowHost, Protocol):
 
     def serve_queue(self) -> None:
         """Do a turn's worth of the queued work."""
-
-
-class BatchingHost(Protocol):
-    """The part of `member.Member` that `Batching` needs."""
-
-    peer: Peer
-
-    @property
-    def replica(self) -> FlowHost:
-        """The member's replica."""
-
-    def dispatch(self) -> None:
-        """Send pending messages to peers."""
-
-    def flush(self) -> None:
-        """Like `dispatch`, but a leader also proposes its queued writes."""
