@@ -10,6 +10,7 @@ from itertools import accumulate
 from struct import Struct
 from typing import Final
 
+from zkstore.native import compiled, use_compiled
 from zkstore.net.tls.channel import TlsChannel
 from zkstore.net.tls.revocations import verified_chain
 
@@ -34,17 +35,20 @@ class ClientTls(TlsChannel):
 
     `on_client` is called once after the handshake with the client's DER certificate and its intermediates, if the
     client presented one. It may raise ProtocolError.
+
+    Attributes:
+        is_head_encrypted: the first item of the output queue is encrypted. The caller resets this once it is sent.
     """
 
     _other_side = "the client"
     _error_messages = _ERROR_MESSAGES
 
-    __slots__ = ("_is_head_encrypted", "_on_client")
+    __slots__ = ("_on_client", "is_head_encrypted")
 
     def __init__(self, context: ssl.SSLContext, on_client: Callable[[bytes, list[bytes]], None]) -> None:
         super().__init__(context, None)
         self._on_client = on_client
-        self._is_head_encrypted = False
+        self.is_head_encrypted = False
 
     def _check_certificate(self, certificate: bytes | None) -> None:
         if certificate is not None:
@@ -59,48 +63,12 @@ class ClientTls(TlsChannel):
         pending = self.outgoing()
         if not pending:
             return 0
-        if self._is_head_encrypted and out:
+        if self.is_head_encrypted and out:
             out[0] += pending
         else:
             out.insert(0, pending)
-            self._is_head_encrypted = True
+            self.is_head_encrypted = True
         return len(pending)
-
-    def _encrypt_frames(self, out: list[bytes]) -> bytes:
-        """Encrypt several frames, putting the last frame in a TLS record of its own.
-
-        OpenSSL reads a whole record from the socket, but clients such as kazoo consume one frame and then poll the
-        socket. Other frames of that record would stay buffered until the next reply, often the reply to a ping. While
-        one more record is waiting in the socket, such clients keep reading. A record per frame would work too, but
-        takes twice as long.
-        """
-        last = -1 if _is_frame(out[-1]) else -2  # A reply's header and body may be separate items.
-        return self.encrypt(b"".join(out[:last])) + self.encrypt(b"".join(out[last:]))
-
-    def encrypt_next(self, out: list[bytes]) -> int:
-        """Ensure that `out` starts with encrypted bytes, and return how much it grew. Call `sent` once they are sent.
-
-        Only a small amount is encrypted at a time, because OpenSSL's buffer never shrinks. Raises ssl.SSLError.
-        """
-        if self._is_head_encrypted:
-            return 0
-        first = out[0]
-        if len(first) > _ENCRYPT_BYTES_MAX:
-            out[:1] = [first[at : at + _ENCRYPT_BYTES_MAX] for at in range(0, len(first), _ENCRYPT_BYTES_MAX)]
-
-        count = 1
-        size = len(out[0])
-        if len(out) > 1:
-            ends = list(accumulate(map(len, out[:_ENCRYPT_FRAMES_MAX])))
-            count = bisect_right(ends, _ENCRYPT_BYTES_MAX)
-            size = ends[count - 1]
-        out[:count] = [self.encrypt(out[0]) if count == 1 else self._encrypt_frames(out[:count])]
-        self._is_head_encrypted = True
-        return len(out[0]) - size
-
-    def sent(self) -> None:
-        """Record that the socket has accepted all encrypted bytes."""
-        self._is_head_encrypted = False
 
     def close_notify(self) -> bytes:
         """Return the close_notify alert, which tells the client that the stream was not truncated."""
@@ -109,6 +77,45 @@ class ClientTls(TlsChannel):
         return self.outgoing()
 
 
+@compiled
+def encrypt_next(channel: ClientTls, out: list[bytes]) -> int:
+    """Ensure that `out` starts with encrypted bytes, and return how much it grew.
+
+    Only a small amount is encrypted at a time, because OpenSSL's buffer never shrinks. Raises ssl.SSLError.
+    This is no method, because a subclass cannot be compiled.
+    """
+    if channel.is_head_encrypted:
+        return 0
+    first = out[0]
+    if len(first) > _ENCRYPT_BYTES_MAX:
+        out[:1] = [first[at : at + _ENCRYPT_BYTES_MAX] for at in range(0, len(first), _ENCRYPT_BYTES_MAX)]
+
+    count = 1
+    size = len(out[0])
+    if len(out) > 1:
+        ends = list(accumulate(map(len, out[:_ENCRYPT_FRAMES_MAX])))
+        count = bisect_right(ends, _ENCRYPT_BYTES_MAX)
+        size = ends[count - 1]
+    out[:count] = [channel.encrypt(out[0]) if count == 1 else _encrypt_frames(channel, out[:count])]
+    channel.is_head_encrypted = True
+    return len(out[0]) - size
+
+
+def _encrypt_frames(channel: ClientTls, out: list[bytes]) -> bytes:
+    """Encrypt several frames, putting the last frame in a TLS record of its own.
+
+    OpenSSL reads a whole record from the socket, but clients such as kazoo consume one frame and then poll the
+    socket. Other frames of that record would stay buffered until the next reply, often the reply to a ping. While
+    one more record is waiting in the socket, such clients keep reading. A record per frame would work too, but
+    takes twice as long.
+    """
+    last = -1 if _is_frame(out[-1]) else -2  # A reply's header and body may be separate items.
+    return channel.encrypt(b"".join(out[:last])) + channel.encrypt(b"".join(out[last:]))
+
+
 def _is_frame(data: bytes) -> bool:
     """Return whether `data` is exactly one frame: a length, followed by that many bytes."""
     return len(data) >= _LENGTH.size and _LENGTH.unpack_from(data)[0] == len(data) - _LENGTH.size
+
+
+use_compiled(__name__)
