@@ -83,9 +83,13 @@ def test_a_disk_that_hangs_on_an_idle_ensemble_forbids_the_next_stop(
     with Ensemble(3, tmp_path, tick_ms=2_000, admin_port=0) as ensemble:
         here, sick = ensemble.followers()
         assert run_at(here, "status", "--wait", "2m")[0] == 0
-        writer, is_mended = sick.run(lambda service: service.host.disk._writer), threading.Event()
-        execute = writer.execute
-        monkeypatch.setattr(writer, "execute", lambda tasks: is_mended.wait() and execute(tasks))
+        log, is_mended = sick.run(lambda service: service._store.log), threading.Event()
+
+        def hanging(write: Callable[..., object]) -> Callable[..., object]:
+            return lambda *arguments, **options: is_mended.wait() and write(*arguments, **options)
+
+        for name in ("append", "set_epochs"):
+            monkeypatch.setattr(log, name, hanging(getattr(log, name)))
         try:
             assert run_at(here, "status", "--ok-to-stop", id_of(here))[0] == 1
             wait_until(lambda: f"({sick.address}): its disk has stored nothing" in run_at(here, "status")[1])
