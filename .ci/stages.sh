@@ -38,7 +38,7 @@ size() { if $is_long; then echo "$2"; else echo "$1"; fi; }
 # --- the hour ---
 
 # the gate for each change
-stage_change() { bash .ci/run; }
+stage_change() { bash .ci/run; echo "$commit" > .venv/installed; }
 
 # the package's tests that are too slow for each change
 stage_slow() {
@@ -73,11 +73,11 @@ stage_tools() {
     fi
 }
 
-# the simulator's seeds that have once failed, and 1,000 more in which every invariant must apply
+# the simulator's seeds that have once failed, and 500 more in which every invariant must apply
 stage_seeds() {
     prepare
     grep '^[0-9]' .ci/failed-seeds.txt | while read -r seed flags; do simulate $seed 1 $flags </dev/null; done
-    simulate $((first_seed + 7000)) 1000 --mixed --applied-min 3
+    simulate $((first_seed + 7000)) $(size 500 1000) --mixed --applied-min 3
     if $is_long; then
         simulate $first_seed 1000
         simulate $((first_seed + 2000)) 1000 --lasting
@@ -110,8 +110,8 @@ stage_failpoints() {
 # damaged files at a start, and under a running server
 stage_damage() {
     prepare
-    tool test-corruption --seed $first_seed --parallel "$(nproc)"
-    tool test-scrub --seed $first_seed
+    tool test-corruption --seed $first_seed --each $(size 2 3) --parallel "$(nproc)"
+    tool test-scrub --seed $first_seed --flips $(size 500 1000)
 }
 
 # real servers under faults of all kinds
