@@ -276,8 +276,7 @@ class Operations:
 
         data, stat = await client.get("/settings")
         """
-        response = await self._read(Opcode.GET_DATA, path, watch, PathWatch.DATA, DataResponse.decode)
-        return response.data, response.stat
+        return await self._read(Opcode.GET_DATA, path, watch, PathWatch.DATA, _decode_data)
 
     async def exists(self, path: str, *, watch: EventReceiver | None = None) -> Stat | None:
         """Return a znode's Stat, or None. `watch` fires once, when the znode is created, changed or deleted.
@@ -370,15 +369,27 @@ class Operations:
 
     async def _get_each(self, paths: Sequence[str]) -> dict[str, tuple[bytes | None, Stat] | NoAuthError]:
         """Like `get` for many znodes, with pipelined requests. Missing znodes are left out."""
-        bodies = (PathWatchRequest(self._chroot.to_server(path), watch=False).encode() for path in paths)
-        replies = await self._sender.request_all([PlannedRequest(Opcode.GET_DATA, body) for body in bodies])
-        found: dict[str, tuple[bytes | None, Stat] | NoAuthError] = {}
+        return await self._read_each(Opcode.GET_DATA, paths, partial(PathWatchRequest, watch=False), _decode_data)
+
+    async def _get_each_acl(self, paths: Sequence[str]) -> dict[str, tuple[tuple[Acl, ...], Stat] | NoAuthError]:
+        """Like `get_acl` for many znodes, with pipelined requests. Missing znodes are left out."""
+        return await self._read_each(Opcode.GET_ACL, paths, PathRequest, _decode_acl)
+
+    async def _read_each(
+        self,
+        opcode: Opcode,
+        paths: Sequence[str],
+        request_for: Callable[[bytes], PathRequest | PathWatchRequest],
+        decode: Callable[[Reader], T],
+    ) -> dict[str, T | NoAuthError]:
+        bodies = (request_for(self._chroot.to_server(path)).encode() for path in paths)
+        replies = await self._sender.request_all([PlannedRequest(opcode, body) for body in bodies])
+        found: dict[str, T | NoAuthError] = {}
         for path, reply in zip(paths, replies, strict=True):
             if reply.code == 0:
-                response = DataResponse.decode(reply.body)
-                found[path] = response.data, response.stat
+                found[path] = decode(reply.body)
                 continue
-            error = error_for(reply.code, path, Opcode.GET_DATA, self._chroot.prefix)
+            error = error_for(reply.code, path, opcode, self._chroot.prefix)
             if isinstance(error, NoAuthError):
                 found[path] = error
             elif not isinstance(error, NoNodeError):
@@ -391,9 +402,7 @@ class Operations:
         acl, stat = await client.get_acl("/settings")
         """
         request = PathRequest(self._chroot.to_server(path))
-        response = await self._request(Opcode.GET_ACL, request.encode(), path, AclResponse.decode)
-        acl = tuple(Acl(perms, scheme or "", identity or "") for perms, scheme, identity in response.acl or ())
-        return acl, response.stat
+        return await self._request(Opcode.GET_ACL, request.encode(), path, _decode_acl)
 
     async def get_config(self, *, watch: EventReceiver | None = None) -> tuple[bytes | None, Stat]:
         """Return the ensemble's configuration as text, and the Stat of its znode. The chroot does not apply.
@@ -544,6 +553,17 @@ class Operations:
                 self._watches.add(PathWatch.DATA if code == 0 else PathWatch.EXIST, path, watch)
 
         return on_reply
+
+
+def _decode_data(body: Reader) -> tuple[bytes | None, Stat]:
+    response = DataResponse.decode(body)
+    return response.data, response.stat
+
+
+def _decode_acl(body: Reader) -> tuple[tuple[Acl, ...], Stat]:
+    response = AclResponse.decode(body)
+    acl = tuple(Acl(perms, scheme or "", identity or "") for perms, scheme, identity in response.acl or ())
+    return acl, response.stat
 
 
 def _names(children: Iterable[bytes]) -> list[str]:

@@ -70,6 +70,15 @@ async def test_a_sibling_or_a_deleted_znode_with_another_acl_needs_a_choice(clie
             await acl_below(client, parent, deleted=deleted)
 
 
+async def test_the_last_of_many_siblings_counts_too(client):
+    transaction = client.transaction().create("/shop")
+    for number in range(250):
+        transaction.create(f"/shop/{number}")
+    await transaction.create("/shop/last", acl=OWN).commit()
+    with pytest.raises(AclNeededError, match="/shop/last has another ACL"):
+        await acl_below(client, "/shop")
+
+
 async def test_the_servers_own_znodes_are_no_siblings(client):
     acl = (*OWN, Acl(ALL, "ip", "127.0.0.1"))
     await client.set_acl("/", acl)

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkstore.cli.shell import data_file
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import FILE, Command, CommandLine, check_path, parse_acl
 from zkstore.client.chroot import parent_of
+from zkstore.client.operations import Operations
+from zkstore.control.folders import new_acls
 from zkstore.errors import ClientError, NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model.acl import READ, Acl, allows
-
-if TYPE_CHECKING:
-    from zkstore.client import Client
 
 _TRIES_MAX: Final = 20  # Other clients may create or delete the znode or its parents meanwhile.
 
@@ -31,7 +30,7 @@ async def _put(shell: Shell, line: CommandLine) -> CommandResult:
             await shell.client.set(path, data)
             return CommandResult(value={"path": path, "created": []})
         try:
-            created = await _create(shell.live_client(), path, data, acl)
+            created = await _create(shell.client, path, data, acl)
         except (NoNodeError, NodeExistsError):
             tries_left -= 1
             if not tries_left:
@@ -51,10 +50,8 @@ async def _refuse_to_publish(shell: Shell, path: str, wanted: tuple[Acl, ...]) -
             )
 
 
-async def _create(client: Client, path: str, data: bytes, given: tuple[Acl, ...] | None) -> list[str]:
+async def _create(client: Operations, path: str, data: bytes, given: tuple[Acl, ...] | None) -> list[str]:
     """Create the znode and its missing parents in one txn, and return their paths."""
-    from zkstore.control.folders import new_acls  # Imports trio, which a `put` of an existing znode avoids.
-
     paths = [*await new_acls.missing_parents(client, path), path]
     acl = await new_acls.acl_below(client, parent_of(paths[0]), given)
     transaction = client.transaction()

@@ -8,16 +8,17 @@ the parent's digest, `auth` replaces it where that gives the same ACL.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import aclosing
-from functools import partial
+from typing import Final
 
 from zkstore.client.chroot import child_of, parent_of
-from zkstore.client.client import Client
-from zkstore.client.restoring.pipelining import pipelined
-from zkstore.errors import ClientError, NoAuthError, NoNodeError, UnimplementedError
+from zkstore.client.operations import Operations
+from zkstore.client.transaction import in_batches
+from zkstore.errors import ClientError, NoAuthError, UnimplementedError
 from zkstore.model import acl as acls
 from zkstore.model import paths
 from zkstore.model.acl import Acl, Identity
+
+_READS_IN_FLIGHT_MAX: Final = 100
 
 
 class AclNeededError(ClientError):
@@ -30,7 +31,7 @@ class AclNeededError(ClientError):
         )
 
 
-async def missing_parents(client: Client, path: str) -> list[str]:
+async def missing_parents(client: Operations, path: str) -> list[str]:
     """Return the ancestors of `path` that do not exist, from the top down. Raises ClientError for a missing chroot."""
     if (chroot := client._chroot.prefix) and not await _exists(client, "/"):
         raise ClientError(f"the chroot {chroot} does not exist; create it first")
@@ -40,7 +41,7 @@ async def missing_parents(client: Client, path: str) -> list[str]:
     return missing
 
 
-async def _exists(client: Client, path: str) -> bool:
+async def _exists(client: Operations, path: str) -> bool:
     """Return whether a znode exists, even if the client may not read it."""
     try:
         return await client.exists(path) is not None
@@ -49,7 +50,7 @@ async def _exists(client: Client, path: str) -> bool:
 
 
 async def acl_below(
-    client: Client, parent: str, given: tuple[Acl, ...] | None = None, *, deleted: Sequence[str] = ()
+    client: Operations, parent: str, given: tuple[Acl, ...] | None = None, *, deleted: Sequence[str] = ()
 ) -> tuple[Acl, ...]:
     """Return the ACL to send in the creates of new znodes below `parent`, which exists. Raises AclNeededError.
 
@@ -68,9 +69,9 @@ async def acl_below(
         raise AclNeededError(parent, f"you may not read {parent}") from None
 
     others = [path for path in sorted({*siblings, *deleted}) if not paths.is_reserved(client._chroot.to_server(path))]
-    async with aclosing(pipelined(others, partial(_differs, client, acl))) as answers:
-        async for path, differs in answers:
-            if differs:
+    for batch in in_batches(others, len, _READS_IN_FLIGHT_MAX):
+        for path, other in (await client._get_each_acl(batch)).items():
+            if isinstance(other, NoAuthError) or set(other[0]) != set(acl):
                 raise AclNeededError(parent, f"{path} has another ACL than {parent}")
 
     if not any(map(acls.is_hidden, acl)):
@@ -81,17 +82,7 @@ async def acl_below(
     return same
 
 
-async def _differs(client: Client, acl: tuple[Acl, ...], path: str) -> bool:
-    try:
-        other, _ = await client.get_acl(path)
-    except NoNodeError:
-        return False
-    except NoAuthError:
-        return True
-    return set(other) != set(acl)
-
-
-async def _identities(client: Client) -> list[Identity]:
+async def _identities(client: Operations) -> list[Identity]:
     try:
         return [Identity(scheme or "", user or "") for scheme, user in await client.who_am_i()]
     except UnimplementedError:  # ZooKeeper before 3.7
