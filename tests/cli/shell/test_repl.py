@@ -98,6 +98,27 @@ def test_ctrl_c_ends_a_whole_script_but_only_the_watch_that_it_is_meant_for(
 
 
 @pytest.mark.own_process
+@pytest.mark.parametrize("name", ["get", "deleteall"])
+@pytest.mark.parametrize("while_it_waits", [False, True])
+def test_ctrl_c_within_a_command_ends_the_script_and_closes_its_session(
+    server: Server, monkeypatch: pytest.MonkeyPatch, name: str, *, while_it_waits: bool
+) -> None:
+    async def interrupted(*_: object) -> CommandResult:
+        if while_it_waits:
+            trio.lowlevel.current_trio_token().run_sync_soon(signal.raise_signal, signal.SIGINT)
+        else:
+            signal.raise_signal(signal.SIGINT)
+        await trio.sleep_forever()
+        raise AssertionError
+
+    monkeypatch.setitem(COMMANDS, name, COMMANDS[name]._replace(run=interrupted))
+    monkeypatch.setattr(sys, "stdin", io.StringIO(f"create -e /a\n{name} /a\ncreate /b\n"))
+    assert program.main(["--server", server.address]) == INTERRUPTED
+    with connect_blocking(server.address) as client:
+        assert client.children("/") == ["zookeeper"]
+
+
+@pytest.mark.own_process
 def test_no_command_begins_after_a_ctrl_c_that_was_too_late_for_the_one_before(
     server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

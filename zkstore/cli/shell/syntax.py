@@ -256,6 +256,8 @@ def is_comment(line: str) -> bool:
 
 def quote_left_open(line: str, quote: str = "") -> str:
     """Return the quote that is open at the end of a line, or "". `quote` is the one open at its beginning."""
+    if '"' not in line and "'" not in line:  # as in most lines, which need not be read word by word
+        return quote
     at = line.find(quote) + 1 if quote else 0
     if quote and not at:  # This line does not close the quote.
         return quote
