@@ -16,9 +16,9 @@ from zkstore.offline.inspection.tree_usage import Usage
 from zkstore.replica.load.patterns import Patterns, shortened
 from zkstore.storage.lmdb_file.page_file import Rows
 
-# Paths that differ only in these digits have the same pattern, so replacing them makes the cache hit more often.
-# A zero stays, because it may begin the "0x" of a hex number.
-_SAME_DIGITS: Final = bytes.maketrans(b"23456789", b"11111111")
+# Paths that differ only in their digits have the same pattern, so replacing those makes the cache hit more often.
+_SAME_DIGITS: Final = bytes.maketrans(b"023456789", b"111111111")
+_SAME_BUT_ZERO: Final = bytes.maketrans(b"23456789", b"11111111")  # for a path with the "0x" of a hex number
 
 
 class FoldedTotals:
@@ -34,7 +34,7 @@ class FoldedTotals:
     def add(self, path: bytes, count: int, size_bytes: int) -> None:
         """Add to the pattern of a path in the subtree."""
         rest = b"" if path == ROOT else shortened(path[len(self._prefix) :])
-        pattern = self._fold(rest.translate(_SAME_DIGITS))
+        pattern = self._fold(rest.translate(_SAME_DIGITS if rest.lower().find(b"0x") < 0 else _SAME_BUT_ZERO))
         self._counts[pattern] += count
         self._sizes[pattern] += size_bytes
 

@@ -7,6 +7,7 @@ placeholder for a one-byte value is just "(" (`AMBIGUOUS_PLACEHOLDER`), which ca
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 from zkstore.model import acl as acls
 from zkstore.model import forgetting
@@ -15,6 +16,9 @@ from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER
 from zkstore.model.integers import INT32
 from zkstore.model.paths import is_reserved, text_of
 from zkstore.offline.inspection.report import Kind, Report
+
+_DATA_AT: Final = INT32.size  # In a record, the data follows its length.
+_FIRST_BYTE: Final = AMBIGUOUS_PLACEHOLDER[0]
 
 
 class ForgottenZnodes:
@@ -27,8 +31,7 @@ class ForgottenZnodes:
 
     def note(self, path: bytes, record: bytes) -> None:
         """Remember the znode if its data is a placeholder."""
-        # The data follows its length. Testing its first byte in place avoids copying most values.
-        if not record.startswith(AMBIGUOUS_PLACEHOLDER, INT32.size):
+        if record[_DATA_AT] != _FIRST_BYTE:  # This avoids copying most values.
             return
         if not self._has_ephemerals and records_.stat_of(record).ephemeral_owner:
             return
