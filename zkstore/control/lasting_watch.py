@@ -19,7 +19,6 @@ from zkstore.client.client import Client
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
 from zkstore.client.reply_errors import error_for
-from zkstore.client.restoring.preview import listed
 from zkstore.client.retrying import TRANSIENT_ERRORS
 from zkstore.client.session.frames import PlannedRequest
 from zkstore.client.transaction import in_batches
@@ -114,6 +113,8 @@ class LastingWatch:
 
     def _warn_of_unreadable(self, paths: Collection[str]) -> None:
         if paths:
+            from zkstore.client.restoring.preview import listed  # That package would delay every start.
+
             names = listed([path.encode() for path in sorted(paths)])
             self._warn(f"you may not read {names}, so changes at and below that may be missing")
 

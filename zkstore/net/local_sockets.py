@@ -6,6 +6,7 @@ Source: Linux, Documentation/networking/proc_net_tcp.rst, and proc(5).
 from __future__ import annotations
 
 import ipaddress
+import os
 import sys
 from collections.abc import Collection, Iterator
 from contextlib import suppress
@@ -69,10 +70,10 @@ def processes() -> Iterator[tuple[str, Path]]:
 def open_files(process: Path) -> set[str]:
     """Return the paths and socket names that a process has open. Only its own user and root can see them."""
     targets = set()
-    with suppress(OSError):
-        for descriptor in (process / "fd").iterdir():
+    with suppress(OSError), os.scandir(process / "fd") as descriptors:
+        for descriptor in descriptors:
             with suppress(OSError):
-                targets.add(str(descriptor.readlink()))
+                targets.add(os.readlink(descriptor))  # noqa: PTH115  # Path objects would take most of the time.
     return targets
 
 
