@@ -212,6 +212,27 @@ def test_a_damaged_segment_is_noticed_whatever_it_held(replacement: bytes | None
         assert source.damage
 
 
+def test_a_zxid_whose_segment_is_missing_is_not_taken_for_one_between_epochs(tmp_path: Path) -> None:
+    made = written(tmp_path / "data", [create(b"/a"), create(b"/b")], sets(b"/b", 5))
+    Store.open(made.root).close()
+    rewrite_segment(made.root / "log", 3, None)
+    with open_source(made.root) as source:
+        source.traced_view(EPOCH + 5).get(b"/b")
+        assert source.damage
+
+
+def test_the_whole_tree_at_a_zxid_between_epochs_is_built_only_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made = make_random(tmp_path / "data", 0)
+    files = HistoryFiles(made.root, None)
+    view = files.traced_view(2 * EPOCH)
+    assert view.get(CONFIG) == made.states[view.zxid][CONFIG]
+    monkeypatch.setattr(Source, "view", refuse)
+    assert view.get(b"/a") == made.states[view.zxid].get(b"/a")
+    files.close()
+
+
 def test_it_starts_from_a_snapshot_if_the_server_replaces_the_checkpoint(tmp_path: Path) -> None:
     made = written(tmp_path / "data", [create(b"/a"), create(b"/b")], sets(b"/a", 3))
     state = made.states[made.end]

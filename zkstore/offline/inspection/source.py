@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final
@@ -168,8 +168,8 @@ class Source:
         `view_at` replaces `view` for building the whole tree, if that is needed after all.
         """
         wanted = self._wanted(zxid)
-        whole = cache(partial(self.view, wanted)) if view_at is None else partial(view_at, wanted)
-        return whole() if self._traced is None else self._traced.at(wanted, self._images_for(wanted), whole)
+        whole = view_at or cache(self.view)
+        return whole(wanted) if self._traced is None else self._traced.at(wanted, self._images_for(wanted), whole)
 
     def whole_view(self, zxid: int | None = None) -> View:
         """Like `view`, for a caller that writes the tree somewhere.

@@ -11,6 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import chain
 from operator import itemgetter
 from typing import Final
@@ -93,19 +94,25 @@ class TracedViews:
         self._bases: dict[int, _Base] = {}
         self._views: dict[int, TracedView] = {}
 
-    def at(self, zxid: int, images: Images, whole: Callable[[], View]) -> View | TracedView:
-        """Return the tree at `zxid`. The log leads there from each of the `images`, and `whole` builds its `View`."""
+    def at(self, zxid: int, images: Images, whole: Callable[[int], View]) -> View | TracedView:
+        """Return the tree at `zxid`. The log leads there from each of the `images`, and `whole` builds a `View`."""
         if zxid not in self._views:
-            try:
-                last = self._log.segment_at(zxid)
-            except StorageError:
-                last = None
-            # A zxid between two epochs stands for the last txn of the earlier one.
-            last_zxid = 0 if last is None else min(last.last_zxid, zxid)
+            last_zxid = self._last_zxid(zxid)
             if not images or last_zxid <= images[0][0]:
-                return whole()
-            self._views[zxid] = TracedView(last_zxid, lambda: self._open_bases(last_zxid, images), whole)
+                return whole(zxid)
+            bases = partial(self._open_bases, last_zxid, images)
+            self._views[zxid] = TracedView(last_zxid, bases, partial(whole, last_zxid))
         return self._views[zxid]
+
+    def _last_zxid(self, zxid: int) -> int:
+        """Return `zxid`, or the earlier epoch's last zxid if it lies between two. Return 0 if the log cannot tell."""
+        try:
+            last = self._log.segment_at(zxid)
+            if last is not None and last.last_zxid < zxid:
+                list(self._log.segments(last.last_zxid, zxid))  # This raises if the txn's segment is only missing.
+        except StorageError:
+            return 0
+        return 0 if last is None else min(last.last_zxid, zxid)
 
     def _open_bases(self, zxid: int, images: Images) -> Iterator[_Base]:
         """Yield the newest image, and then older ones for as long as a running server replaces them meanwhile."""
