@@ -20,6 +20,7 @@ from zkstore.model.acl import Identity, x509_identities
 from zkstore.model.origins import Origin
 from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.locality import HOW_TO_PROVE, Locality
+from zkstore.offline.inspection.overlay import Overlay
 from zkstore.replica.clients.authentication import verify_login
 from zkstore.server.assembly import open_service
 from zkstore.server.config.config import Config
@@ -469,3 +470,15 @@ async def test_only_the_owner_sees_warnings_about_the_files(tmp_path: Path) -> N
         owner.locality = Locality.OWNER
         assert (await owner.ask("about"))["warnings"] == ["/secret is damaged"]
         assert (await live.browser().ask("about"))["warnings"] == []
+
+
+async def test_the_changes_of_some_znodes_take_no_replay_of_the_whole_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        await live.client.create("/app")
+        then = hex(live.web_ui.app.trees.end_zxid)
+        paths = [await live.client.create(f"/app/{number:02}") for number in range(20)]
+        monkeypatch.delattr(Overlay, "_apply")
+        found = await live.browser().ask("changes", path="/app", since=then)
+        assert [each["path"] for each in found["changes"]] == paths

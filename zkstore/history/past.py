@@ -5,13 +5,16 @@ It is implemented for files, for a server's own history, and for a remote server
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
-from typing import Protocol
+from typing import Final, Protocol
 
+from zkstore.common.slicing import batches
 from zkstore.model.txns import Txn
 from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.storage.lmdb_file.page_file import Rows
+
+_COMPARED_MAX: Final = 1_000  # How many znodes are read from a tree in one call.
 
 
 class PastTree(Protocol):
@@ -45,6 +48,15 @@ class History(Protocol):
 
     def traced_view(self, zxid: int | None = None) -> PastTree:
         """Return the tree at `zxid`, or the newest. It is cheap if only a few znodes are read, in few calls."""
+
+
+def in_both(
+    one: PastTree, other: PastTree, paths: Iterable[bytes]
+) -> Iterator[tuple[bytes, bytes | None, bytes | None]]:
+    """Yield each path with its records in two trees. They are read in batches, because each call may scan the log."""
+    for batch in batches(paths, _COMPARED_MAX):
+        ones, others = one.get_many(batch), other.get_many(batch)
+        yield from ((path, ones[path], others[path]) for path in batch)
 
 
 @contextmanager

@@ -8,6 +8,7 @@ from typing import Any, Final
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import DamageError, NoNodeError, StorageError
 from zkstore.history import walk
+from zkstore.history.past import in_both
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
@@ -229,8 +230,8 @@ def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str,
     found: list[dict[str, Any]] = []
     parents: dict[bytes, bool] = {}  # the cache of `may_discover`, which tests whether listing would reveal a path
     is_cut = False  # whether a limit has cut the list of changes short
-    for path in sorted_in_steps(walk.touched_paths(trees.source(), below, before.zxid, after.zxid)):
-        old, new = before.get(path), after.get(path)
+    paths = sorted_in_steps(walk.touched_paths(trees.source(), below, before.zxid, after.zxid))
+    for path, old, new in in_both(before, after, paths):
         what = _difference(old, new)
         if what is None or not access.may_see_change(old, new, trees.current_record(path)):
             continue
