@@ -18,8 +18,10 @@ from tests.replica.keeper.frames import remove_recursive
 from tests.waiting import DEADLINE_S
 from tools.harness.raw_client import RawClient, request
 from zkstore.cli import push, undo
-from zkstore.client import connect_blocking
+from zkstore.client import Client, connect_blocking
+from zkstore.client.history import History
 from zkstore.control import local_servers
+from zkstore.errors import ConnectionLossError
 from zkstore.model.acl import digest_id
 from zkstore.offline.inspection.overlay import Overlay
 from zkstore.testing.servers import Server
@@ -303,6 +305,22 @@ def test_a_deletion_is_undone_although_its_paths_do_not_fit_into_one_request(tmp
         login = ["--to", server.address, "--auth", "digest:super:pw"]
         assert undo.main([*login, "--subtree", "/app", "--deleted", deleted, "--apply"]) == 0
         assert len(client.children("/app")) == 12
+
+
+def test_an_undo_ends_if_its_server_goes_away_while_it_finds_a_znode(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+) -> None:
+    async def lose_server(*_: object) -> None:
+        server.stop()
+        monkeypatch.setattr(Client, "timeout_ms", 0)
+        raise ConnectionLossError("the server closed the connection")
+
+    with Server(tmp_path / "data", super_digest=digest_id(b"super:pw")) as server:
+        with connect_blocking(server.address) as client:
+            client.create("/app")
+        monkeypatch.setattr(History, "records_at", lose_server)
+        assert undo.main(["/app", "--to", server.address, "--auth", "digest:super:pw"]) == 1
+    assert "the server closed the connection" in capsys.readouterr().err
 
 
 def test_a_merging_undo_names_a_znode_that_its_user_may_not_read_and_does_the_rest(
