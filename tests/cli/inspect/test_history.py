@@ -9,7 +9,11 @@ import pytest
 
 from tests.offline.inspection.command_line import run
 from tests.offline.inspection.directories import EPOCH, Made, make
+from tests.storage.histories import History, create, open_session
 from zkstore.cli.common.data_difference import data_difference
+from zkstore.model.txns import RECONFIG, ReconfigTxn
+from zkstore.offline.inspection.overlay import Overlay
+from zkstore.storage.store import Store
 
 
 @pytest.fixture(scope="module")
@@ -132,3 +136,24 @@ WIDE = "ö".encode() * 70
 )
 def test_data_differences_are_short(was: bytes | None, now: bytes | None, expected: list[str]) -> None:
     assert list(data_difference(was, now)) == expected
+
+
+def test_blame_knows_sessions_and_members_without_a_replay_of_the_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def reconfig(server_id: int) -> ReconfigTxn:
+        return ReconfigTxn(RECONFIG, 0, 0, 1, b"server.%d=localhost:2888:3888:participant" % server_id)
+
+    history, store = History(), Store.open(tmp_path)
+    store.recover()
+    store.append([history.add(open_session(), create(b"/a")), history.add(reconfig(512))])
+    history.checkpoint(store)
+    store.take_snapshot()
+    store.append([history.add(create(b"/a/b")), history.add(reconfig(256))])
+    store.log.drop_before(store.snapshots.all()[0].zxid, at_most=100)
+    store.close()
+    made = Made(tmp_path, history, {})
+    monkeypatch.delattr(Overlay, "_apply")
+    life = "opened before the log begins; it is still open; timeout 30 s"
+    assert lines(made, "blame", "/a/b")[-1].endswith(f" of server 256: {life}")
+    assert lines(made, "blame", "/a/b", "--at", hex(made.end - 1))[-1].endswith(f" of server 512: {life}")

@@ -30,6 +30,7 @@ from zkstore.model.integers import hex_text, parse_long
 from zkstore.model.origins import Origin
 from zkstore.model.paths import CONFIG
 from zkstore.model.record import data_of
+from zkstore.model.txns import ReconfigTxn
 from zkstore.offline.inspection import znode_versions
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
@@ -145,7 +146,7 @@ def _cursor(text: str | None) -> _Position | None:
 
 def _never_existed_error(source: Source, path: bytes, up_to_zxid: int) -> StorageError:
     """Return the error for a znode that never existed. It names the nearest ancestor that exists."""
-    view = source.view(up_to_zxid)
+    view = source.traced_view(up_to_zxid)
     parent = path
     while parent != b"/" and view.get(parent) is None:
         parent = parent.rsplit(b"/", 1)[0] or b"/"
@@ -208,9 +209,14 @@ def _author_text(version: ZnodeVersion, origin: Origin | None) -> str:
 
 def _servers(source: Source, zxid: int) -> dict[int, int]:
     """Map each member's low id byte to its full id. A session id contains only that byte of its server's id."""
-    record = source.view(zxid).get(CONFIG)
+    begin = znode_versions.history_start(source, zxid)
+    record = source.view(begin).get(CONFIG)  # The tree at `zxid` would take a replay of the log.
+    config = record and data_of(record)
+    for _, txn in source.txns(begin, zxid, containing=b"server."):
+        if isinstance(txn, ReconfigTxn):
+            config = txn.data
     try:
-        members = parse((record and data_of(record)) or b"").members
+        members = parse(config or b"").members
     except ConfigError:  # A standalone server has no members.
         return {}
     return {member.server_id & 0xFF: member.server_id for member in members}

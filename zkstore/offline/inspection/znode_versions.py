@@ -228,11 +228,13 @@ def session_lifetimes(
         except DamageError as error:
             source.damage.append(error)
 
-    sessions = source.view().sessions
+    begin = history_start(source)
+    first_sessions = source.view(begin).sessions  # The newest tree would take a replay of the log.
     for session_id, life in by_session.items():
-        session = sessions.get(session_id)
-        if session is not None:
-            by_session[session_id] = life._replace(timeout_ms=session.timeout_ms, is_alive=True)
+        if life.opened_zxid > max(begin, life.closed_zxid):
+            by_session[session_id] = life._replace(is_alive=True)
+        elif session_id in first_sessions and life.closed_zxid <= begin:
+            by_session[session_id] = life._replace(timeout_ms=first_sessions[session_id].timeout_ms, is_alive=True)
     return by_session
 
 
