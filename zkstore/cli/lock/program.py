@@ -17,7 +17,7 @@ from typing import Final
 from zkstore.cli.common import credentials, parsing, terminal, tls_flags
 from zkstore.cli.common.connecting import warn_if_nothing_listens
 from zkstore.cli.common.parsing import Parser
-from zkstore.cli.shell.program import add_server_arguments, decode_argument, identities_of
+from zkstore.cli.shell.shared_options import add_server_arguments, decode_argument, identities_of
 from zkstore.client import Client, Held, Lock, connect
 from zkstore.client.session.deadline import MARGIN
 from zkstore.common import system

@@ -3,7 +3,7 @@
 This package parses input and formats output; `zkstore.client` talks to the server. Read it in this order:
 
 - `program` parses the arguments and runs a single command; `repl` runs many. `direct` is the entry point of
-  `zkstore get` and the like.
+  `zkstore get` and the like. `shared_options` has what `zkstore lock` uses too.
 - `shell` and `live_shell` hold the state that `program` and `repl` pass to commands.
 - `syntax` parses command lines, and `formatting` formats results.
 - `commands` lists the commands. Most are in `znodes`, `put`, `access`, `watches`, `quotas`, `membership`, `history`

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import argparse
-import os
 from collections.abc import Callable
 
-from zkstore.cli.common import credentials, server_options, terminal
+from zkstore.cli.common import server_options, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.tls_flags import tls_context
-from zkstore.cli.shell import java_login
 from zkstore.cli.shell.commands import COMMANDS, execute, is_offline, is_one_shot
+from zkstore.cli.shell.shared_options import add_server_arguments, decode_argument, identities_of
 from zkstore.cli.shell.shell import INTERRUPTED, NeedsLiveShellError, Settings, Shell
 from zkstore.client import connect_string
 from zkstore.client.chroot import Chroot
@@ -114,25 +113,6 @@ def _run(settings: Settings, command: list[str]) -> int:
 
         status = repl.run(settings, command)
     return status
-
-
-def decode_argument(word: str) -> str:
-    """Decode an argument's raw bytes as UTF-8, as the server will, regardless of the locale."""
-    return os.fsencode(word).decode("utf-8", "surrogateescape")
-
-
-def identities_of(options: argparse.Namespace) -> credentials.Identities:
-    """Return the credentials from the flags or ZKSTORE_AUTH, or else those that zkCli.sh would use."""
-    given: credentials.Identities = options.auth
-    return given or java_login.from_variables(os.environ)
-
-
-def add_server_arguments(parser: Parser, is_online: Callable[[argparse.Namespace], bool] = lambda _: True) -> None:
-    """Add zkCli.sh's `-server` and `-timeout` options, and the options for logging in."""
-    server_options.add_arguments(parser, server_options.LOCALHOST, has_chroot=True, is_online=is_online)
-    parser.add_timeout(
-        "-timeout", "--timeout", default_ms=30_000, text="session timeout, and how long to try to connect"
-    )
 
 
 def add_arguments(parser: Parser, is_online: Callable[[argparse.Namespace], bool] = lambda _: True) -> None:
