@@ -315,6 +315,7 @@ def test_the_log_shows_txns_as_apache_has_logged_them(story: Path) -> None:
         "multi -101 NoNode (failed: delete /t; error -101 NoNode)",
         "deleteContainer /t",
     ]
+    assert run([str(story), "log", "--tail", "2"])[1].splitlines() == run([str(story), "log"])[1].splitlines()[-2:]
     failed = [{"type": "delete", "path": "/t"}, {"type": "error", "code": -101}]
     assert ask(story, "log --from 11 --to 11", "type", "changes", "failed") == [("multi", [], failed)]
 

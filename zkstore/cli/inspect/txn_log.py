@@ -75,13 +75,14 @@ def run(context: Context) -> int:
     last = 0
     lines = _Lines(screen, source)
     txns, origins = selected(source, options, screen)
-    entries = ((zxid, txn, origins.at(txn.session_id, zxid), source.as_logged(zxid, txn)) for zxid, txn in txns)
-    for zxid, txn, origin, logged in deque(entries, min(options.tail, sys.maxsize)) if options.tail else entries:
+    entries = ((zxid, txn, origins.at(txn.session_id, zxid)) for zxid, txn in txns)
+    for zxid, txn, origin in deque(entries, min(options.tail, sys.maxsize)) if options.tail else entries:
         if count == limit:
             context.print_next_page_hint(zxids.text(last))
             return 0
         count += 1
         last = zxid
+        logged = source.as_logged(zxid, txn)
         if screen.is_json:
             screen.value({**_value(zxid, txn, logged), "origin": origin_value(origin)})
         else:
