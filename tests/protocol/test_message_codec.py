@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from zkstore import limits
 from zkstore.errors import PeerMessageError, ProtocolError
+from zkstore.protocol import field_checks
 from zkstore.protocol import message_codec as codec
 from zkstore.protocol import messages as m
 from zkstore.protocol.messages import Message
@@ -236,5 +237,5 @@ def test_the_cache_of_validated_identities_is_bounded() -> None:
         assert codec.decode(codec.encode(message)) == message
     long = m.Forward(m.FORWARD, 1, 1, 1, 1, b"", many[:100])
     assert codec.decode(codec.encode(long)) == long
-    assert 0 < len(codec._right_identities) <= 1_024
-    assert many[:100] not in codec._right_identities
+    assert 0 < len(field_checks._right_identities) <= 1_024
+    assert many[:100] not in field_checks._right_identities

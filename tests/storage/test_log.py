@@ -402,7 +402,7 @@ def test_a_large_value_is_written_once_unless_that_costs_a_slow_sync(
 ) -> None:
     def journaled(times: int, took_s: float, size: int = 100_000) -> int:
         monkeypatch.setattr(
-            "zkstore.storage.log.time", SimpleNamespace(perf_counter=itertools.count(0, took_s).__next__)
+            "zkstore.storage.appender.time", SimpleNamespace(perf_counter=itertools.count(0, took_s).__next__)
         )
         for _ in range(times):
             log.append([history.add(create(b"/large%d" % len(history.segments), bytes(size)))])

@@ -3,5 +3,5 @@
 The package is pure. It has no sockets, and does not interpret the records.
 
 For the client protocol, read `jute`, `opcodes`, `records`, `responses` and `multi`. `segment` is the unit of logging
-and replication. `messages` and `message_codec` define the protocol between servers.
+and replication. `messages`, `field_checks` and `message_codec` define the protocol between servers.
 """

@@ -65,6 +65,28 @@ class Segment:
     crc: int
     data: bytes
 
+    @compiled
+    def __init__(
+        self,
+        prev_zxid: int,
+        first_zxid: int,
+        last_zxid: int,
+        digest_zxid: int,
+        digest: int,
+        prev_crc: int,
+        crc: int,
+        data: bytes,
+    ) -> None:
+        """Do what the generated `__init__` would, which cannot be compiled."""
+        self.prev_zxid = prev_zxid
+        self.first_zxid = first_zxid
+        self.last_zxid = last_zxid
+        self.digest_zxid = digest_zxid
+        self.digest = digest
+        self.prev_crc = prev_crc
+        self.crc = crc
+        self.data = data
+
 
 @compiled
 def encode(

@@ -200,7 +200,6 @@ class ReplicaState:
         clock: Callable[[], int],
         make_password: Callable[[], bytes],
         read_history: Callable[[HistoryRead], None] | None,
-        send_early: Callable[[], None] | None,
     ) -> None:
         self.settings = settings
         self.now_ms: i64 = now_ms
@@ -231,7 +230,7 @@ class ReplicaState:
         self.long_requests = LongRequests()
         self.load: Load = Load(self)
         self.read_history = read_history
-        self.send_early = send_early
+        self.send_early: Callable[[], None] | None = None
         self.words: dict[bytes, FourLetterWordHandler] = {}
         self.is_memory_tight = self.refuses_growth = self.allows_leases = False
         self.audit: Audit | None = None

@@ -8,9 +8,9 @@ Threads, trio and clocks are left to the caller, and `model.apply` interprets tx
 LMDB's transactions are called *write batch* and *read view* here, so that "txn" always means ZooKeeper's.
 
 Read in this order: `durable_files`, `directory`, `lock`, `lmdb_env`; `journal_generation`, `envelope`, `journal`,
-`journal_reader`, `end_marker`, `log`; `tree_image`, `checkpoint`, `snapshots`; `recovery`, `retention`; then `store`,
-which ties them together. `disk_space` says how much of a disk must stay free, and `compaction` gives space back,
-as `compaction_plan` and `image_size` have worked out.
+`journal_reader`, `end_marker`, `appender`, `log`; `tree_image`, `checkpoint`, `snapshots`; `recovery`, `retention`;
+then `store`, which ties them together. `disk_space` says how much of a disk must stay free, and `compaction` gives
+space back, as `compaction_plan` and `image_size` have worked out.
 For corrupt or missing files, continue with `damage`, `image_check`, `scrub`, `repair` and `missing_files`.
 
     lmdb_file/    a reader of LMDB's pages that works without LMDB, for corrupt files and those of a running server

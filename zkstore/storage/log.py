@@ -5,51 +5,35 @@ Segments are stored in their wire format. Each names the zxid and CRC of its pre
 start is the zxid and CRC that precede the oldest segment. It is (0, 0) in a new log, and advances when history is
 purged or a tree is installed from elsewhere.
 
-An append is durable once it is in the `journal`, the WAL. From there, segments are flushed in batches to the
-`segment_table` in LMDB. Readers see *unflushed* segments like any others.
+`appender` makes new segments durable, first in the journal and then in the table. Readers see *unflushed* segments,
+which are only in the journal so far, like any others. A segment that was truncated never comes back after a crash.
 
-Large values skip the journal, so that they are written only once. But an LMDB commit needs two syncs. So if a sync
-takes longer than writing the data a second time, large values use the journal after all.
-
-Invariants:
-
-- The table's segments, followed by `unflushed`, form one chain from `start` to `end`.
-- Each segment up to `end` is synced, in the table or in the journal. So the journal is reused only after a flush.
-- A segment that was truncated, or rejected for a full disk, never comes back after a crash.
-
-For example, the table ends at zxid 100, and three appends put the txns 101 to 130 into the journal, with one sync each.
-A fourth append does not fit there. So all four go into the table in one batch, and the journal is rewound. Its old
-records stay in the file, but recovery skips them, because the table already has their zxids.
-
-Start with `append` and `read`. Only one caller at a time may append, while other threads read and purge. The log also
-stores the few values of `log_metadata`, such as a member's epochs.
+Start with `read`. Only one caller at a time may append, while other threads read and purge. The log also stores the few
+values of `log_metadata`, such as a member's epochs.
 """
 
 from __future__ import annotations
 
 import os
 import shutil
-import time
-from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import chain
 from operator import index
 from pathlib import Path
-from threading import RLock
 from typing import Any, Final, NamedTuple
 
 import msgpack
 
 from zkstore.common import failpoints, system
 from zkstore.errors import DamageError, DiskFullError, StorageError
-from zkstore.limits import CLOUD_DISK_BYTES_PER_MS
 from zkstore.model.zxid import epoch_of
 from zkstore.protocol.messages import ENROLLED, FRESH
 from zkstore.protocol.segment import Segment
 from zkstore.storage import envelope, journal_generation, journal_reader, segment_chain
+from zkstore.storage.appender import Appender
 from zkstore.storage.directory import check_format_version
-from zkstore.storage.durable_files import make_directory, replace_file, storage_errors, sync_directory, to_storage_error
+from zkstore.storage.durable_files import make_directory, replace_file, storage_errors, sync_directory
 from zkstore.storage.end_marker import EndMarker
 from zkstore.storage.journal import Journal
 from zkstore.storage.journal_generation import Generation, GenerationFile
@@ -63,18 +47,6 @@ from zkstore.storage.segment_table import SLICE_BYTES, SegmentTable
 FORMAT_VERSION: Final = 4
 """The log's format, which is also the first one that was released."""
 
-_LARGE_BYTES: Final = 64 << 10
-"""An append skips the journal if its txns are this large on average.
-
-The overhead of an LMDB commit is about half this size.
-"""
-
-_SLOW_SYNC_S: Final = 0.002  # If a sync is quicker than this, large values always skip the journal.
-# The assumed speed of writing the data a second time. It is lower than a disk's real speed, because the resulting time
-# is compared with measured sync times, which include the writing of the first copy.
-_COPIED_BYTES_PER_S: Final = 0.75 * CLOUD_DISK_BYTES_PER_MS * 1000
-_TIMED_APPENDS: Final = 8  # The sync time is the minimum over this many large appends. Some may have waited for a CPU.
-
 
 class LogState(NamedTuple):
     """The log's state in memory, which its files must match. `metadata` has all rows of the table "meta"."""
@@ -86,7 +58,7 @@ class LogState(NamedTuple):
     generation: Generation
 
 
-class Log(MetadataTable):
+class Log(Appender, MetadataTable):
     """The log and its metadata, stored in one LMDB environment and a journal.
 
     With `waits`, opening an existing log changes no file until `begin_writing`. So if recovery rejects the data, the
@@ -94,8 +66,6 @@ class Log(MetadataTable):
 
     Attributes:
         start: the zxid and CRC that precede the oldest segment.
-        end: the end of the newest segment, or `start` if the log is empty.
-        unflushed: the newest segments, which are only in the journal so far. A flush replaces the list.
         rewritten: the range in which CRCs may differ between servers, after `forget` or `begin_ensemble`; or None.
         mended: the damage that was repaired when the log was opened. No write was lost to it.
 
@@ -105,17 +75,10 @@ class Log(MetadataTable):
     def __init__(
         self, path: Path, *, map_bytes: int = INITIAL_MAP_BYTES, read_only: bool = False, waits: bool = False
     ) -> None:
-        self.path = path
+        super().__init__(path)
         if not read_only and not self._file.exists():
             make_directory(path)
             journal_generation.create(path / "generation")
-        self._generation_file: GenerationFile | None = None
-        self._journal: Journal | None = None
-        self._end_marker: EndMarker | None = None
-        self._marked_epochs = Epochs(accepted=0, current=0)
-        self._journal_lock = RLock()
-        self._must_end_generation = False
-        self._syncs_s = deque([0.0], _TIMED_APPENDS)
         self.mended = last_commit.prepare(self._file, read_only=read_only) if self._file.exists() else []
         self._env = LogEnvironment(
             path, LOG_DATABASES, map_bytes=map_bytes, shared=True, read_only=read_only, checks_pages=True
@@ -209,49 +172,6 @@ class Log(MetadataTable):
         return self.path / "data.mdb"
 
     # --- segments ---------------------------------------------------------------------------------
-
-    def append(self, segments: Sequence[Segment]) -> None:
-        """Append segments to the log. They are durable when this returns.
-
-        Raises DiskFullError, after which the log is unchanged and accepts appends again once there is space. Raises
-        StorageError if a segment does not continue the chain, or if the disk fails. After a disk failure, recovery may
-        or may not find the segments.
-        """
-        end_zxid, end_crc = self.end
-        size = txns = 0
-        for segment in segments:
-            if segment.prev_zxid != end_zxid or segment.prev_crc != end_crc:
-                raise StorageError(
-                    f"the segment from {segment.first_zxid:#x} continues {segment.prev_zxid:#x},"
-                    f" crc {segment.prev_crc:08x}; the log ends at {end_zxid:#x}, crc {end_crc:08x}",
-                    where=self.path,
-                )
-            end_zxid, end_crc = segment.last_zxid, segment.crc
-            size += envelope.ENVELOPE_BYTES + len(segment.data)
-            txns += end_zxid - segment.first_zxid + 1
-
-        is_large = size >= _LARGE_BYTES * txns
-        skips_journal = is_large and not self._is_worth_copying(size)
-        began_s = time.perf_counter() if is_large else 0.0
-        with self._journal_lock:
-            if self._must_end_generation:
-                # It is unknown which generation is on disk, so recovery might ignore a record with the current key.
-                self._end_generation()
-            journal_ = self._journal
-            if journal_ is not None and self._env.allows_writes and not skips_journal and journal_.has_room(size):
-                self._write_ahead(journal_, segments)
-                self.unflushed.extend(segments)
-                syncs = 1
-            else:
-                self._flush(segments)
-                syncs = 2
-            self.end = tuple.__new__(SegmentEnd, (end_zxid, end_crc))  # faster than SegmentEnd's constructor
-            if self._end_marker is not None:
-                # This must follow the sync. A marker that is ahead of the log would look like lost writes.
-                self._end_marker.write(self._marked_epochs, self.end)
-        if is_large:
-            self._syncs_s.append((time.perf_counter() - began_s) / syncs)
-        failpoints.hit("log.append.after_sync")
 
     def read(self, after_zxid: int) -> Iterator[Segment]:
         """Yield the segments after `after_zxid`, oldest first, and verify their CRCs and the chain.
@@ -505,78 +425,6 @@ class Log(MetadataTable):
             self._metadata |= rows
             self._mark_end()
         failpoints.hit("log.facts.after_sync")
-
-    @property
-    def _writable_journal(self) -> Journal:
-        """The journal, which `begin_writing` opens."""
-        assert self._journal is not None, "the log is not open for writing"
-        return self._journal
-
-    def _is_worth_copying(self, size: int) -> bool:
-        """Return whether writing `size` bytes to the journal as well costs less than an LMDB commit's second sync."""
-        return min(self._syncs_s) >= max(_SLOW_SYNC_S, size / _COPIED_BYTES_PER_S)
-
-    def _write_ahead(self, journal_: Journal, segments: Sequence[Segment]) -> None:
-        """Write segments to the journal. Raises DiskFullError and StorageError, as `append` does."""
-        key = self._generation.key
-        try:
-            journal_.write(key, envelope.wrap_all(segments, key), self._env.descriptor)
-        except OSError as error:
-            if isinstance(error, FileNotFoundError):
-                self._env.check_writable()
-            failpoints.hit("log.append.after_failure")
-            failure = to_storage_error(error, journal_.path)
-            if not isinstance(failure, DiskFullError):
-                # After a failed sync the kernel may drop the data, and let the next sync succeed. A retry is unsafe.
-                self._env.disable_writes()
-            elif journal_.is_in_doubt:
-                self._invalidate_failed_append()
-            raise failure from error
-
-    def _invalidate_failed_append(self) -> None:
-        """End the generation, so that recovery ignores a failed append that may have reached the journal anyway.
-
-        If that fails too, this raises StorageError and the log rejects all further writes.
-        """
-        try:
-            self._end_generation()
-        except DiskFullError as error:
-            self._env.disable_writes()
-            raise StorageError(f"what is on disk is unknown: {error}") from error
-
-    def _flush(self, more: Sequence[Segment] = ()) -> None:
-        """Write the unflushed segments, and `more`, to the table in one batch. Then rewind the journal.
-
-        Raises DiskFullError, which changes nothing, and StorageError.
-        """
-        segments = [*self.unflushed, *more]
-        if segments:
-            self._table.put(segments, self._generation.key)
-            self.unflushed = []  # Use a new list, so that a thread that still reads the old one misses nothing.
-        self._writable_journal.rewind()
-
-    def _end_generation(self, *, is_closing: bool = False) -> None:
-        """Flush the journal and begin a new generation, which invalidates all records in the journal.
-
-        After DiskFullError, the next append retries this first. After any other StorageError, the log rejects all
-        further writes.
-        """
-        with self._journal_lock:
-            journal_, file = self._writable_journal, self._generation_file
-            assert file is not None, "the generation file is opened with the journal"
-            self._must_end_generation = True
-            self._flush()
-            try:
-                # Update the journal first: if it is one generation ahead, recovery knows that the table is complete.
-                with storage_errors(journal_.path):
-                    journal_.begin(self._generation.number + 1)
-                self._generation = file.write_next(self._generation, is_closed=is_closing)
-            except DiskFullError:
-                raise
-            except StorageError:
-                self._env.disable_writes()
-                raise
-            self._must_end_generation = False
 
     def _chain(self, after_zxid: int, slice_bytes: int) -> Iterator[Segment]:
         """Implement `read`. A concurrent flush is safe, because segments reach the table before leaving `unflushed`."""

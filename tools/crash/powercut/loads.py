@@ -123,7 +123,8 @@ def _slow_disk(recorded: RecordedStore) -> None:
     """Fill the journal with long records, and overwrite them with others of different lengths."""
     log = recorded.store.log
     # Only the log's clock is slow. Its own rule has to find that out, and send large values to the journal.
-    with mock.patch("zkstore.storage.log.time", mock.Mock(perf_counter=itertools.count(0, _SLOW_APPEND_S).__next__)):
+    slow_time = mock.Mock(perf_counter=itertools.count(0, _SLOW_APPEND_S).__next__)
+    with mock.patch("zkstore.storage.appender.time", slow_time):
         for _ in range(8):
             recorded.store.append([recorded.writer.value(66_000)])
         for sizes in ((1_000_000,), (300_000, 300_000), (150_000,)):
