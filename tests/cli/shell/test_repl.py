@@ -119,11 +119,25 @@ def test_ctrl_c_within_a_command_ends_the_script_and_closes_its_session(
 
 
 @pytest.mark.own_process
+def test_a_ctrl_c_that_is_too_late_for_a_command_does_not_end_the_prompt() -> None:
+    async def print_long_reply() -> str:
+        with repl._until_ctrl_c(is_script=False):
+            signal.raise_signal(signal.SIGINT)
+        await trio.lowlevel.checkpoint()
+        return "the next prompt"
+
+    assert trio.run(print_long_reply) == "the next prompt"
+
+
+@pytest.mark.own_process
+@pytest.mark.parametrize("is_cancelled", [False, True])
 def test_no_command_begins_after_a_ctrl_c_that_was_too_late_for_the_one_before(
-    server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], *, is_cancelled: bool
 ) -> None:
     async def interrupted_at_its_end(*_: object) -> CommandResult:
         signal.raise_signal(signal.SIGINT)
+        while is_cancelled and trio.current_effective_deadline() > 0:  # as if its reply had woken it already
+            await trio.lowlevel.cancel_shielded_checkpoint()
         return await finish(*_)
 
     finish = COMMANDS["version"].run
