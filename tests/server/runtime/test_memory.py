@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.server.runtime.fake_cgroups import FakeCgroups
 from tests.storage.checkpoint_steps import changed, record
 from zkstore.errors import StorageError
 from zkstore.model.tree import Tree
@@ -75,30 +76,6 @@ def test_large_blocks_that_a_thread_has_freed_go_back_to_the_system() -> None:
 def test_memory_is_scarce_in_its_last_quarter_and_earlier_in_a_small_group(system_mib: int, used_mib: int) -> None:
     assert not memory.is_scarce(used_mib << 20, system_mib << 20)
     assert memory.is_scarce((used_mib + 1) << 20, system_mib << 20)
-
-
-class FakeCgroups:
-    """Fake cgroup files for a fake process."""
-
-    def __init__(self, root: Path) -> None:
-        self.process = root / "proc"
-        self.process.mkdir()
-        self._place = root / "fs group"
-        self._mounts = ["22 28 0:21 / /proc rw - proc proc rw", "24 28 0:6 / /dev rw - devtmpfs  rw,size=1k"]
-        self._memberships = ["3:cpu,cpuacct:/"]
-
-    def add(self, kind: str, membership: str, root: str, limits: dict[str, str]) -> None:
-        """Mount a hierarchy and place the process in it. `limits` maps files below the mount to their values."""
-        place = self._place / kind
-        options = "rw,memory" if kind == "cgroup" else "rw,nsdelegate"
-        escaped = str(place).replace(" ", "\\040")
-        self._mounts.append(f"30 24 0:33 {root} {escaped} rw,nosuid shared:9 - {kind} {kind} {options}")
-        self._memberships.append(membership)
-        for name, text in limits.items():
-            (place / name).parent.mkdir(parents=True, exist_ok=True)
-            (place / name).write_text(text)
-        (self.process / "mountinfo").write_text("".join(f"{line}\n" for line in self._mounts))
-        (self.process / "cgroup").write_text("".join(f"{line}\n" for line in self._memberships))
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore import limits
@@ -28,6 +28,7 @@ from zkstore.errors import StorageError
 from zkstore.model.tree import Tree
 from zkstore.replica import connection_memory
 from zkstore.replica.settings import MemoryLimits
+from zkstore.server.runtime import cgroups
 
 _PROCESS: Final = OWN_PROCESS
 # Lines of /proc/PID/status, such as "RssAnon:   1234 kB".
@@ -375,52 +376,9 @@ def _limit(file: Path) -> int:
 @cache
 def _limit_files(process: Path) -> tuple[Path, ...]:
     """Return the cgroup files that may limit a process's memory, starting with its own group's."""
-    try:
-        # A group is "ID:CONTROLLERS:PATH". A mount is "ID PARENT DEVICE ROOT PLACE ... - TYPE SOURCE OPTIONS".
-        groups = [line.split(":", 2) for line in _lines(process / "cgroup")]
-        mounts = [line.partition(" - ") for line in _lines(process / "mountinfo")]
-    except OSError:
-        return ()
-
     files = []
-    for mount, _, filesystem in mounts:
-        kind, _, options = filesystem.split(" ", 2)
-        if kind == "cgroup2":
-            names = _CGROUP_V2_FILES
-            own = [group for _, controllers, group in groups if not controllers]
-        elif kind == "cgroup" and "memory" in options.split(","):
-            names = _CGROUP_V1_FILES
-            own = [group for _, controllers, group in groups if "memory" in controllers.split(",")]
-        else:
-            continue
-
-        _, _, _, root, place, *_ = map(_unescaped, mount.split(" "))
-        for group in own:
-            folders = list(_cgroup_folders(group, root, Path(place)))
-            files += [folder / name for folder in folders for name in names]
-            if kind == "cgroup":
-                files.append(folders[0] / _STAT_FILE)
+    for is_v2, folders in cgroups.hierarchies("memory", process):
+        files += [folder / name for folder in folders for name in (_CGROUP_V2_FILES if is_v2 else _CGROUP_V1_FILES)]
+        if not is_v2:
+            files.append(folders[0] / _STAT_FILE)
     return tuple(files)
-
-
-def _cgroup_folders(group: str, root: str, place: Path) -> Iterator[Path]:
-    """Yield the directories of a cgroup and of its ancestors. The groups below `root` are mounted at `place`.
-
-    A container sees only its own group, at `place`, whatever the group's name is on the host.
-    """
-    named = PurePosixPath(group)
-    if named.is_relative_to(root) and ".." not in named.parts:
-        folder = place / named.relative_to(root)
-        while folder != place:
-            yield folder
-            folder = folder.parent
-    yield place
-
-
-def _lines(file: Path) -> list[str]:
-    return os.fsdecode(file.read_bytes()).split("\n")[:-1]
-
-
-def _unescaped(field: str) -> str:
-    """Decode a path from mountinfo, which escapes whitespace as octal numbers."""
-    return re.sub(r"\\([0-7]{3})", lambda code: chr(int(code[1], 8)), field)
