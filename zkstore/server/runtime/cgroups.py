@@ -18,8 +18,9 @@ def cpu_limit_cores(process: Path = OWN_PROCESS) -> float:
     for is_v2, folders in hierarchies("cpu", process):
         names = ("cpu.max",) if is_v2 else ("cpu.cfs_quota_us", "cpu.cfs_period_us")
         for folder in folders:
-            with suppress(OSError):  # The root group has no such file.
-                quota_us, period_us = "".join([(folder / name).read_text() for name in names]).split()
+            # The root group has no such file, and a sandbox may mask it or imitate it.
+            with suppress(OSError, ValueError, ZeroDivisionError):
+                quota_us, period_us = " ".join([(folder / name).read_text() for name in names]).split()
                 if quota_us.isdigit():  # No limit is "max" or -1.
                     lowest = min(lowest, int(quota_us) / int(period_us))
     return lowest
