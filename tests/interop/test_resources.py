@@ -72,8 +72,7 @@ def test_with_a_disk_that_takes_seconds_reads_go_on_and_sessions_live(
         assert reader.get("/early")[0] == b"there"
         reads[before] += len(written) == before
         time.sleep(0.05)
-    # The first slow commit may run in the event loop. Later ones run in a thread.
-    assert sum(count >= 5 for count in reads.values()) >= 2, "reads have waited for the disk"
+    assert sum(count >= 5 for count in reads.values()) >= 3, "reads have waited for the disk"
     assert len(client.get_children("/")) == 1 + 1 + 10
     assert client.client_id == session
 
