@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -65,3 +66,22 @@ def test_sigterm_ends_a_follower_and_its_report_at_once(zk_server: Server, tmp_p
                 follower.terminate()
             assert follower.wait(DEADLINE_S) == 0
         assert client.children("/reports") == []
+
+
+def test_a_follower_goes_on_although_its_log_cannot_be_written(zk_server: Server, tmp_path: Path) -> None:
+    reader, log = os.pipe()
+    os.close(reader)
+    applied = tmp_path / "applied"
+    applied.touch()
+    command = [sys.executable, "-m", "zkstore", "follow", "--server", zk_server.address, "--pause", "0"]
+    command += ["/shop", str(tmp_path / "live"), "--", "cp", str(tmp_path / "live/a"), str(applied)]
+    with connect_blocking(zk_server.address) as client:
+        client.create("/shop/a", b"1", makepath=True)
+        with subprocess.Popen(command, stderr=log) as follower:
+            os.close(log)
+            try:
+                wait_until(lambda: applied.read_text() == "1")
+                client.set("/shop/a", b"2")
+                wait_until(lambda: applied.read_text() == "2")
+            finally:
+                follower.terminate()
