@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -65,6 +66,23 @@ def test_folders_are_open_to_those_who_may_read_the_files(tmp_path: Path, mode: 
     inherited = version.stat().st_mode & stat.S_ISGID if os.uname().sysname != "Linux" else stat.S_ISGID
     modes = [stat.S_IMODE(path.stat().st_mode) for path in (version.parent, version, version / "d", version / "d/a")]
     assert modes == [folder_mode | inherited] * 3 + [mode]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+def test_a_follower_outside_the_parents_group_passes_that_group_on() -> None:
+    user, group = 61_000, 61_001
+    with tempfile.TemporaryDirectory(dir="/tmp") as parent:  # Other users may not enter `tmp_path`.
+        os.chown(parent, user, group)
+        Path(parent).chmod(0o2750)
+        umask = os.umask(0o022)
+        os.seteuid(user)
+        try:
+            with Versions(Path(parent, "live"), 0o640) as versions:
+                version = switch(versions, FILES)
+        finally:
+            os.seteuid(0)
+            os.umask(umask)
+        assert {path.stat().st_gid for path in (version, version / "d", version / "d/a")} == {group}
 
 
 def test_what_follow_has_not_made_is_refused_and_left_alone(tmp_path: Path) -> None:
