@@ -184,6 +184,25 @@ async def test_a_readable_znode_below_an_unreadable_one_is_watched(server, has_m
 
 
 @pytest.mark.trio
+@pytest.mark.parametrize("with_data", [False, True])
+@pytest.mark.parametrize("is_new", [False, True])
+async def test_a_znode_that_is_closed_after_the_start_hides_nothing_below_it(server, is_new, with_data):
+    paths = ["/a"] if is_new else ["/a", "/a/b"]
+    async with watching(server.address, is_recursive=True, with_data=with_data, paths=paths) as (writer, watcher):
+        await watcher.take(len(paths) * with_data)
+        await writer.add_auth("digest", b"owner:secret")
+        await (writer.create if is_new else writer.set_acl)("/a/b", acl=[Acl(ALL, "auth", "")])
+        assert await watcher.take(1) == ["you may not read /a/b, so changes at and below that may be missing"]
+        while watcher.client._session.stream_receivers:
+            await trio.sleep(0.01)
+        await writer.create("/a/b/c")
+        assert await watcher.take(1) == ["created /a/b/c"]
+        async with watcher.away(server.disconnect):
+            await writer.set("/a", b"")
+        assert (await watcher.take(2))[1:] == ["data_changed /a (reread)"]
+
+
+@pytest.mark.trio
 async def test_a_znode_that_an_acl_hides_is_not_called_deleted(server, has_mirror):
     async with watching(server.address, is_recursive=True, paths=["/a", "/a/b", "/a/b/c"]) as (writer, watcher):
         async with watcher.away(server.disconnect):

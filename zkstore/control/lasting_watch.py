@@ -1,7 +1,7 @@
 """A watch that lasts across lost connections and sessions, and reports what has changed meanwhile.
 
 While it can, it follows a mirror, to which a zkstore server sends every version, also those from the time without a
-connection. A mirror copies a whole subtree, so with other servers, or once that is more than the watch may read, it
+connection. A mirror copies a whole subtree, so with other servers, or once that is too large or partly unreadable, it
 uses a persistent watch. It then remembers each znode's Stat, and reads the znodes again after each reconnect.
 """
 
@@ -83,6 +83,7 @@ class LastingWatch:
         self._znodes_max = math.inf if with_data else ZNODES_MAX
         self._stats: dict[str, Stat] | None = None  # what has been told; None at first, and if that would be too much
         self._watch: Watch | None = None
+        self._hidden: set[str] = set()  # the paths that have left the mirror with a warning
         self._has_begun = False
         self._connection = -1  # the connection whose events follow on what has been told
         self._told_zxid = 0  # Events up to this zxid are not told, because a mirror or a read has covered them.
@@ -131,22 +132,27 @@ class LastingWatch:
         return not await self._is_too_large() if self._is_recursive else not (stat and stat.num_children)
 
     async def _follow_mirror(self) -> None:
-        """Tell a mirror's changes until it holds too much. Then set the watch, which takes over without a gap."""
+        """Tell a mirror's changes until it holds too much or too little. Then set the watch, which takes over."""
         client = self._client
         async with client.mirror(self._top) as mirror:
             changes = mirror.changes()
             start_zxid = mirror.zxid
-            unreadable: list[str] = await client.retry(mirror.unreadable, tries_max=None) if self._is_recursive else []
-            if unreadable:
+            if unreadable := await self._unreadable_in(mirror):
                 return  # Only a persistent watch reports the readable znodes below an unreadable one.
             self._has_begun = True
             self._told_zxid = start_zxid
-            while not self._has_outgrown(mirror, start_zxid):
+            searched_zxid, search_at_s = start_zxid, 0.0
+            while not (unreadable or self._has_outgrown(mirror, start_zxid)):
                 change = None
                 with trio.move_on_after(_POLL_INTERVAL_S):  # A child that the client may not read brings no change.
                     change = await anext(changes)
                 if change is not None:
                     await self._tell_change(change, mirror)
+                if mirror.zxid != searched_zxid and trio.current_time() >= search_at_s:
+                    searched_zxid = mirror.zxid
+                    unreadable = await self._unreadable_in(mirror)
+                    # That search walks the whole copy, so a large one is searched less often.
+                    search_at_s = trio.current_time() + _POLL_INTERVAL_S * max(1, len(mirror) / ZNODES_MAX)
             await client.retry(self._add_watch, tries_max=None)
             self._connection = client.connections
             await mirror.sync()
@@ -158,7 +164,13 @@ class LastingWatch:
             self._stats = {self._top: top.stat} if top else {}
             if top and top.stat.pzxid > max(self._told_zxid, top.stat.czxid):
                 self._tell(Report(EventType.NODE_CHILDREN_CHANGED, self._top, top.stat.pzxid))
+        elif len(mirror) <= self._znodes_max:
+            self._stats = {path: znode.stat for path, znode in mirror.items()}
+        self._warn_of_unreadable(set(unreadable) - self._hidden)
         self._told_zxid = mirror.zxid
+
+    async def _unreadable_in(self, mirror: Mirror) -> list[str]:
+        return await self._client.retry(mirror.unreadable, tries_max=None) if self._is_recursive else []
 
     def _has_outgrown(self, mirror: Mirror, start_zxid: int) -> bool:
         if self._is_recursive:
@@ -190,6 +202,7 @@ class LastingWatch:
             return True
         found, refused = await self._client.retry(self._read, [path], tries_max=None)
         self._warn_of_unreadable(refused)
+        self._hidden.update(refused)
         return not refused and (path not in found or found[path].stat.czxid != change.znode.stat.czxid)
 
     # --- by a persistent watch --------------------------------------------------------------------
