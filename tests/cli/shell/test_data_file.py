@@ -52,6 +52,14 @@ def test_an_empty_file_that_is_named_gives_an_empty_value(shell: list[str], tmp_
     assert run(shell, "set /empty --file /dev/null").returncode == 0
 
 
+def test_standard_input_may_be_empty_only_if_it_is_an_ordinary_file(shell: list[str], tmp_path: Path) -> None:
+    (tmp_path / "empty").touch()
+    command = [*shell, "create", "/redirected", "--file", "-"]
+    assert subprocess.run(command, stdin=subprocess.DEVNULL, check=False).returncode == 1
+    with (tmp_path / "empty").open() as empty:
+        assert subprocess.run(command, stdin=empty, check=False).returncode == 0
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     ("line", "given", "message"),

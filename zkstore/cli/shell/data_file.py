@@ -35,20 +35,21 @@ async def read(shell: Shell, name: str) -> bytes:
         shell.print_error("type the data, and end it with Ctrl-D")
     shown = "standard input" if name == "-" else escape_line(name)
     try:
-        data, is_pipe = await trio.to_thread.run_sync(_content, name, abandon_on_cancel=True)
+        data, mode = await trio.to_thread.run_sync(_content, name, abandon_on_cancel=True)
     except OSError as error:
         raise ClientError(f"{shown}: cannot be read ({error.strerror})") from None
     if len(data) > _BYTES_MAX:
         raise ClientError(f"{shown}: more than {_BYTES_MAX >> 20} MiB is too much for a znode; nothing was written")
     # Ctrl-C also ends the program that fills the pipe. Let it cancel this command before half of the data is stored.
     await trio.sleep(_INTERRUPT_S)
-    if not data and (is_pipe or name in STDIN_NAMES):  # The program before it has failed, or `exec` lacks -i.
+    is_stream = stat.S_ISFIFO(mode) or (name in STDIN_NAMES and not stat.S_ISREG(mode))
+    if not data and is_stream:  # The program before it has failed, or `exec` lacks -i.
         raise ClientError(f"{shown} is empty; nothing was written. For an empty value, give '' instead of {FILE}")
     return data
 
 
-def _content(name: str) -> tuple[bytes, bool]:
-    """Return the content, up to its end or beyond the limit, and whether the file is a pipe.
+def _content(name: str) -> tuple[bytes, int]:
+    """Return the content, up to its end or beyond the limit, and the file's mode.
 
     Use no buffer, whose lock an abandoned thread would hold at the exit.
     """
@@ -57,6 +58,6 @@ def _content(name: str) -> tuple[bytes, bool]:
         data = bytearray()
         while len(data) <= _BYTES_MAX and (piece := os.read(descriptor, _READ_BYTES)):
             data += piece
-        return bytes(data), stat.S_ISFIFO(os.fstat(descriptor).st_mode)
+        return bytes(data), os.fstat(descriptor).st_mode
     finally:
         os.close(descriptor)
