@@ -16,6 +16,8 @@ from zkstore.net.listeners import Encryption, MissingAddressError
 from zkstore.server import client_ports as ports_
 from zkstore.server.client_ports import Ports, move_ports, open_ports, with_committed_addresses
 from zkstore.server.config.config import Config
+from zkstore.server.config.loading import load
+from zkstore.server.runtime import network_interfaces
 
 
 def close(ports: Ports) -> None:
@@ -46,6 +48,19 @@ def test_each_port_has_its_encryption(config: Config, encryptions: list[Encrypti
         assert [listener.encryption for listener in ports.listeners] == encryptions
         plain, secure = ports.plain and ports.plain[1], ports.secure and ports.secure[1]
         assert str(ports) == text.format(plain=plain, secure=secure)
+    finally:
+        close(ports)
+
+
+@pytest.mark.skipif(not network_interfaces.is_this_machine("::1"), reason="this machine has no IPv6")
+@pytest.mark.parametrize(
+    ("flags", "hosts"), [({}, ["127.0.0.1", "::1"]), ({"client_host": "localhost"}, ["127.0.0.1"])]
+)
+def test_only_the_default_localhost_includes_ipv6(flags: dict[str, str], hosts: list[str]) -> None:
+    config, _ = load(None, flags | {"client_port": "0"}, {})
+    ports = open_ports(config)
+    try:
+        assert [listener.address[0] for listener in ports.listeners] == hosts
     finally:
         close(ports)
 

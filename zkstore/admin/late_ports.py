@@ -25,7 +25,7 @@ _Server = TypeVar("_Server")
 
 def is_here(host: str) -> bool:
     """Return whether a port can listen at `host` now. A name's first look-up blocks."""
-    return host == LOCALHOST or network_interfaces.is_this_machine(host or ALL_INTERFACES)
+    return host is LOCALHOST or network_interfaces.is_this_machine(host or ALL_INTERFACES)
 
 
 @asynccontextmanager

@@ -5,15 +5,21 @@ from __future__ import annotations
 import errno
 import socket
 from collections.abc import Sequence
-from enum import Enum
+from enum import Enum, StrEnum
 from typing import Final, NamedTuple
 
 from zkstore.common import system
 from zkstore.errors import ConfigError
 from zkstore.net.resolver import RESOLVER
 
+
+class _DefaultHost(StrEnum):
+    LOCALHOST = "localhost"
+
+
 ALL_INTERFACES: Final = "0.0.0.0"
-LOCALHOST: Final = "localhost"
+LOCALHOST: Final[str] = _DefaultHost.LOCALHOST
+"""The host of a port for which the settings name none. Only `is` tells it from a localhost that they name."""
 
 
 class Encryption(Enum):
@@ -63,9 +69,10 @@ def listen(host: str, port: int, backlog: int | None, encryption: Encryption = E
 
     `ALL_INTERFACES` includes IPv6 if the machine supports it, because a client of `localhost` may try ::1 first. As in
     Java, a name's IPv4 addresses are preferred, and only one is used. `LOCALHOST` is both 127.0.0.1 and ::1, because
-    Java's client picks one of that name's addresses at random.
+    Java's client picks one of that name's addresses at random. A localhost in the settings is a name like any other,
+    because ACLs and limits for 127.0.0.1 would miss the clients that came through ::1.
     """
-    if host == LOCALHOST:
+    if host is LOCALHOST:
         return _listen_on_loopback(port, backlog, encryption)
     resolved = RESOLVER.resolve(host or ALL_INTERFACES, port)
     places = [(family, address) for family, address in resolved if family == socket.AF_INET]
