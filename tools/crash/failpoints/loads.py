@@ -62,7 +62,7 @@ def life(driver: LoadDriver) -> None:
     driver.kill(1)
     driver.start(1)
     driver.serve()
-    driver.work(1.0, answers=50)
+    driver.work(1.0, answers=1_000)  # Only a checkpoint before the stop leads to a snapshot.
     driver.stop(1)
 
 

@@ -222,8 +222,9 @@ class Trial(RecordedRun):
                 text = _bad_end(server, may_refuse=False) or f"server {server.server_id} has ended by itself"
                 self.outcome.problems.append(text)
             server.send(SIGTERM)
-        self._run_until(_STOP_US_MAX, lambda: self._have_ended(*self.servers))
+        # The clients no longer run. One that moved to a slower server would log a txn there that the others lack.
         for server in self.servers.values():
+            server.wait_or_kill()
             if server.exit_code != 0:
                 self.outcome.problems.append(f"server {server.server_id} ended with {server.exit_code} after SIGTERM")
 
