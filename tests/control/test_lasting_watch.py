@@ -55,6 +55,10 @@ class Watcher:
         self.lines.clear()
         return lines
 
+    async def mirror_has_ended(self):
+        while self.client._session.stream_receivers:  # A closed mirror's task ends a moment later.
+            await trio.sleep(0.01)
+
     @asynccontextmanager
     async def away(self, cut):
         self.may_connect = trio.Event()
@@ -150,7 +154,7 @@ async def test_a_watch_of_one_znode_copies_no_children_and_misses_none(server):
     async with watching(server.address, is_recursive=False) as (writer, watcher):
         await writer.create("/a/secret", acl=PRIVATE)
         assert await watcher.take(1) == ["children_changed /a"]
-        assert not watcher.client._session.stream_receivers
+        await watcher.mirror_has_ended()
         async with watcher.away(server.disconnect):
             await writer.create("/a/b")
         assert await watcher.take(1) == ["children_changed /a (reread)"]
@@ -193,8 +197,7 @@ async def test_a_znode_that_is_closed_after_the_start_hides_nothing_below_it(ser
         await writer.add_auth("digest", b"owner:secret")
         await (writer.create if is_new else writer.set_acl)("/a/b", acl=[Acl(ALL, "auth", "")])
         assert await watcher.take(1) == ["you may not read /a/b, so changes at and below that may be missing"]
-        while watcher.client._session.stream_receivers:
-            await trio.sleep(0.01)
+        await watcher.mirror_has_ended()
         await writer.create("/a/b/c")
         assert await watcher.take(1) == ["created /a/b/c"]
         async with watcher.away(server.disconnect):
