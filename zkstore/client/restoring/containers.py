@@ -15,10 +15,12 @@ from zkstore.client.restoring.planner import Omission, Plan, RecordChange, is_co
 from zkstore.model.paths import ancestors, sequence_number_of, text_of
 from zkstore.model.record import data_of, stat_of
 
-_IS_CONTAINER: Final = "it is a container now, so its value goes with its last child. Give it a persistent child"
+_IS_CONTAINER: Final = (
+    "it is a container now. Its value is written, but goes with its last child. Give it a persistent child"
+)
 _MAY_BE_CONTAINER: Final = (
-    "a program has recreated it. If it is a container now, its value goes with its last child. `zkstore inspect DIR"
-    " stat` shows the kind, and a persistent child keeps it"
+    "a program has recreated it. Its value is written, but goes with its last child if it is a container now."
+    " `zkstore inspect DIR stat` shows the kind, and a persistent child keeps it"
 )
 
 Stored = Callable[[bytes], bytes | None]
