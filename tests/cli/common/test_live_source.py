@@ -104,6 +104,16 @@ def test_a_stranger_has_only_the_rights_of_a_backup(server, run):
     assert "you may not back up this server" in run(f"inspect --auth digest:eve:x {server.address} ls /", 1)
 
 
+def test_the_variable_with_logins_concerns_a_server_and_no_file(server, run, monkeypatch):
+    run(f"backup {server.address} copy.zkb")
+    monkeypatch.setenv("ZKSTORE_AUTH", "digest:eve:x")
+    assert "you may not back up this server" in run(f"inspect {server.address} ls /", 1)
+    monkeypatch.setenv("ZKSTORE_AUTH", "password")
+    assert run("inspect copy.zkb get /app") == "second\n"
+    run("export copy.zkb copy.jsonl --format jsonl")
+    assert "ZKSTORE_AUTH, line 1" in run(f"inspect {server.address} ls /", 1)
+
+
 def test_a_path_that_exists_wins_and_a_time_is_no_port(server, run):
     Path(server.address).mkdir()
     assert "this directory is empty" in run(f"inspect {server.address}", 1)

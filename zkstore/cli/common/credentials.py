@@ -87,6 +87,14 @@ def add_argument(parser: argparse._ActionsContainer) -> None:
     )
 
 
+def from_variable() -> Identities:
+    """Return the credentials in the variable. Raises ConfigError."""
+    try:
+        return _from_flag(_Variable(os.environ.get(VARIABLE, "")))
+    except argparse.ArgumentTypeError as error:
+        raise ConfigError(str(error)) from None
+
+
 class _Variable(str):
     """Marks the environment variable's text. It is the default of --auth, so argparse passes it to `_from_flag`."""
 

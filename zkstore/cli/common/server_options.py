@@ -82,6 +82,7 @@ def add_arguments(
 def add_login_arguments(parser: Parser) -> None:
     """Add the options for logging in, to a command whose source may be a server's address. See `login_at`."""
     _add_login(parser.add_argument_group("login, if the source is a running server"))
+    parser.set_defaults(auth=credentials.Identities())  # A mistake in the variable must not stop a job on files.
 
 
 def _add_login(group: argparse._ActionsContainer) -> None:
@@ -97,6 +98,7 @@ def _add_login(group: argparse._ActionsContainer) -> None:
 def login_at(servers: str, options: argparse.Namespace) -> argparse.Namespace:
     """Return a copy of the options for `servers`, completed by the variables and the profile. Raises ConfigError."""
     login = argparse.Namespace(**vars(options) | {"server": servers})
+    login.auth = login.auth or credentials.from_variable()
     _fill_in(login, "", has_chroot=False)
     return login
 
