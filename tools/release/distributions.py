@@ -57,7 +57,8 @@ def main(arguments: Sequence[str] = ()) -> int:
         pythons = find_pythons(options.pythons)
         if not all(map(find_spec, ("auditwheel", "build", "pip", "twine"))):
             raise ReleaseError(f"first run: python3 -m pip --python {sys.executable} install -e '.[release]'")
-        if _run("git", "status", "--porcelain", "--untracked-files=no"):
+        # The release gate writes its results while it runs, and one of its tests builds a release.
+        if _run("git", "status", "--porcelain", "--untracked-files=no", "--", ":/", ":!/.ci/results.md"):
             raise ReleaseError("the checkout has changes, which the release would lack; commit them first")
         options.output.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory() as scratch:
