@@ -52,10 +52,11 @@ async def test_the_files_of_history_are_closed_once_nobody_reads_them(
         at, app = hex((await live.client.get("/a"))[1].mzxid), live.web_ui.app
         await live.client.set("/a", b"new")
         nursery.start_soon(app.close_idle_files)
+        files = app.trees._files
         for _ in range(2):
             assert (await live.browser().ask("znode", path="/a", at=at))["size"] == 3
-            assert await app.read(lambda: app.trees.at(at).get(b"/a") and app.trees._files._views.copy(), is_past=True)
-            await until(lambda: not app.trees._files._views and app.trees._files._source is None)
+            assert await app.read(lambda: app.trees.at(at).get(b"/a") and bool(files._tracing), is_past=True)
+            await until(lambda: not (files._views or files._tracing or files._source))
         nursery.cancel_scope.cancel()
 
 
