@@ -119,7 +119,7 @@ stage_nemesis() {
     prepare
     tool test-ensemble --seed $first_seed --seconds $(size 90 600) --output build/failures
     if $is_long; then
-        for load in crashes upgrades; do tool test-ensemble --load $load --seed $first_seed --minutes 5; done
+        for load in crashes upgrades; do tool test-ensemble --load $load --first-seed $first_seed --minutes 5; done
         tool test-ensemble --load recipes --seed $first_seed
     fi
 }
