@@ -77,7 +77,7 @@ async def watching(address, *, is_recursive, with_data=False, paths=("/a",)):
         async with connect(address) as writer, connect(address, dial=watcher.dial) as watcher.client:
             for path in paths:
                 await writer.create(path, b"0")
-            watch = LastingWatch(
+            watch = watcher.watch = LastingWatch(
                 watcher.client, "/a", watcher.tell, watcher.lines.append, is_recursive=is_recursive, with_data=with_data
             )
             async with trio.open_nursery() as nursery:
@@ -203,6 +203,49 @@ async def test_a_znode_that_is_closed_after_the_start_hides_nothing_below_it(ser
         async with watcher.away(server.disconnect):
             await writer.set("/a", b"")
         assert (await watcher.take(2))[1:] == ["data_changed /a (reread)"]
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("closed", ["/a", "/a/b"])
+@pytest.mark.parametrize("loss", [None, "disconnect", "expire"])
+async def test_what_happens_right_after_a_znode_is_closed_is_told_once_and_in_order(server, closed, loss):
+    async with watching(server.address, is_recursive=True, paths=["/a", "/a/x", "/a/b", "/a/b/c"]) as (writer, watcher):
+        if loss:
+            lost = watcher.watch._watch
+            async with watcher.away(getattr(server, loss)):
+                await writer.set("/a/x", b"1")
+            assert await watcher.take(1) == ["data_changed /a/x"]
+            while loss == "expire" and watcher.watch._watch is lost:
+                await trio.sleep(0.01)
+        await writer.add_auth("digest", b"owner:secret")
+        await writer.set_acl(closed, [Acl(ALL, "auth", "")])
+        await writer.delete("/a/b/c")
+        for _ in range(50):
+            await writer.transaction().create("/a/b/d").set("/a/x", b"1").delete("/a/b/d").commit()
+        lines = await watcher.take(152)
+        lines.remove(f"you may not read {closed}, so changes at and below that may be missing")
+        assert lines == ["deleted /a/b/c", *["created /a/b/d", "data_changed /a/x", "deleted /a/b/d"] * 50]
+
+
+@pytest.mark.trio
+async def test_nothing_is_missed_below_a_closed_znode_that_lives_for_one_txn(server):
+    async with watching(server.address, is_recursive=True) as (writer, watcher):
+        await writer.add_auth("digest", b"owner:secret")
+        transaction = writer.transaction().create("/a/b", acl=[Acl(ALL, "auth", "")]).create("/a/b/c")
+        await transaction.delete("/a/b/c").delete("/a/b").commit()
+        assert await watcher.take(2) == ["created /a/b/c", "deleted /a/b/c"]
+        await writer.set("/a", b"1")
+        assert await watcher.take(1) == ["data_changed /a"]
+
+
+@pytest.mark.trio
+async def test_a_value_that_is_written_together_with_a_closed_parent_is_told(server):
+    async with watching(server.address, is_recursive=True, with_data=True) as (writer, watcher):
+        assert await watcher.take(1) == ["exists /a=0"]
+        await writer.add_auth("digest", b"owner:secret")
+        await writer.transaction().create("/a/b", b"secret", acl=[Acl(ALL, "auth", "")]).create("/a/b/c", b"1").commit()
+        warning = "you may not read /a/b, so changes at and below that may be missing"
+        assert await watcher.take(2) == ["created /a/b/c=1", warning]
 
 
 @pytest.mark.trio

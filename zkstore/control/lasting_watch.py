@@ -3,6 +3,7 @@
 While it can, it follows a mirror, to which a zkstore server sends every version, also those from the time without a
 connection. A mirror copies a whole subtree, so with other servers, or once that is too large or partly unreadable, it
 uses a persistent watch. It then remembers each znode's Stat, and reads the znodes again after each reconnect.
+A subtree has that watch from the start, so that it misses nothing below a znode that becomes unreadable.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import trio
 
 from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.client import Client
-from zkstore.client.recipes.mirror import Mirror
+from zkstore.client.recipes.mirror import Changes, Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
 from zkstore.client.reply_errors import error_for
 from zkstore.client.retrying import TRANSIENT_ERRORS
@@ -24,6 +25,7 @@ from zkstore.client.session.frames import PlannedRequest
 from zkstore.client.transaction import in_batches
 from zkstore.client.watch_table import WatchEvent
 from zkstore.client.watching import Watch
+from zkstore.control.pending_events import PendingEvents
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, NotReadOnlyError, WatchOverflowError
 from zkstore.model.paths import is_at_or_below
 from zkstore.model.stat import Stat
@@ -83,6 +85,7 @@ class LastingWatch:
         self._znodes_max = math.inf if with_data else ZNODES_MAX
         self._stats: dict[str, Stat] | None = None  # what has been told; None at first, and if that would be too much
         self._watch: Watch | None = None
+        self._events = PendingEvents(Watch())  # those of a watch beside the mirror
         self._hidden: set[str] = set()  # the paths that have left the mirror with a warning
         self._has_begun = False
         self._connection = -1  # the connection whose events follow on what has been told
@@ -132,32 +135,24 @@ class LastingWatch:
         return not await self._is_too_large() if self._is_recursive else not (stat and stat.num_children)
 
     async def _follow_mirror(self) -> None:
-        """Tell a mirror's changes until it holds too much or too little. Then set the watch, which takes over."""
+        """Tell a mirror's changes until it holds too much or too little. Then the persistent watch takes over."""
         client = self._client
         async with client.mirror(self._top) as mirror:
             changes = mirror.changes()
             start_zxid = mirror.zxid
-            if unreadable := await self._unreadable_in(mirror):
-                return  # Only a persistent watch reports the readable znodes below an unreadable one.
+            await self._watch_beside()
+            if await self._unreadable_in(mirror):
+                return
             self._has_begun = True
             self._told_zxid = start_zxid
-            searched_zxid, search_at_s = start_zxid, 0.0
-            while not (unreadable or self._has_outgrown(mirror, start_zxid)):
-                change = None
-                with trio.move_on_after(_POLL_INTERVAL_S):  # A child that the client may not read brings no change.
-                    change = await anext(changes)
-                if change is not None:
-                    await self._tell_change(change, mirror)
-                if mirror.zxid != searched_zxid and trio.current_time() >= search_at_s:
-                    searched_zxid = mirror.zxid
-                    unreadable = await self._unreadable_in(mirror)
-                    # That search walks the whole copy, so a large one is searched less often.
-                    search_at_s = trio.current_time() + _POLL_INTERVAL_S * max(1, len(mirror) / ZNODES_MAX)
-            await client.retry(self._add_watch, tries_max=None)
+            unreadable = await self._tell_while_suitable(mirror, changes, start_zxid)
+            if self._watch is None or self._watch.closed:
+                await client.retry(self._add_watch, tries_max=None)
             self._connection = client.connections
             await mirror.sync()
         async for change in changes:
             await self._tell_change(change, mirror)
+        await self._tell_omitted(self._events.take_up_to(mirror.zxid))
 
         if not self._is_recursive:
             top = mirror.get(self._top)
@@ -168,6 +163,31 @@ class LastingWatch:
             self._stats = {path: znode.stat for path, znode in mirror.items()}
         self._warn_of_unreadable(set(unreadable) - self._hidden)
         self._told_zxid = mirror.zxid
+
+    async def _watch_beside(self) -> None:
+        """Keep a persistent watch of a subtree. Only that reports the readable znodes below an unreadable one."""
+        if self._is_recursive and (self._watch is None or self._watch.closed):
+            self._events = PendingEvents(await self._client.retry(self._add_watch, tries_max=None))
+
+    async def _tell_while_suitable(self, mirror: Mirror, changes: Changes, start_zxid: int) -> list[str]:
+        """Tell the changes until the mirror has outgrown the watch, or omits znodes. Return the paths of those."""
+        searched_zxid, search_at_s = start_zxid, 0.0
+        while not self._has_outgrown(mirror, start_zxid):
+            change, zxid = None, mirror.zxid
+            with trio.move_on_after(_POLL_INTERVAL_S):  # A child that the client may not read brings no change.
+                change = await anext(changes)
+            if change is not None:
+                await self._tell_change(change, mirror)
+            else:
+                await self._tell_omitted(self._events.take_up_to(zxid))
+            await self._watch_beside()
+            if mirror.zxid != searched_zxid and trio.current_time() >= search_at_s:
+                searched_zxid = mirror.zxid
+                if unreadable := await self._unreadable_in(mirror):
+                    return unreadable
+                # That search walks the whole copy, so a large one is searched less often.
+                search_at_s = trio.current_time() + _POLL_INTERVAL_S * max(1, len(mirror) / ZNODES_MAX)
+        return []
 
     async def _unreadable_in(self, mirror: Mirror) -> list[str]:
         return await self._client.retry(mirror.unreadable, tries_max=None) if self._is_recursive else []
@@ -180,6 +200,8 @@ class LastingWatch:
 
     async def _tell_change(self, change: Change, mirror: Mirror) -> None:
         kind, path, (data, stat), zxid = change[:4]
+        omitted, has_event = self._events.take_until(path, zxid)
+        await self._tell_omitted(omitted)
         if path != self._top and not self._is_recursive:
             if parent_of(path) == self._top and kind is not ChangeKind.CHANGED and not change.is_initial:
                 self._told_zxid = zxid
@@ -190,8 +212,19 @@ class LastingWatch:
         elif kind is not ChangeKind.DELETED:
             # A mirror also calls a znode created when a new ACL reveals it.
             self._tell(Report(_EVENT_TYPES[kind], path, zxid, data, not change.is_exact or stat.mzxid != zxid))
-        elif await self._is_deleted(change, mirror):
+        elif has_event or await self._is_deleted(change, mirror):
             self._tell(Report(EventType.NODE_DELETED, path, zxid, is_reread=not change.is_exact))
+
+    async def _tell_omitted(self, events: list[WatchEvent]) -> None:
+        """Tell events for which the mirror had no change."""
+        found: dict[str, Znode] = {}
+        if events and self._with_data:
+            found, _ = await self._client.retry(self._read, list({event.path for event in events}), tries_max=None)
+        for event in events:
+            if not self._with_data or event.type is EventType.NODE_DELETED:
+                self._tell(Report(event.type, event.path, event.zxid))
+            elif znode := found.get(event.path):
+                self._tell(Report(event.type, event.path, event.zxid, znode.data, znode.stat.mzxid != event.zxid))
 
     async def _is_deleted(self, change: Change, mirror: Mirror) -> bool:
         """Return whether a znode that has left the mirror is deleted, and not just hidden by a new ACL."""
@@ -203,7 +236,9 @@ class LastingWatch:
         found, refused = await self._client.retry(self._read, [path], tries_max=None)
         self._warn_of_unreadable(refused)
         self._hidden.update(refused)
-        return not refused and (path not in found or found[path].stat.czxid != change.znode.stat.czxid)
+        if refused or self._events.has_delete(path):  # It was hidden first, and its event tells of the later delete.
+            return False
+        return path not in found or found[path].stat.czxid != change.znode.stat.czxid
 
     # --- by a persistent watch --------------------------------------------------------------------
 
@@ -211,7 +246,7 @@ class LastingWatch:
         """Tell the events of one watch. Raises if a request or the watch fails."""
         client = self._client
         watch = self._watch or await self._add_watch()
-        events: list[WatchEvent] = []
+        events, self._events = self._events.take_up_to(math.inf), PendingEvents(Watch())
         while True:
             # No await comes between a read and this line, so each change that `_stats` has is told before a reread.
             with suppress(trio.WouldBlock, ClientError):

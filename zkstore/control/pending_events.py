@@ -1,0 +1,55 @@
+"""Finds the events of a persistent watch for which a mirror of the same subtree has no change.
+
+A mirror omits all that is below an unreadable znode, and a watch does not. A server sends both in the order of the
+txns, and each event before its change. So an event that the mirror has passed without a change was omitted.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from contextlib import suppress
+
+import trio
+
+from zkstore.client.watch_table import WatchEvent
+from zkstore.client.watching import Watch
+from zkstore.errors import ClientError
+from zkstore.model.watches import EventType
+
+
+class PendingEvents:
+    """The events of `watch` that the mirror's changes have not reached yet."""
+
+    def __init__(self, watch: Watch) -> None:
+        self._watch = watch
+        self._events: deque[WatchEvent] = deque()
+
+    def take_until(self, path: str, zxid: int) -> tuple[list[WatchEvent], bool]:
+        """Take the events before a change, and drop its own. Also return whether it had one."""
+        earlier = self.take_up_to(zxid - 1)
+        for count, event in enumerate(self._events):
+            if event.zxid > zxid:
+                break
+            if event.path == path:
+                earlier += [self._events.popleft() for _ in range(count)]
+                self._events.popleft()
+                return earlier, True
+        return earlier, False
+
+    def take_up_to(self, zxid: float) -> list[WatchEvent]:
+        """Take the events of the txns up to and including `zxid`."""
+        self._receive()
+        taken = []
+        while self._events and self._events[0].zxid <= zxid:
+            taken.append(self._events.popleft())
+        return taken
+
+    def has_delete(self, path: str) -> bool:
+        """Return whether an event says that this znode was deleted."""
+        self._receive()
+        return any(event.path == path and event.type is EventType.NODE_DELETED for event in self._events)
+
+    def _receive(self) -> None:
+        with suppress(trio.WouldBlock, ClientError):
+            while True:
+                self._events.append(self._watch.receive_nowait())
