@@ -57,6 +57,15 @@ def test_a_comment_cannot_be_continued() -> None:
     assert settings_of("# note \\\na=1") == {"a": "1"}
 
 
+@pytest.mark.parametrize("comment", ["# a=2", "  ! a=2", "# note \\"])
+def test_a_lone_backslash_does_not_turn_the_next_comment_into_a_setting(comment: str) -> None:
+    assert parse(f"\\\n{comment}\na=1\n \\\nb=2", "zoo.cfg") == [("a", "1", 3), ("b", "2", 5)]
+
+
+def test_inside_a_value_a_lone_backslash_continues_it() -> None:
+    assert settings_of("a=1\\\n\\\n#2") == {"a": "1#2"}
+
+
 def test_a_file_may_end_in_a_continuation() -> None:
     assert settings_of("a=1\\") == {"a": "1"}
 

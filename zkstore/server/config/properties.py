@@ -37,7 +37,7 @@ def parse(text: str, name: str) -> list[Property]:
     properties = []
     line = 1
     try:
-        for element in javaproperties.parse(text):
+        for element in javaproperties.parse("\n".join(_without_empty_starts(text))):
             if isinstance(element, javaproperties.KeyValue):
                 properties.append(Property(element.key, element.value.rstrip(), line))
             line += len(lines(element.source)) - 1
@@ -46,6 +46,16 @@ def parse(text: str, name: str) -> list[Property]:
             f"{name}:{line}: \\u must be followed by four hexadecimal digits; for a backslash write two"
         ) from None
     return properties
+
+
+def _without_empty_starts(text: str) -> Iterator[str]:
+    """Yield the lines, but blank a lone backslash before a property. The library would continue it into a comment."""
+    is_in_property = False
+    for line in lines(text):
+        bare = line.lstrip(" \t\f")
+        is_skipped = not is_in_property and (bare == "\\" or bare.startswith(("#", "!")))
+        is_in_property = not is_skipped and is_continued(line)
+        yield "" if is_skipped else line
 
 
 def from_options(text: str) -> Iterator[tuple[str, str]]:
