@@ -381,6 +381,17 @@ async def test_an_export_leaves_out_closed_znodes_only_if_a_part_is_asked_for(tm
         assert "partial=true" in (await live.browser().ask("export", path="/app"))["error"]
 
 
+async def test_the_closed_znodes_of_the_servers_do_not_stop_an_export_of_the_root(tmp_path: Path) -> None:
+    async def status(path: str) -> int:
+        return (await live.browser().send("GET", "/api/export", {"path": path}, b"")).status
+
+    async with live_web_ui(tmp_path / "data") as live:
+        await live.client.create("/zookeeper/closed", acl=ALICE)
+        assert (await status("/"), await status("/zookeeper")) == (200, 403)
+        await live.client.create("/zookeeper2", acl=ALICE)
+        assert await status("/") == 403
+
+
 async def test_an_export_keeps_a_name_of_another_script(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/Größe 1")

@@ -18,7 +18,7 @@ from zkstore.history.trees import TreeHistory
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
-from zkstore.model.paths import PROTECTED, join, name_of, parent_of
+from zkstore.model.paths import PROTECTED, is_reserved, join, name_of, parent_of
 from zkstore.server.runtime import memory
 from zkstore.web import values
 
@@ -131,7 +131,7 @@ def children(reader: UserView, path: bytes, moment: str, which: ChildrenQuery) -
 class Subtree(NamedTuple):
     """A subtree as (path, record) pairs.
 
-    `is_whole` is False if some znodes are hidden from the reader. `zxid` is that of the last txn included.
+    `is_whole` is False if the reader would miss znodes that are hidden from it. `zxid` is that of the last txn.
     """
 
     znodes: list[tuple[bytes, bytes]]
@@ -156,15 +156,15 @@ def subtree(reader: UserView, path: bytes, moment: str, count_max: int) -> Subtr
             try:
                 record = reader.record(tree, each)
             except NoNodeError:
-                if not tree.is_now:  # In a past tree the znode is hidden. In the current tree it was just deleted.
-                    is_whole = False
-                continue
+                is_hidden = not tree.is_now  # In the current tree, it was just deleted.
             except NoAuthError:
-                is_whole = False
-                continue
-            if reader.access.may_discover(tree, each, reader.trees.current_record, parents):
-                found.append((each, _redacted(reader, tree, each, record)))
+                is_hidden = True
             else:
+                is_hidden = not reader.access.may_discover(tree, each, reader.trees.current_record, parents)
+                if not is_hidden:
+                    found.append((each, _redacted(reader, tree, each, record)))
+            # The servers close some of their own znodes, as after a `forget`. Nobody misses those in an export of /.
+            if is_hidden and (is_reserved(path) or not is_reserved(each)):
                 is_whole = False
         if len(found) > count_max:
             raise StorageError(
