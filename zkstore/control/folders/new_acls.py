@@ -33,12 +33,17 @@ class AclNeededError(ClientError):
 
 async def missing_parents(client: Operations, path: str) -> list[str]:
     """Return the ancestors of `path` that do not exist, from the top down. Raises ClientError for a missing chroot."""
-    if (chroot := client._chroot.prefix) and not await _exists(client, "/"):
-        raise ClientError(f"the chroot {chroot} does not exist; create it first")
+    if await lacks_chroot(client):
+        raise ClientError(f"the chroot {client._chroot.prefix} does not exist; create it first")
     missing: list[str] = []
     while (path := parent_of(path)) != "/" and not await _exists(client, path):
         missing.insert(0, path)
     return missing
+
+
+async def lacks_chroot(client: Operations) -> bool:
+    """Return whether the client has a chroot that does not exist. All that is pushed later would take its ACL."""
+    return bool(client._chroot.prefix) and not await _exists(client, "/")
 
 
 async def _exists(client: Operations, path: str) -> bool:
