@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import asynccontextmanager
+import math
+from contextlib import asynccontextmanager, nullcontext
 
 import pytest
 import trio
@@ -12,7 +13,7 @@ from tests.waiting import DEADLINE_S
 from zkstore.client import connect, dial_tcp
 from zkstore.control import lasting_watch
 from zkstore.control.lasting_watch import LastingWatch
-from zkstore.model.acl import ALL, Acl
+from zkstore.model.acl import ALL, OPEN_ACL, Acl
 from zkstore.testing.servers import Server
 
 PRIVATE = [Acl(ALL, "digest", "owner:aaaaaaaaaaaaaaaaaaaaaaaaaaa=")]
@@ -211,11 +212,10 @@ async def test_a_znode_that_is_closed_after_the_start_hides_nothing_below_it(ser
 async def test_what_happens_right_after_a_znode_is_closed_is_told_once_and_in_order(server, closed, loss):
     async with watching(server.address, is_recursive=True, paths=["/a", "/a/x", "/a/b", "/a/b/c"]) as (writer, watcher):
         if loss:
-            lost = watcher.watch._watch
             async with watcher.away(getattr(server, loss)):
                 await writer.set("/a/x", b"1")
             assert await watcher.take(1) == ["data_changed /a/x"]
-            while loss == "expire" and watcher.watch._watch is lost:
+            while not watcher.watch._events.has_all(watcher.client.connections, math.inf):
                 await trio.sleep(0.01)
         await writer.add_auth("digest", b"owner:secret")
         await writer.set_acl(closed, [Acl(ALL, "auth", "")])
@@ -225,6 +225,49 @@ async def test_what_happens_right_after_a_znode_is_closed_is_told_once_and_in_or
         lines = await watcher.take(152)
         lines.remove(f"you may not read {closed}, so changes at and below that may be missing")
         assert lines == ["deleted /a/b/c", *["created /a/b/d", "data_changed /a/x", "deleted /a/b/d"] * 50]
+
+
+@pytest.mark.trio
+async def test_events_that_arrive_after_the_changes_of_the_mirror_are_not_told_again(server):
+    async with watching(server.address, is_recursive=True) as (writer, watcher):
+        paths = [f"/a/{number:0200}" for number in range(3000)]  # The events fill several reads of the socket.
+        for verb in ("create", "delete"):
+            transaction = writer.transaction()
+            for path in paths:
+                getattr(transaction, verb)(path)
+            await transaction.commit()
+        await writer.set("/a", b"1")
+        expected = [f"{kind} {path}" for kind in ("created", "deleted") for path in paths] + ["data_changed /a"]
+        assert await watcher.take(len(expected)) == expected
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("is_away", [False, True])
+async def test_a_new_sibling_does_not_make_a_closed_znode_look_deleted(server, is_away):
+    async with watching(server.address, is_recursive=True, paths=["/a", "/a/b", "/a/b/c"]) as (writer, watcher):
+        async with watcher.away(server.disconnect) if is_away else nullcontext(), trio.open_nursery() as nursery:
+            nursery.start_soon(writer.set_acl, "/a/b", PRIVATE)
+            await trio.lowlevel.checkpoint()
+            await writer.create("/a/new")
+        lines = await watcher.take(2)
+        await writer.set("/a", b"1")
+        assert {line.removesuffix(" (reread)") for line in lines + await watcher.take(1)} == {
+            "created /a/new",
+            "data_changed /a",
+            "you may not read /a/b, so changes at and below that may be missing",
+        }
+
+
+@pytest.mark.trio
+async def test_a_znode_that_is_closed_and_opened_again_is_neither_deleted_nor_created(server):
+    async with watching(server.address, is_recursive=True, paths=["/a", "/a/b", "/a/b/c"]) as (writer, watcher):
+        await writer.add_auth("digest", b"owner:secret")
+        await writer.set_acl("/a/b", [Acl(ALL, "auth", "")])
+        await writer.set_acl("/a/b", OPEN_ACL)
+        await writer.set("/a", b"1")
+        while "data_changed /a" not in watcher.lines:
+            await trio.sleep(0.01)
+        assert [line for line in watcher.lines if not line.startswith("you may not read")] == ["data_changed /a"]
 
 
 @pytest.mark.trio

@@ -151,7 +151,8 @@ class LastingWatch:
             self._connection = client.connections
             await mirror.sync()
         async for change in changes:
-            await self._tell_change(change, mirror)
+            await self._tell_change(change)
+        await self._await_events(mirror.zxid)
         await self._tell_omitted(self._events.take_up_to(mirror.zxid))
 
         if not self._is_recursive:
@@ -166,8 +167,19 @@ class LastingWatch:
 
     async def _watch_beside(self) -> None:
         """Keep a persistent watch of a subtree. Only that reports the readable znodes below an unreadable one."""
-        if self._is_recursive and (self._watch is None or self._watch.closed):
-            self._events = PendingEvents(await self._client.retry(self._add_watch, tries_max=None))
+        client = self._client
+        if not self._is_recursive:
+            return
+        if self._watch is None or self._watch.closed:
+            self._events = PendingEvents(await client.retry(self._add_watch, tries_max=None))
+        if (connection := client.connections) != self._events.connection:
+            await client.retry(self._read, [self._top], tries_max=None)
+            self._events.begin(connection, client._session.last_zxid)
+
+    async def _await_events(self, zxid: int) -> None:
+        """Wait until the events up to `zxid` have arrived. They may follow the mirror's change, but never a reply."""
+        if self._is_recursive and self._client._session.last_zxid < zxid:
+            await self._client.retry(self._read, [self._top], tries_max=None)
 
     async def _tell_while_suitable(self, mirror: Mirror, changes: Changes, start_zxid: int) -> list[str]:
         """Tell the changes until the mirror has outgrown the watch, or omits znodes. Return the paths of those."""
@@ -177,7 +189,7 @@ class LastingWatch:
             with trio.move_on_after(_POLL_INTERVAL_S):  # A child that the client may not read brings no change.
                 change = await anext(changes)
             if change is not None:
-                await self._tell_change(change, mirror)
+                await self._tell_change(change)
             else:
                 await self._tell_omitted(self._events.take_up_to(zxid))
             await self._watch_beside()
@@ -198,10 +210,10 @@ class LastingWatch:
         top = mirror.get(self._top)
         return top is not None and bool(top.stat.num_children or top.stat.pzxid > max(start_zxid, top.stat.czxid))
 
-    async def _tell_change(self, change: Change, mirror: Mirror) -> None:
+    async def _tell_change(self, change: Change) -> None:
         kind, path, (data, stat), zxid = change[:4]
-        omitted, has_event = self._events.take_until(path, zxid)
-        await self._tell_omitted(omitted)
+        has_event = await self._tell_events_before(change)
+        is_by_acl = not has_event and change.is_exact and self._events.has_all(self._client.connections, zxid)
         if path != self._top and not self._is_recursive:
             if parent_of(path) == self._top and kind is not ChangeKind.CHANGED and not change.is_initial:
                 self._told_zxid = zxid
@@ -210,10 +222,20 @@ class LastingWatch:
             if self._with_data:
                 self._tell(Report(None, path, stat.mzxid, data))
         elif kind is not ChangeKind.DELETED:
-            # A mirror also calls a znode created when a new ACL reveals it.
-            self._tell(Report(_EVENT_TYPES[kind], path, zxid, data, not change.is_exact or stat.mzxid != zxid))
-        elif has_event or await self._is_deleted(change, mirror):
+            if self._with_data or not is_by_acl:  # A mirror also calls a znode created when a new ACL reveals it.
+                self._tell(Report(_EVENT_TYPES[kind], path, zxid, data, not change.is_exact or stat.mzxid != zxid))
+        elif has_event or (not is_by_acl and await self._is_deleted(change)):
             self._tell(Report(EventType.NODE_DELETED, path, zxid, is_reread=not change.is_exact))
+
+    async def _tell_events_before(self, change: Change) -> bool:
+        """Tell the omitted events that precede a change. Return whether the change has an event of its own."""
+        omitted, has_event = self._events.take_until(change.path, change.zxid)
+        if not has_event:
+            await self._await_events(change.zxid)
+            later, has_event = self._events.take_until(change.path, change.zxid)
+            omitted += later
+        await self._tell_omitted(omitted)
+        return has_event
 
     async def _tell_omitted(self, events: list[WatchEvent]) -> None:
         """Tell events for which the mirror had no change."""
@@ -226,19 +248,13 @@ class LastingWatch:
             elif znode := found.get(event.path):
                 self._tell(Report(event.type, event.path, event.zxid, znode.data, znode.stat.mzxid != event.zxid))
 
-    async def _is_deleted(self, change: Change, mirror: Mirror) -> bool:
+    async def _is_deleted(self, change: Change) -> bool:
         """Return whether a znode that has left the mirror is deleted, and not just hidden by a new ACL."""
-        path = above = change.path
-        while above != self._top and (above := parent_of(above)) not in mirror:
-            pass
-        if above != path and above in mirror and mirror[above].stat.pzxid >= change.zxid:
-            return True
+        path = change.path
         found, refused = await self._client.retry(self._read, [path], tries_max=None)
         self._warn_of_unreadable(refused)
         self._hidden.update(refused)
-        if refused or self._events.has_delete(path):  # It was hidden first, and its event tells of the later delete.
-            return False
-        return path not in found or found[path].stat.czxid != change.znode.stat.czxid
+        return not refused and (path not in found or found[path].stat.czxid != change.znode.stat.czxid)
 
     # --- by a persistent watch --------------------------------------------------------------------
 

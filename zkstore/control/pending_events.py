@@ -1,7 +1,8 @@
 """Finds the events of a persistent watch for which a mirror of the same subtree has no change.
 
 A mirror omits all that is below an unreadable znode, and a watch does not. A server sends both in the order of the
-txns, and each event before its change. So an event that the mirror has passed without a change was omitted.
+txns. So an event that the mirror has passed without a change was omitted. And a change without an event either comes
+from a time without the watch, or is a znode that a new ACL hides or reveals.
 """
 
 from __future__ import annotations
@@ -14,15 +15,28 @@ import trio
 from zkstore.client.watch_table import WatchEvent
 from zkstore.client.watching import Watch
 from zkstore.errors import ClientError
-from zkstore.model.watches import EventType
 
 
 class PendingEvents:
-    """The events of `watch` that the mirror's changes have not reached yet."""
+    """The events of `watch` that the mirror's changes have not reached yet.
+
+    Attributes:
+        connection: the client's connection on which the watch is known to be set, or -1.
+    """
 
     def __init__(self, watch: Watch) -> None:
         self._watch = watch
         self._events: deque[WatchEvent] = deque()
+        self.connection = -1
+        self._start_zxid = 0
+
+    def begin(self, connection: int, zxid: int) -> None:
+        """Note that on this connection, the watch gets the events of all txns after `zxid`."""
+        self.connection, self._start_zxid = connection, zxid
+
+    def has_all(self, connection: int, zxid: int) -> bool:
+        """Return whether the watch surely gets the events of this txn, if `connection` is the current one."""
+        return connection == self.connection and zxid > self._start_zxid and not self._watch.closed
 
     def take_until(self, path: str, zxid: int) -> tuple[list[WatchEvent], bool]:
         """Take the events before a change, and drop its own. Also return whether it had one."""
@@ -43,11 +57,6 @@ class PendingEvents:
         while self._events and self._events[0].zxid <= zxid:
             taken.append(self._events.popleft())
         return taken
-
-    def has_delete(self, path: str) -> bool:
-        """Return whether an event says that this znode was deleted."""
-        self._receive()
-        return any(event.path == path and event.type is EventType.NODE_DELETED for event in self._events)
 
     def _receive(self) -> None:
         with suppress(trio.WouldBlock, ClientError):
