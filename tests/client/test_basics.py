@@ -27,6 +27,7 @@ from zkstore.client import (
     digest_acl,
 )
 from zkstore.client.session.frames import PlannedRequest, Reply
+from zkstore.client.threads import objects
 from zkstore.errors import ThrottledOpError
 from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
@@ -59,8 +60,6 @@ def test_every_exported_name_is_there_and_listed() -> None:
 
 
 def test_every_blocking_class_that_a_user_can_hold_is_exported() -> None:
-    from zkstore.client.threads import objects
-
     names = {name for name in vars(objects) if name.startswith("Blocking")}
     assert names - set(zkstore.client.__all__) == {"BlockingMembers", "BlockingWrapper"}  # only base classes
 

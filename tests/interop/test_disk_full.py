@@ -14,6 +14,7 @@ from tests import small_disk as disks
 from tests.interop.conftest import Connect, StartServer
 from tests.interop.processes import run_zkstore
 from tests.waiting import wait_until
+from tools.harness.raw_client import RawClient, connect_request
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
@@ -79,8 +80,6 @@ def test_a_server_on_a_full_disk_can_be_stopped_and_started(
     client.stop()
     server.start()
     reader = server.port
-    from tools.harness.raw_client import RawClient, connect_request
-
     with RawClient(reader) as refused:
         refused.send(connect_request())
         refused.receive_frame()  # a session is a write: it is refused until there is space

@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 import pytest
 from kazoo.client import KazooClient
+from kazoo.recipe.cache import TreeCache
 
 from tests.interop.conftest import Connect, Servers
 from tests.interop.processes import ServerProcess
@@ -281,8 +282,6 @@ def test_a_set_is_partitioned_among_its_members(client: MakeClient) -> None:
 
 
 def test_a_tree_cache_follows_a_subtree(client: MakeClient) -> None:
-    from kazoo.recipe.cache import TreeCache
-
     writer, reader = client(), client()
     writer.create("/tree/a", b"1", makepath=True)
     cache = TreeCache(reader, "/tree")

@@ -9,11 +9,12 @@ import pytest
 from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import ConnectionLoss, KazooException
 from kazoo.retry import KazooRetry
+from kazoo.security import make_digest_acl
 
 from tests.interop.conftest import Connect, StartServer
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S, wait_until
-from tools.harness.raw_client import RawClient, create
+from tools.harness.raw_client import RawClient, connect_request, create
 
 pytestmark = [pytest.mark.interop, pytest.mark.thorough]
 
@@ -107,8 +108,6 @@ def test_sequential_names_go_on_where_they_were(server: ServerProcess, connect: 
 
 
 def test_acls_hold_after_a_restart(server: ServerProcess, connect: Connect) -> None:
-    from kazoo.security import make_digest_acl
-
     owner = connect(server, auth_data=[("digest", "user:secret")])
     owner.create("/mine", b"x", acl=[make_digest_acl("user", "secret", all=True)])
     before = owner.get_acls("/mine")
@@ -164,8 +163,6 @@ def test_a_reconnect_takes_the_session_from_the_older_connection(server: ServerP
 
 
 def test_a_client_that_has_seen_a_later_zxid_is_disconnected_without_a_reply(server: ServerProcess) -> None:
-    from tools.harness.raw_client import connect_request
-
     with RawClient(server.port) as client:
         client.send(connect_request(last_zxid=1 << 40))
         assert client.receive_frame() is None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from tools.harness.turns import take_output
 from zkstore.model.acl import OPEN_ACL
@@ -44,9 +44,7 @@ from zkstore.protocol.responses import (
 from zkstore.replica.clients.authentication import FAILURE_DELAY_MS
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.waiting import ConnectionState
-
-if TYPE_CHECKING:
-    from tests.replica.world import World
+lazy from tests.replica.world import World
 
 T = TypeVar("T")
 

@@ -13,6 +13,7 @@ import trio
 from tests.waiting import DEADLINE_S, until
 from tests.web.in_process import OWNER, ApiCaller, live_web_ui
 from tests.web.users import ALICE
+from zkstore.cli.main import main
 from zkstore.client import OPEN_ACL, Acl, Watch
 from zkstore.errors import AuthFailedError
 from zkstore.history import files
@@ -297,8 +298,6 @@ async def test_files_are_shown_in_full_but_only_to_their_owner(tmp_path: Path) -
 
 
 async def test_znodes_older_than_the_history_have_no_author(tmp_path: Path) -> None:
-    from zkstore.cli.main import main
-
     async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app")
     backup = tmp_path / "now.zkb"
@@ -352,8 +351,6 @@ async def test_txns_are_filtered_by_the_acls_of_their_time(tmp_path: Path) -> No
 async def test_what_is_forgotten_is_not_shown_by_a_page_that_had_the_files_open(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from zkstore.cli.main import main
-
     async with live_web_ui(tmp_path / "data") as live:
         await live.client.create("/app", b"old password")
         then = hex(live.web_ui.app.trees.end_zxid)

@@ -28,6 +28,11 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+lazy from hypothesis import HealthCheck, given, seed, settings
+lazy from hypothesis import strategies as st
+
+lazy from tools.fuzz import targets
+
 INPUT_BYTES_MAX = 2048
 """Longer inputs are slower and reach no new code."""
 
@@ -58,8 +63,6 @@ def _parser() -> argparse.ArgumentParser:
 
 def replay(inputs: Sequence[Path]) -> int:
     """Run each input once. An input that fails a check raises."""
-    from tools.fuzz import targets
-
     for path in inputs:
         print(path, flush=True)
         targets.run_input(path.read_bytes())
@@ -82,9 +85,9 @@ def _run_atheris(seconds: int, found: Path, seeds: Path, failures: Path) -> None
     os.environ.setdefault("ZKSTORE_COMPILED", "false")  # atheris sees no coverage within compiled code.
     atheris = importlib.import_module("atheris")
     with atheris.instrument_imports(include=["zkstore"]):
-        from tools.fuzz import targets
-    for number, seed in enumerate(targets.seeds()):
-        (seeds / f"seed-{number:04d}").write_bytes(seed)
+        inputs = targets.seeds()  # This first use imports the targets.
+    for number, data in enumerate(inputs):
+        (seeds / f"seed-{number:04d}").write_bytes(data)
     flags = [f"-max_total_time={seconds}", f"-max_len={INPUT_BYTES_MAX}", f"-timeout={INPUT_S_MAX}"]
     flags += [f"-artifact_prefix={failures}/", "-print_final_stats=1"]
     directories = [str(found)] if found == seeds else [str(found), str(seeds)]
@@ -94,11 +97,6 @@ def _run_atheris(seconds: int, found: Path, seeds: Path, failures: Path) -> None
 
 def unguided(seconds: int, failures: Path) -> int:
     """Fuzz with hypothesis, using random bytes and mutations of valid inputs."""
-    from hypothesis import HealthCheck, given, seed, settings
-    from hypothesis import strategies as st
-
-    from tools.fuzz import targets
-
     pieces = st.one_of(st.binary(max_size=8), st.sampled_from([b"\xff" * 4, b"\x7f\xff\xff\xff", b"\0" * 4, b"/"]))
     changes = st.lists(st.tuples(st.integers(0, 400), st.integers(0, 8), pieces), max_size=4)
     changed = st.builds(_change, st.sampled_from(targets.seeds()), changes)

@@ -17,7 +17,10 @@ import sys
 from collections.abc import MutableMapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import ssl
+
+lazy import trio
 
 from zkstore.cli.main import main as zkstore
 from zkstore.errors import ConfigError
@@ -28,9 +31,16 @@ from zkstore.server.config.image_variables import DEFAULT_HTTP_HOST, find_mounte
 from zkstore.storage.directory import has_apache_data
 from zkstore.storage.durable_files import replace_file
 from zkstore.version import ZOOKEEPER_VERSION
-
-if TYPE_CHECKING:
-    from ssl import SSLContext
+lazy from zkstore.cli.common import client_properties as client_properties_
+lazy from zkstore.cli.common import tls_options
+lazy from zkstore.client.connect_string import Address
+lazy from zkstore.control import local_servers
+lazy from zkstore.control.admin_ports import AdminClient, AdminError, AdminPort
+lazy from zkstore.control.status.query import Access, Query
+lazy from zkstore.net.tls.certificates import load_context
+lazy from zkstore.offline.apache.log_index import zxid_in_name
+lazy from zkstore.offline.inspection.source import open_source
+lazy from zkstore.server.access.authentication import tls_settings
 
 _IMPORT: Final = "ZKSTORE_IMPORT"
 _YES: Final = ("true", "yes", "1")
@@ -160,8 +170,6 @@ def _holds_old_files(config: Config) -> bool:
 
 def _import_old_data(config: Config) -> int:
     """Import the ZooKeeper data, and return the exit code."""
-    from zkstore.offline.inspection.source import open_source
-
     source, target = config.data_dir, config.data_dir / _TAKEN_OVER
     if code := zkstore(["import", str(source), str(target), "--log-directory", str(_old_log_directory(config))]):
         return code
@@ -188,8 +196,6 @@ def _old_log_directory(config: Config) -> Path:
 
 def _last_old_log_zxid(config: Config) -> int:
     """Return the zxid at which ZooKeeper's last log begins, or 0."""
-    from zkstore.offline.apache.log_index import zxid_in_name
-
     return max((zxid_in_name(log) or 0 for log in _old_log_directory(config).glob("version-2/log.*")), default=0)
 
 
@@ -198,8 +204,6 @@ def _config_for_status(path: Path | None, environ: MutableMapping[str, str]) -> 
 
     A probe lacks the variables that the container's command has exported, such as an id from the pod's name.
     """
-    from zkstore.control import local_servers
-
     try:
         return configuration.load(path, {}, environ)[0]
     except ConfigError:
@@ -212,12 +216,6 @@ def _config_for_status(path: Path | None, environ: MutableMapping[str, str]) -> 
 
 def _print_status(config: Config, *, needs_leader: bool) -> int:
     """Print the status in the format of ZooKeeper's script, which probes parse. May raise ConfigError."""
-    # These imports are local, so that they do not slow down the server's start.
-    import trio
-
-    from zkstore.client.connect_string import Address
-    from zkstore.control.status.query import Access, Query
-
     speaks_tls = config.client_port is None
     host, port = (
         (config.secure_client_host, config.secure_client_port)
@@ -241,9 +239,6 @@ def _print_status(config: Config, *, needs_leader: bool) -> int:
 
 def _is_starting_member(config: Config) -> bool:
     """Ask a member's /livez. One with damaged data waits for the others before it opens its client port."""
-    from zkstore.client.connect_string import Address
-    from zkstore.control.admin_ports import AdminClient, AdminError, AdminPort
-
     if config.ensemble is not None and config.admin_enabled:
         host = "localhost" if config.admin_host in ("0.0.0.0", "::") else config.admin_host
         with suppress(AdminError, ConfigError, OSError):
@@ -253,19 +248,12 @@ def _is_starting_member(config: Config) -> bool:
     return False
 
 
-def _tls_context(config: Config) -> SSLContext | None:
+def _tls_context(config: Config) -> ssl.SSLContext | None:
     """Return the TLS context that CLIENT_JVMFLAGS configures. May raise ConfigError.
 
     Without such flags, the client presents the server's own certificate and does not verify the server. That is
     acceptable, because the query comes from inside the container and asks only for the mode.
     """
-    import ssl
-
-    from zkstore.cli.common import client_properties as client_properties_
-    from zkstore.cli.common import tls_options
-    from zkstore.net.tls.certificates import load_context
-    from zkstore.server.access.authentication import tls_settings
-
     given = client_properties_.from_variables(os.environ)
     if given.secure:
         return tls_options.make_context(tls_options.TlsOptions(True, given, None, None))

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import pytest
+lazy from hypothesis import Phase, settings  # pytest must be the first to import its plugins.
 
 from tools.mutation import forked_tests
 from tools.mutation.mutants import Mutant
@@ -51,8 +52,6 @@ class _Worker:
 
     def pytest_sessionstart(self) -> None:
         """Let a property fail at its first counterexample."""
-        from hypothesis import Phase, settings  # pytest must be the first to import its plugins.
-
         settings.register_profile("mutants", settings(), phases=[Phase.explicit, Phase.generate], database=None)
         settings.load_profile("mutants")
 

@@ -22,6 +22,7 @@ from zkstore.model.integers import hex_text
 from zkstore.server.stats import ConnectionStats, EnsembleStats, ExpiryBucket
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
+lazy from zkstore.server.metrics.reading import for_mntr
 
 T = TypeVar("T")
 
@@ -273,8 +274,6 @@ def _hash(view: ServerView) -> Iterator[str]:
 
 
 def _mntr(view: ServerView) -> Iterator[str]:
-    from zkstore.server.metrics.reading import for_mntr  # Imported lazily, to keep startup fast.
-
     for name, value in for_mntr(view).items():
         yield f"zk_{name}\t{java_format.double(value) if isinstance(value, float) else value}\n"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 import time
 from typing import Final
+lazy from decimal import Decimal
 
 _DAYS: Final = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
@@ -17,8 +18,6 @@ def double(value: float) -> str:
         return "0.0"
     if 1e-3 <= abs(rounded) < 1e7:
         return str(float(rounded))
-    from decimal import Decimal  # Imported lazily, because few numbers need an exponent.
-
     number = Decimal(repr(float(rounded)))
     exponent = number.adjusted()
     mantissa = f"{number.scaleb(-exponent).normalize():f}"

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -19,10 +19,12 @@ from zkstore.server.config.value_parsers import FOUR_LETTER_WORDS
 from zkstore.server.health.facts import OPTIONAL
 from zkstore.server.service import Service
 from zkstore.server.view import ServerView
-
-if TYPE_CHECKING:
-    from zkstore.net.tls.certificates import Certificates
-    from zkstore.server.audit.log import AuditLog
+lazy from zkstore.admin import http_routes
+lazy from zkstore.admin.four_letter_words import FourLetterWords
+lazy from zkstore.admin.metrics import port
+lazy from zkstore.net.tls.certificates import Certificates
+lazy from zkstore.server.audit import log
+lazy from zkstore.server.audit.log import AuditLog
 
 logger = logging.getLogger(__name__)
 
@@ -58,9 +60,6 @@ async def opened(
 
 def load_certificates(config: Config) -> dict[str, Certificates | None]:
     """Load the HTTP ports' certificates as a start does, and return them by port. Raises ConfigError."""
-    from zkstore.admin import http_routes
-    from zkstore.admin.metrics import port
-
     return {"admin": http_routes.load_certificates(config), "metrics": port.load_certificates(config)}
 
 
@@ -93,8 +92,6 @@ def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetter
         if not is_listed and following != OPTIONAL.encode():
             view.member.replica.client_log.on_refused(connection, word.decode(), _NOT_LISTED)
         with guarded(word):
-            from zkstore.admin.four_letter_words import FourLetterWords  # Imported lazily, to keep startup fast.
-
             reply = FourLetterWords(view, config.four_letter_words).run(word, following)
         return guarded_pieces(word, reply) if isinstance(reply, Iterator) else reply
 
@@ -104,9 +101,6 @@ def word_handlers(config: Config, view: ServerView) -> Mapping[bytes, FourLetter
 @contextmanager
 def _audit_log(config: Config) -> Iterator[AuditLog | None]:
     if config.audit_enabled:
-        # Imported lazily, because few servers keep an audit log.
-        from zkstore.server.audit import log
-
         with log.opened(config) as audit:
             yield audit
     else:
@@ -137,9 +131,6 @@ async def _admin_port(config: Config, show: http_port.Show) -> AsyncIterator[Cal
 @asynccontextmanager
 async def _metrics_port(config: Config) -> AsyncIterator[Callable[[ServerView], None]]:
     if config.metrics_enabled or config.metrics_port is not None or config.metrics_secure_port is not None:
-        # Imported lazily, so that a server without this port starts faster.
-        from zkstore.admin.metrics import port
-
         open_port = partial(port.opened, config, http_port.names(config))
         if config.metrics_enabled is False or late_ports.is_here(config.metrics_host):
             opening = open_port()

@@ -33,6 +33,8 @@ from zkstore.offline.backup.backup_writer import BackupSummary
 from zkstore.offline.backup.rotation import RetryError, Rotation, require_room
 from zkstore.offline.inspection.report import Report
 from zkstore.storage import backup_markers
+lazy from zkstore.client import connect_blocking
+lazy from zkstore.client.history import HistoryDisabledError
 
 _EPILOG: Final = """\
 SOURCE is one of these:
@@ -122,8 +124,6 @@ def _log_in_as_owner_if_needed(options: argparse.Namespace) -> None:
 
     That login adds the sessions' passwords to a backup, and does not survive a restart of the server.
     """
-    from zkstore.client import connect_blocking
-
     given = options.auth
     server_options.log_in_as_owner_by_default(options)
     if options.auth == given or options.finds_server or options.history or tls_flags.may_request_tls(options):
@@ -208,8 +208,6 @@ def _write_with_retries(
 
 def _has_found_login_after(error: StorageError, options: argparse.Namespace) -> bool:
     """Look for the owner's login again if a server has refused a stranger. A restarting server had none to find."""
-    from zkstore.client.history import HistoryDisabledError
-
     if options.auth or not isinstance(error.__cause__, HistoryDisabledError):
         return False
     server_options.log_in_as_owner_by_default(options)

@@ -10,6 +10,7 @@ from argcomplete.lexers import split_line
 
 from zkstore.cli.common import terminal
 from zkstore.cli.common.parsing import Parser
+lazy from zkstore.cli.inspect.program import COMMANDS
 
 
 def print_script(arguments: list[str]) -> int:
@@ -32,8 +33,6 @@ def complete(commands: Iterable[str], run: Callable[[str, list[str]], int]) -> i
     if not words:
         _answer(Parser("", ""), skipped_words=0, choices=commands)
     elif words[0] == "inspect" and len(words) == 2:  # After `inspect SOURCE` comes a subcommand.
-        from zkstore.cli.inspect.program import COMMANDS
-
         _answer(Parser("", ""), 2, COMMANDS)
     elif words == ["help"]:
         _answer(Parser("", ""), 1, commands)

@@ -25,6 +25,7 @@ from zkstore.offline.backup.content import NotedContent, TreeContent
 from zkstore.offline.inspection.report import Report
 from zkstore.offline.inspection.source import Source
 from zkstore.storage.log_metadata import Epochs
+lazy from zkstore.offline import sqlite_export
 
 _EPILOG: Final = """\
 SOURCE is anything that `zkstore inspect` opens. A zkstore server may be running on it.
@@ -155,8 +156,6 @@ def _write_lines(
 def _write_sqlite(
     options: argparse.Namespace, source: Source, zxid: int, progress: Callable[[str], None]
 ) -> dict[str, Any]:
-    from zkstore.offline import sqlite_export  # It imports sqlite3, which the other formats do not need.
-
     counts = sqlite_export.write(source, zxid, options.out, progress)
     notes = [] if source.info.has_whole_tree else ["there is no snapshot, so the table znodes is empty"]
     return {"out": str(options.out), **counts, "zxid": f"{zxid:#x}", "notes": notes}

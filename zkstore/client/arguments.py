@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 from zkstore.client.connect_string import Address
 from zkstore.errors import BadArgumentsError, ConfigError
 from zkstore.model.acl import EXPLICIT_OPEN_ACL, OPEN_ACL, Acl
+lazy from zkstore.model.record import TTL_MS_MAX
 
 _INT32_MAX: Final = 0x7FFFFFFF
 
@@ -63,8 +64,6 @@ def version_of(given: object, path: str) -> int:
 
 def check_ttl_ms(given: object, path: str) -> None:
     """Raise TypeError unless `given` is an int, and BadArgumentsError if it is not a valid TTL."""
-    from zkstore.model.record import TTL_MS_MAX  # This imports msgpack, which most clients never need.
-
     if not isinstance(given, int):
         raise TypeError(f"ttl_ms is a whole number of milliseconds, not {given!r}")
     if not 0 < given <= TTL_MS_MAX:

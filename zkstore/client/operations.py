@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 from zkstore.client import arguments, keeper_requests
 from zkstore.client.chroot import Chroot, child_of
@@ -56,9 +56,7 @@ from zkstore.protocol.responses import (
     StatResponse,
     WhoAmIResponse,
 )
-
-if TYPE_CHECKING:
-    from zkstore.client.history import History
+lazy from zkstore.client.history import History
 
 T = TypeVar("T")
 
@@ -96,8 +94,6 @@ class Operations:
 
         facts = await client.history.facts()
         """
-        from zkstore.client.history import History  # Imported here, because most clients never need msgpack.
-
         return History(self._sender, self._chroot)
 
     # --- writes -----------------------------------------------------------------------------------

@@ -6,10 +6,13 @@ import os
 import re
 from pathlib import Path
 from typing import Any, Final, NamedTuple
+lazy import tomllib
 
 from zkstore.client import connect_string
 from zkstore.common import decoding
 from zkstore.errors import ConfigError
+lazy from zkstore.client.session.connection import TlsDialler, dial_tcp
+lazy from zkstore.client.session.tls_files import TlsFiles
 
 VARIABLE: Final = "ZKSTORE_PROFILE"
 FILE_NAME: Final = "profile.toml"
@@ -53,10 +56,6 @@ def read_profile(path: str | os.PathLike[str] | None = None) -> dict[str, Any]:
 
     `path` is the profile or its folder; by default, the variable ZKSTORE_PROFILE names it. Raises ConfigError.
     """
-    # The commands import this module, and most of their runs need no TLS.
-    from zkstore.client.session.connection import TlsDialler, dial_tcp
-    from zkstore.client.session.tls_files import TlsFiles
-
     path = path or os.environ.get(VARIABLE)
     if not path:
         raise ConfigError(f"no profile is named; pass its path, or set {VARIABLE}")
@@ -99,8 +98,6 @@ def load(name: str | os.PathLike[str]) -> Profile:
 
 
 def _table(content: bytes, path: Path) -> dict[str, Any]:
-    import tomllib
-
     why = "it has no settings"
     try:
         if len(content) > _BYTES_MAX:

@@ -32,6 +32,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from typing import Final, NamedTuple
+lazy from difflib import get_close_matches
 
 from zkstore.errors import ConfigError
 from zkstore.native import compiled, use_compiled
@@ -421,8 +422,6 @@ def _range(item: str, first: str | None, rest: str | None) -> tuple[int, int | N
 
 
 def _unknown_name_message(name: str) -> str:
-    from difflib import get_close_matches
-
     near = get_close_matches(name, FAILPOINTS, _NEAR_NAMES_MAX, 0.5)
     if not near:
         near = [other for other in FAILPOINTS if other.startswith(name.partition(".")[0])][:_NEAR_NAMES_MAX]

@@ -23,6 +23,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
 from typing import IO, Any, Final, Protocol
+lazy import ctypes
+lazy import subprocess
+lazy import tempfile
 
 if sys.platform != "win32":  # The client imports this module on Windows too, and needs none of these.
     import fcntl
@@ -210,8 +213,6 @@ def write_back(descriptor: int, at: int, length: int) -> bool:
     if _file_system_of(descriptor) != _OVERLAYFS:
         return _sync_file_range(descriptor, at, length, _RANGE_WRITE_AND_WAIT)
     # On overlayfs, sync_file_range succeeds without doing anything. msync on a mapping reaches the real file.
-    import ctypes
-
     begin = at - at % mmap.PAGESIZE
     end = min(at + length, os.fstat(descriptor).st_size)
     try:
@@ -227,8 +228,6 @@ def _sync_file_range(descriptor: int, at: int, length: int, flags: int) -> bool:
     """Call sync_file_range(2). Return False if the C library or the file system lacks it."""
     if _c_function("sync_file_range") is None:
         return False
-    import ctypes
-
     return _call("sync_file_range", descriptor, ctypes.c_int64(at), ctypes.c_int64(length), flags)
 
 
@@ -241,16 +240,12 @@ def _file_system_of(descriptor: int) -> int:
     fstatfs = _c_function("fstatfs") if _is_linux() else None
     if fstatfs is None:
         return 0
-    import ctypes
-
     fields = (ctypes.c_long * 32)()  # Larger than struct statfs. The first field is the type.
     return 0 if fstatfs(descriptor, fields) else int(fields[0])
 
 
 def _call(name: str, *arguments: object) -> bool:
     """Call a C library function. Return False if the library or the file system lacks it. Raises OSError."""
-    import ctypes
-
     if (function := _c_function(name)) is None:
         return False
     if not function(*arguments):
@@ -263,8 +258,6 @@ def _call(name: str, *arguments: object) -> bool:
 @cache
 def _c_function(name: str) -> Callable[..., int] | None:
     try:
-        import ctypes  # Imported lazily, to keep startup fast.
-
         return ctypes.CDLL(None, use_errno=True)[name]
     except (AttributeError, ImportError, OSError):
         return None
@@ -299,8 +292,6 @@ def secret_file(content: bytes) -> Iterator[str]:
     On Linux the file is anonymous and in memory. That does not work on macOS, where all users of a /dev/fd path share
     one file offset. OpenSSL opens a key file twice, and its second read would not start at the beginning.
     """
-    import tempfile  # Imported lazily, because most commands do not need it.
-
     folder = SHARED_MEMORY if os.access(SHARED_MEMORY, os.W_OK) else None
     is_named = not (OWN_PROCESS / "fd").is_dir()
     with ExitStack() as opened:
@@ -429,8 +420,6 @@ def claim(name: str) -> Callable[[], object] | None:
 
 
 def _claim_by_file(name: str) -> Callable[[], object] | None:
-    import tempfile  # Imported lazily, because most commands do not need it.
-
     folder = "/tmp" if os.access("/tmp", os.W_OK) else tempfile.gettempdir()  # TMPDIR differs between processes.
     path = Path(folder, name.replace(" ", "-"))
     try:
@@ -597,8 +586,6 @@ def die_with_parent() -> None:
 def _prctl(option: int, value: int) -> None:
     prctl = _c_function("prctl") if _is_linux() else None
     if prctl is not None:
-        import ctypes
-
         prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0)))
 
 
@@ -606,8 +593,6 @@ def parents_of_processes() -> dict[int, int]:
     """Return the parent pid of each live process. The result is empty if the system does not report them."""
     rows: list[Sequence[bytes]] = []  # pid, state, parent
     if not OWN_PROCESS.exists():
-        import subprocess
-
         command = ("/bin/ps", "-A", "-o", "pid=", "-o", "stat=", "-o", "ppid=")
         with suppress(OSError), subprocess.Popen(command, stdout=subprocess.PIPE) as ps:
             output, _ = ps.communicate()

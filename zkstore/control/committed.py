@@ -28,6 +28,7 @@ from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.server import addresses_file
 from zkstore.server.config.myid import MY_ID_FILE
 from zkstore.storage import backup_markers
+lazy from zkstore.control import client_sync
 
 COMMIT_WAIT_S: Final = 5.0
 """How long to wait for a member to sync. The wait for its log to catch up afterwards has the same limit."""
@@ -142,8 +143,6 @@ def _sync(data_dir: Path) -> _SyncResult:
                     has_begun = True
         if has_begun:
             return _SyncResult(failure=NO_QUORUM)
-
-    from zkstore.control import client_sync  # Imports the client, which a healthy member's backup does not need.
 
     try:
         zxid = client_sync.sync_server_of(data_dir, COMMIT_WAIT_S)

@@ -34,6 +34,7 @@ from zkstore.protocol import mirror as wire
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
 from zkstore.protocol.records import PathWatchRequest
 from zkstore.protocol.responses import DataResponse, StatResponse
+lazy from zkstore.client.restoring.preview import listed
 
 ZNODES_MAX = 10_000
 """A watch without data keeps no copy of a larger subtree."""
@@ -117,8 +118,6 @@ class LastingWatch:
 
     def _warn_of_unreadable(self, paths: Collection[str]) -> None:
         if paths:
-            from zkstore.client.restoring.preview import listed  # That package would delay every start.
-
             names = listed([path.encode() for path in sorted(paths)])
             self._warn(f"you may not read {names}, so changes at and below that may be missing")
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from zkstore.errors import StorageError
 from zkstore.history.access import HistoryAccess
@@ -24,9 +24,7 @@ from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
-
-if TYPE_CHECKING:
-    from zkstore.history.trees import TreeHistory
+lazy from zkstore.history.trees import TreeHistory
 
 Event: TypeAlias = tuple[int, int, int, bytes]
 """(zxid, time in ms, event type, path)"""

@@ -14,6 +14,7 @@ import re
 from collections.abc import Iterator
 from datetime import datetime
 from typing import Final, NamedTuple
+lazy import hashlib
 
 from zkstore.errors import ProtocolError
 
@@ -64,8 +65,6 @@ def name_of(certificate: bytes) -> str:
     subject = subject_of(certificate)
     if subject.strip(","):  # A subject whose parts are all empty has only commas.
         return subject
-    import hashlib  # Imported late, because clients also use this module.
-
     try:
         uris = list(_uris(certificate))
     except (ValueError, IndexError):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 from typing import Final
+lazy import hashlib
 
 NO_USER: Final = "(no user)"
 """The text shown instead of a user name that is really a password. Like any name, it has no colon."""
@@ -49,8 +50,6 @@ def has_bare_password(digest_id: str) -> bool:
 
     That is also the case if the password is empty, as when somebody has typed the password into a form's user field.
     """
-    import hashlib  # Imported late, because most clients never need it.
-
     name, _, digest = digest_id.partition(":")
     for algorithm in _ALGORITHMS_BY_LENGTH.get(len(digest), ()):
         for credential in (name, f"{name}:"):

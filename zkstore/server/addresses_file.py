@@ -14,14 +14,12 @@ from __future__ import annotations
 import logging
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
 from zkstore.storage.durable_files import owner_only_opener
-
-if TYPE_CHECKING:  # Commands import this module to find a local server, and need none of the server.
-    from zkstore.server.client_ports import PortAddress, Ports
-    from zkstore.server.config.config import Config
+lazy from zkstore.server.client_ports import PortAddress, Ports
+lazy from zkstore.server.config.config import Config
 
 logger = logging.getLogger(__name__)
 

@@ -35,6 +35,7 @@ from zkstore.server.takeover.apache_epochs import EpochReader
 from zkstore.server.takeover.participant import TakeoverParticipant, has_succeeded_elsewhere
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
+lazy from zkstore.server.cluster.apache_peers import ApachePeers
 
 _DISK_POLL_S: Final = 0.001
 
@@ -54,9 +55,6 @@ class ApacheService(Service):
         self.replica.settings = replace(self.replica.settings, derive_password=derive_password)
         if not ensemble.is_apaches:
             return super()._make_peers(ensemble)
-        # Imported lazily: a server that starts after its takeover does not need it.
-        from zkstore.server.cluster.apache_peers import ApachePeers
-
         peers = ApachePeers(
             self.member,
             self._store,

@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import AsyncIterator
 from functools import cache, partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 import trio
 
@@ -33,10 +33,10 @@ from zkstore.storage import history_archive
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.recovery import Recovered
 from zkstore.storage.store import Store
-
-if TYPE_CHECKING:
-    from zkstore.server.history.mirror_catch_up import MirrorCatchUp
-    from zkstore.server.history.service import HistoryService
+lazy from zkstore.installation import rebuild_advice
+lazy from zkstore.server.apache_service import ApacheService, check_start, check_start_after_reset
+lazy from zkstore.server.history.mirror_catch_up import MirrorCatchUp
+lazy from zkstore.server.history.service import HistoryService
 
 logger = logging.getLogger(__name__)
 
@@ -76,12 +76,8 @@ async def open_service(config: Config) -> AsyncIterator[Service]:
         events.on_recovered(logger, store, at_start[0], (time.perf_counter() - started_s) * 1000)
         _log_extension()
         if store.log.takeover_state is not None:
-            from zkstore.server.apache_service import check_start
-
             await check_start(config, auth, store)
         elif not store.log.end.zxid and (former := history_archive.newest_former(store.directory)):
-            from zkstore.server.apache_service import check_start_after_reset
-
             await check_start_after_reset(config, auth, former)
         with memory.limited_to(config.memory_bytes_max):
             service = assemble(config, auth, store, at_start[0])
@@ -115,8 +111,6 @@ def assemble(config: Config, auth: Authentication, store: Store, recovered: Reco
     """Return the server for a recovered store, with its ports open. Raises ConfigError and StorageError."""
     kind = Service
     if store.log.takeover_state is not None or (config.ensemble is not None and config.ensemble.is_apaches):
-        from zkstore.server.apache_service import ApacheService
-
         kind = ApacheService
     service = kind(config, auth, store, recovered)
     _attach_history(service, config, store)
@@ -133,16 +127,12 @@ def _attach_history(service: Service, config: Config, store: Store) -> None:
 
     @cache
     def history() -> HistoryService:
-        from zkstore.server.history.service import HistoryService
-
         reader = HistoryService(*parts)
         service.checkpoints.backups.add(reader.is_sending_tree)
         return started(reader)
 
     @cache
     def mirrors() -> MirrorCatchUp:
-        from zkstore.server.history.mirror_catch_up import MirrorCatchUp
-
         return started(MirrorCatchUp(*parts))
 
     def started(reader: _Reader) -> _Reader:
@@ -175,6 +165,4 @@ def _log_extension() -> None:
     level = logging.WARNING if is_missed or state in faults else logging.INFO
     logger.log(level, "the server runs %s", native.describe(state, error))
     if state in native.CURED_BY_INSTALLING and system.can_have_extension():
-        from zkstore.installation import rebuild_advice  # Imported lazily, to keep startup fast.
-
         logger.log(level, "to install zkstore again, %s", rebuild_advice())

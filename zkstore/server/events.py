@@ -5,16 +5,14 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkstore.common.clock import monotonic_ms, wall_ms
 from zkstore.common.sizes import size_text
 from zkstore.model.sessions import without_tombstones
-
-if TYPE_CHECKING:  # `zkstore status` imports this module, and needs none of the server.
-    from zkstore.consensus.progress import Received
-    from zkstore.storage.recovery import Recovered
-    from zkstore.storage.store import Store
+lazy from zkstore.consensus.progress import Received
+lazy from zkstore.storage.recovery import Recovered
+lazy from zkstore.storage.store import Store
 
 _KEPT: Final = 12
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkstore.common.background import DiskGauge
 from zkstore.common.slicing import batches
@@ -43,10 +43,8 @@ from zkstore.server.stats import (
     WatchTotals,
 )
 from zkstore.storage.store import HistoryExtent, HistoryGauge, Store
-
-if TYPE_CHECKING:
-    from zkstore.net.peers.queries import PeerQueries
-    from zkstore.server.rebalancing import Rebalancing
+lazy from zkstore.net.peers.queries import PeerQueries
+lazy from zkstore.server.rebalancing import Rebalancing
 
 _UNHEARD_MS_MAX: Final = 4000
 
@@ -118,8 +116,6 @@ class ServerView:
     @cached_property
     def rebalancing(self) -> Rebalancing:
         """Moves clients to other servers. Only commands over HTTP need it."""
-        from zkstore.server.rebalancing import Rebalancing
-
         return Rebalancing(self._replica)
 
     def config(self) -> Config:

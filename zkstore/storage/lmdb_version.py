@@ -18,6 +18,7 @@ from typing import Any, Final
 import lmdb
 
 from zkstore.errors import FormatTooNewError, StorageError
+lazy from zkstore.installation import LMDB, reinstall_command
 
 _MAJOR: Final = 0  # the library's major version, as in 0.9
 _FORMAT: Final = 1  # the number of the file format that LMDB 0.9 writes
@@ -95,8 +96,6 @@ def _choice() -> dict[str, Any]:
         pass
     else:
         return {"lib_version": _MAJOR}
-    from zkstore.installation import LMDB, reinstall_command  # At the top, this import would slow every start.
-
     installed = ".".join(map(str, lmdb.version()))
     raise StorageError(
         f"the Python package lmdb {lmdb.__version__} was built here with LMDB {installed} alone, and zkstore's files"

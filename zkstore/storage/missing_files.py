@@ -18,6 +18,7 @@ from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, Part, Place
 from zkstore.storage.durable_files import make_directory, storage_errors
 from zkstore.storage.lock import DirectoryLock
 from zkstore.storage.store import Store
+lazy from zkstore.storage import repair
 
 _GONE: Final = "It was deleted, moved or cut short while it was in use (to empty a server, stop it first)"
 
@@ -54,8 +55,6 @@ def restore(store: Store) -> None:
         with suppress(DiskFullError):
             # The format file comes first. Without it, a start could mistake the directory for a new one.
             for place in [each for each in SMALL_FILES if each in missing]:
-                from zkstore.storage import repair  # Few servers ever need it.
-
                 repair.rewrite_small_file(store, place)
             table = store.log.table_file
             # Copy the file only if that leaves room for the checkpoint. Without a copy, `repair.rebuild_log` later

@@ -43,6 +43,7 @@ from zkstore.storage.replay import replay
 from zkstore.storage.segment_chain import ADVICE, MEMBER_ADVICE, SegmentEnd
 from zkstore.storage.snapshots import Snapshot, Snapshots
 from zkstore.storage.tree_image import ImageMark
+lazy from zkstore.storage import quarantine
 
 Loaded: TypeAlias = tuple[Tree, ImageMark]
 
@@ -196,8 +197,6 @@ def install_checkpoint(report: RecoveryReport, checkpoint: Checkpoint, directory
         replacement = _copy_beside(checkpoint, replacement)
     if report.is_checkpoint_unusable and checkpoint.path.exists():
         if directory.damaged.exists():
-            from zkstore.storage import quarantine  # Few starts need it.
-
             quarantine.set_aside(directory, directory.damaged, "tree")
         checkpoint.move_to(directory.damaged)
     if replacement is not None:

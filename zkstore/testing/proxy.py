@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import partial
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 from zkstore.client import connect_string
 from zkstore.errors import ZkStoreError
@@ -42,9 +42,7 @@ from zkstore.testing.requests import (
     split_point,
 )
 from zkstore.testing.sessions import Sessions, Upstream
-
-if TYPE_CHECKING:
-    from zkstore.testing.servers import Ensemble, Server
+lazy from zkstore.testing.servers import Ensemble, Server
 
 _HOST: Final = "127.0.0.1"
 _POLL_S: Final = 0.005

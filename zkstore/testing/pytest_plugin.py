@@ -7,7 +7,8 @@
 
 The marker `zk_sweep` "sweeps" a test: it runs the test once for each fault at each of its requests.
 
-The server's code is imported only when a test uses a fixture, so other tests do not start more slowly.
+The server's code is imported only when a test uses a fixture, so other tests do not start more slowly. A `lazy import`
+would not do, because pytest reads each attribute of a plugin.
 pytest loads this module wherever zkstore is installed, so it must work with pytest 6.2 and pluggy 0.13. Only the sweep
 may need newer versions.
 """

@@ -7,15 +7,13 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from zkstore.client.chroot import parent_of
 from zkstore.protocol.records import ConnectResponse
 from zkstore.testing.relay import Relay, end_session
 from zkstore.testing.requests import Note, Request
-
-if TYPE_CHECKING:
-    from zkstore.testing.servers import Server
+lazy from zkstore.testing.servers import Server
 
 
 class Upstream(NamedTuple):

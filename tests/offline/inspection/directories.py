@@ -11,6 +11,7 @@ from zkstore.model.apply import apply
 from zkstore.model.origins import Origin, OriginNote
 from zkstore.model.tree import Tree
 from zkstore.model.txns import CLOSE_SESSION, ERROR, MULTI, SET_ACL, CloseSessionTxn, ErrorTxn, MultiTxn, SetAclTxn, Txn
+from zkstore.protocol import segment as segments_
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.store import Store
 
@@ -58,8 +59,6 @@ def make(root: Path, *, purges: bool = False, closes: bool = True) -> Made:
 
 def states_of(history: History) -> dict[int, dict[bytes, bytes]]:
     """Return the records after each txn, by zxid."""
-    from zkstore.protocol import segment as segments_
-
     tree = Tree.new()
     states = {0: dict(tree.records)}
     for segment in history.segments:

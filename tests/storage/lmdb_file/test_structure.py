@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import tempfile
 import tracemalloc
 from collections.abc import Iterator
 from pathlib import Path
@@ -70,8 +71,6 @@ def root_of(file: Path, database: int) -> int:
 @settings(max_examples=trials(13))
 @given(st.integers(0, 12))
 def test_whatever_lmdb_has_written_passes(rounds: int) -> None:
-    import tempfile
-
     with tempfile.TemporaryDirectory() as path:
         structure.check(made(Path(path), rounds))
 

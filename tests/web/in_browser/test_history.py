@@ -12,6 +12,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 from playwright.sync_api import Browser, Route, expect
 
+from tests.interop.processes import run_zkstore
 from tests.web.browsers import WebUiServer, confirm, open_page, record
 from tests.web.files_page import files_page
 from tools.harness.fake_apache import formats as f
@@ -259,8 +260,6 @@ def test_what_is_open_stays_open_over_a_time_when_it_was_not_there(
 def test_a_backup_is_shown_with_nothing_running(
     browser: Browser, server: WebUiServer, client: KazooClient, tmp_path: Path
 ) -> None:
-    from tests.interop.processes import run_zkstore
-
     backup = tmp_path / "all.zkb"
     assert run_zkstore("backup", str(server.data_dir), str(backup), "--history").returncode == 0
     with files_page(backup) as address:

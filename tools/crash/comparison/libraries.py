@@ -18,6 +18,7 @@ from random import Random
 from typing import Final
 
 import trio
+lazy from kazoo.client import KazooClient  # It may be missing.
 
 from tools.harness.servers.under_test import FAST_START_JAVA_OPTIONS
 from zkstore.client import Client, connect
@@ -146,8 +147,6 @@ async def _finally(close: Callable[[], object]) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def _kazoo(hosts: str, timeout_ms: int, log: SessionLog) -> AsyncIterator[Create]:
-    from kazoo.client import KazooClient  # It may be missing.
-
     def create(path: str, is_ephemeral: bool) -> None:
         call = client.create_async(path, ephemeral=is_ephemeral)
         call.rawlink(lambda result: log.on_reply(path, is_ok=result.successful()))

@@ -27,6 +27,7 @@ from tools.crash.torture.evidence import Journal
 from tools.crash.torture.registry import recipe_at
 from tools.harness.servers import clock
 from zkstore.errors import ClientError
+lazy from tools.crash.torture.kazoo_lock import KazooLocks
 
 KAZOO: Final = "kazoo"
 THREADS: Final = "threads"
@@ -100,8 +101,6 @@ def _in_threads(config: WorkerConfig) -> None:
 
     connecting: Any
     if config.style == KAZOO:
-        from tools.crash.torture.kazoo_lock import KazooLocks
-
         connecting = KazooLocks(config.servers, config.timeout_ms)
     else:
         connecting = zkstore.client.connect_blocking(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import trio
 
@@ -12,9 +12,8 @@ from zkstore.net.http.routes import Route
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.metrics.reading import Reading, for_prometheus
 from zkstore.server.view import ServerView
-
-if TYPE_CHECKING:
-    from zkstore.admin.metrics.process import ProcessMetrics
+lazy from zkstore.admin.metrics import exposition, process
+lazy from zkstore.admin.metrics.process import ProcessMetrics
 
 
 def routes(view: ServerView, *, is_for_scraping: bool = False) -> Iterable[Route]:
@@ -64,9 +63,6 @@ class _ScrapeHandler:
             return self._newest[has_names].response
 
     def _text(self, readings: Sequence[Reading]) -> tuple[bytes, str]:
-        # The first scrape imports the Prometheus library, to keep startup fast.
-        from zkstore.admin.metrics import exposition, process
-
         if self._process is None:
             config = self._view.config()
             self._process = process.ProcessMetrics(config.memory_bytes_max, with_java_names=config.metrics_java_names)

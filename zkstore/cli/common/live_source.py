@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Final
+from typing import BinaryIO, Final
 
 from zkstore.cli.common import credentials, server_options, terminal, tls_flags
 from zkstore.client import connect_string
@@ -22,9 +22,11 @@ from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.storage.durable_files import disk_usage_bytes
 from zkstore.storage.lock import holder_of
-
-if TYPE_CHECKING:
-    from zkstore.control.remote_backup import RemoteBackup, RemoteResult
+lazy from zkstore.cli.common.connecting import client_of
+lazy from zkstore.control import local_servers, remote_backup
+lazy from zkstore.control.remote_backup import RemoteBackup, RemoteResult
+lazy from zkstore.offline.backup.atomic_files import atomic_write
+lazy from zkstore.offline.backup.rotation import require_room
 
 ADDRESSES: Final = re.compile(
     r"(?:[^/,:\s]+|\[[0-9A-Fa-f:.%\w]+\]):[0-9]+(?:,(?:[^/,:\s]+|\[[0-9A-Fa-f:.%\w]+\]):[0-9]+)*"
@@ -52,8 +54,6 @@ def refuse_login_for_files(source: Path, options: argparse.Namespace) -> None:
 
 def beside_local_server(check: RoomCheck) -> RoomCheck:
     """Show `check` the local server's data directory, which a client's connection does not reveal."""
-    from zkstore.control import local_servers
-
     path = next((server.data_dir for server in local_servers.running()), None)
     if path is None or not (holder := holder_of(path)):  # The server has stopped, or has mounts of its own.
         return check
@@ -68,9 +68,6 @@ def beside_local_server(check: RoomCheck) -> RoomCheck:
 
 def job_for(login: argparse.Namespace, at: str | None, room_check: RoomCheck, *, with_history: bool) -> RemoteBackup:
     """Describe a backup of `login.server`. Raises StorageError and ConfigError."""
-    from zkstore.cli.common.connecting import client_of  # Reading files does not need the client.
-    from zkstore.control.remote_backup import RemoteBackup
-
     if login.log_directory is not None:
         raise StorageError("--log-directory is for a data directory, not for a running server", advice="Leave it out")
     servers: str = login.server
@@ -83,8 +80,6 @@ def job_for(login: argparse.Namespace, at: str | None, room_check: RoomCheck, *,
 
 def write(job: RemoteBackup, output: AbstractContextManager[BinaryIO], progress: Progress) -> RemoteResult:
     """Write the backup. Raises StorageError and ConfigError."""
-    from zkstore.control import remote_backup
-
     try:
         return remote_backup.write(job, output, progress)
     except (StorageError, ConfigError):
@@ -112,9 +107,6 @@ def opened(
     Without history, the backup holds only the tree at `login.at`. `keeps_sessions` is the name of the command, if a
     server may start from its result.
     """
-    from zkstore.offline.backup.atomic_files import atomic_write
-    from zkstore.offline.backup.rotation import require_room
-
     server_options.log_in_as_owner_by_default(login)
     with closing(Unpacker(progress)) as temporary:  # It also removes its folders after SIGTERM and SIGHUP.
         file = temporary.new_folder() / "backup.zkb"

@@ -19,6 +19,9 @@ from zkstore.client import connect_string
 from zkstore.client import profile as profiles
 from zkstore.client.profile import Profile
 from zkstore.errors import ConfigError
+lazy from zkstore.control import local_servers
+lazy from zkstore.model.acl import OWNER_SCHEME
+lazy from zkstore.net.local_sockets import listens_on_loopback
 
 VARIABLE: Final = "ZKSTORE_SERVER"
 
@@ -182,8 +185,6 @@ def _fill_in_login(options: argparse.Namespace, profile: Profile) -> None:
 
 def _has_only_tls_here() -> bool:
     """Return whether this machine listens on the TLS port but not the plain one, as after `zkstore init`."""
-    from zkstore.net.local_sockets import listens_on_loopback  # Imported here so that other commands start faster.
-
     return listens_on_loopback(profiles.TLS_PORT) and not listens_on_loopback(connect_string.PORT)
 
 
@@ -193,9 +194,6 @@ def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_t
     A server's owner is a user who can read the token in its data directory. The token grants the superuser's rights.
     Return False if this user owns no server at that address.
     """
-    from zkstore.control import local_servers
-    from zkstore.model.acl import OWNER_SCHEME
-
     for server in local_servers.owned_at(host, port):
         _, secure_port = server.addresses.secure or ("", 0)
         is_tls = server.addresses.tls_files and secure_port == port
@@ -213,8 +211,6 @@ def only_local_server(parser: Parser, advice: str, data_dir: Path | None = None)
 
     If there is none, or there are several, end with a usage error that gives `advice`.
     """
-    from zkstore.control import local_servers
-
     servers = [each for each in local_servers.running() if data_dir is None or each.data_dir == data_dir]
     groups = local_servers.by_ensemble(servers)
     found = [each.client_address(is_secure=not each.addresses.plain) for each, *_ in groups]

@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import IO, Any, Final
+lazy import logging
 
 from zkstore.model import escaping
 
@@ -107,8 +108,6 @@ def print_error(text: str) -> None:
 @contextmanager
 def quiet_client_log() -> Iterator[None]:
     """Suppress the client's warnings, which are meant for programmers. Commands report failures themselves."""
-    import logging  # Imported here, because it would add some milliseconds to a run of a single shell command.
-
     logger = logging.getLogger("zkstore.client")
     level = logger.level
     logger.setLevel(logging.ERROR)

@@ -5,14 +5,11 @@ from __future__ import annotations
 import argparse
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import ssl
 
 from zkstore.cli.common.credentials import JAVA_OPTIONS
-
-if TYPE_CHECKING:
-    import ssl
-
-    from zkstore.client.session.connection import StreamDialler
+lazy from zkstore.cli.common import tls_options
+lazy from zkstore.client.session.connection import StreamDialler, dial_tcp, dial_tls
 
 
 def add_arguments(parser: argparse._ActionsContainer) -> None:
@@ -45,14 +42,10 @@ def tls_context(options: argparse.Namespace) -> ssl.SSLContext | None:
     """Return the SSL context for the flags of `add_arguments`, or None for plain TCP. Raises ConfigError."""
     if not may_request_tls(options):
         return None
-    from zkstore.cli.common import tls_options  # Imported here so that commands without TLS start faster.
-
     return tls_options.make_context(tls_options.from_arguments(options))
 
 
 def dialler(options: argparse.Namespace) -> StreamDialler:
     """Return the `dial` argument for `client.connect`. Raises ConfigError."""
-    from zkstore.client.session.connection import dial_tcp, dial_tls
-
     context = tls_context(options)
     return dial_tcp if context is None else dial_tls(context)

@@ -18,6 +18,7 @@ from zkstore.common.system import peak_resident_bytes
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError, StorageError
 from zkstore.offline.inspection.overlay import GUARD
 from zkstore.offline.inspection.report import Finding, Kind, Report, UnprovedError
+lazy from zkstore.server.runtime import memory
 
 _SHOWN_MAX: Final = 20
 _LISTED_MAX: Final = 1000
@@ -94,15 +95,11 @@ def conclude(command: str, work: Callable[[Report], Result], *, failure_code: in
 
 
 def _memory_limit_bytes() -> int | None:
-    from zkstore.server.runtime import memory  # Imported here, because most commands never call this function.
-
     return memory.default_limit_bytes()
 
 
 def _check_memory(read_limit_bytes: Callable[[], int | None]) -> None:
     """Raise MemoryError near a container's limit, at which the kernel would end the process without a message."""
-    from zkstore.server.runtime import memory
-
     if (limit_bytes := read_limit_bytes()) is not None and memory.resident_bytes() > limit_bytes:
         raise MemoryError
 

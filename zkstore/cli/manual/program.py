@@ -12,6 +12,7 @@ from typing import Final
 
 from zkstore import manual
 from zkstore.cli.common.parsing import Parser
+lazy from zkstore.cli.manual.layout import laid_out
 
 _WIDTH_MAX: Final = 120
 _HITS_MAX: Final = 20
@@ -79,9 +80,6 @@ def _show(text: str) -> None:
     if not sys.stdout.isatty():
         sys.stdout.write(text)
         return
-    # Imported late, because rich takes longer to load than the rest of this command.
-    from zkstore.cli.manual.layout import laid_out
-
     shown = laid_out(text, min(shutil.get_terminal_size().columns, _WIDTH_MAX))
     if shutil.which(_PAGER[0]) is None:
         sys.stdout.write(shown)

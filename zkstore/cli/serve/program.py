@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from functools import partial
 from importlib import import_module
 from pathlib import Path
+lazy import pickle
 
 import trio
 
@@ -33,6 +34,8 @@ from zkstore.server.host import lone_start
 from zkstore.server.process import serve, stop_on_stdin_eof
 from zkstore.server.runtime import late_imports, logs, output
 from zkstore.settings import plain
+lazy from zkstore.control import local_ensemble
+lazy from zkstore.offline import any_source
 
 logger = logging.getLogger(__name__)
 
@@ -115,8 +118,6 @@ def _check(command: str, config_path: Path | None, flags: dict[str, str], *, sta
 
 def _explain(error: ConfigError, config_path: Path | None) -> str:
     """Return the message for settings that cannot be loaded. The user may have named data in their place."""
-    from zkstore.offline import any_source  # A server that starts does not need it.
-
     if config_path is None or not any_source.looks_like_data(config_path):
         return shorten(str(error), MESSAGE_CHARACTERS_MAX)
     path = shlex.quote(str(config_path))
@@ -133,8 +134,6 @@ def _run_after_new_import(config: Config) -> int:
     read yet. Restarting with exec would change the process's name. It would also mean reading the configuration file
     a second time, which is impossible if the file is a pipe.
     """
-    import pickle
-
     pickled = pickle.dumps(config)
     os.environ[native.VARIABLE] = str(config.compiled).lower()
     for name in [name for name in sys.modules if name.partition(".")[0] == "zkstore"]:
@@ -185,32 +184,23 @@ def _is_refused_thread(error: BaseException) -> bool:
 
 def _run_local_ensemble(count: int, config_path: Path | None, flags: dict[str, str]) -> int:
     """Run several servers on this machine, and pass the remaining flags to each."""
-    # Imported here so that it does not delay the start of a single server.
-    from zkstore.control.local_ensemble import (
-        CLIENT_PORT,
-        PER_SERVER_SETTINGS,
-        LocalEnsemble,
-        default_directory,
-        prepare,
-    )
-
     with ExitStack() as claims:
         try:
             if config_path is not None:
                 raise ConfigError(f"{config_path}: with --ensemble each server has a file of its own, below --data-dir")
-            if unsuitable := flags.keys() & PER_SERVER_SETTINGS:
+            if unsuitable := flags.keys() & local_ensemble.PER_SERVER_SETTINGS:
                 name = min(unsuitable)
                 raise ConfigError(f"--{name.replace('_', '-')} is for one server, not for an ensemble")
             directory = value_parsers.directory(
-                flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", default_directory()))
+                flags.pop("data_dir", os.environ.get("ZKSTORE_DATA_DIR", local_ensemble.default_directory()))
             )
-            port = plain.whole_number(1, 65535)(flags.pop("client_port", str(CLIENT_PORT)))
-            servers = prepare(directory, count, port, claims)
+            port = plain.whole_number(1, 65535)(flags.pop("client_port", str(local_ensemble.CLIENT_PORT)))
+            servers = local_ensemble.prepare(directory, count, port, claims)
         except (ConfigError, ValueError) as error:
             reason = error if isinstance(error, ConfigError) else f"--data-dir and --client-port: give {error}"
             print(f"zkstore serve: {reason}", file=sys.stderr)
             return 2
-        return trio.run(LocalEnsemble(servers, flags, _announce).run)
+        return trio.run(local_ensemble.LocalEnsemble(servers, flags, _announce).run)
 
 
 _announced: set[str] = set()

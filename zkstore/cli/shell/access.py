@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from zkstore.cli.common.acl_format import exact_acl_value
 from zkstore.cli.common.terminal import on_a_line
@@ -14,9 +14,8 @@ from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.identity_names import NO_USER, identity_text
-
-if TYPE_CHECKING:
-    from zkstore.cli.shell.live_shell import LiveShell
+lazy from zkstore.cli.shell import recursive_writes
+lazy from zkstore.cli.shell.live_shell import LiveShell
 
 
 async def _get_acl(shell: Shell, line: CommandLine) -> CommandResult:
@@ -32,8 +31,6 @@ async def _set_acl(shell: LiveShell, line: CommandLine) -> CommandResult:
     acl = parse_acl(line.word(1))
     version = line.number("-v", default=-1)
     if "-R" in line.flags:
-        from zkstore.cli.shell import recursive_writes
-
         if "--dry-run" in line.flags:
             return await recursive_writes.preview_set_acl(shell, path, acl)
         return await recursive_writes.set_acl(shell, path, acl, version, shows_stat="-s" in line.flags)

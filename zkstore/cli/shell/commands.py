@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 from shlex import quote
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
+lazy import difflib
 
 from zkstore.cli.shell import access, formatting, help_pages, membership, put, quotas, watches, znodes
 from zkstore.cli.shell.formatting import CommandResult
@@ -13,9 +14,9 @@ from zkstore.cli.shell.syntax import FILE, Command, CommandLine, UsageError, spl
 from zkstore.errors import ClientError, ZkStoreError
 from zkstore.model.escaping import escape_line
 from zkstore.version import VERSION
-
-if TYPE_CHECKING:
-    from zkstore.cli.shell.live_shell import LiveShell
+lazy from zkstore.cli.common.hints import MISSING_SHELL_COMMANDS
+lazy from zkstore.cli.shell import recipes
+lazy from zkstore.cli.shell.live_shell import LiveShell
 
 _SIMILARITY_CUTOFF: Final = 0.7
 # What to suggest for commands that do not exist here.
@@ -44,8 +45,6 @@ def _search(what: str) -> Command:
     """Return the definition of the command `what`, which is "locks" or "services"."""
 
     async def search(shell: Shell, line: CommandLine) -> CommandResult:
-        from zkstore.cli.shell import recipes  # Imported here so that other commands start faster.
-
         return await recipes.search(shell, line, what)
 
     return Command(
@@ -156,10 +155,6 @@ def is_one_shot(words: list[str]) -> bool:
 def _find_command(name: str) -> Command:
     if name in COMMANDS:
         return COMMANDS[name]
-    import difflib  # only needed after a typo
-
-    from zkstore.cli.common.hints import MISSING_SHELL_COMMANDS
-
     if way := MISSING_SHELL_COMMANDS.get(name):
         raise UsageError(f"Command not found {name}; {way}")
     near = next((known for known in COMMANDS if known.lower() == name.lower()), None)

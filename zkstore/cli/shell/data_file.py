@@ -6,6 +6,8 @@ import os
 import stat
 from typing import Final
 
+lazy import trio
+
 from zkstore.cli.common.credentials import STDIN_NAMES
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import FILE, CommandLine, UsageError, data_of
@@ -25,8 +27,6 @@ async def data_of_line(shell: Shell, line: CommandLine) -> bytes:
 
 async def read(shell: Shell, name: str) -> bytes:
     """Return a file's content. Ctrl-C cancels the wait for a pipe. Raises UsageError and ClientError."""
-    import trio  # Commands without a file start faster without it.
-
     if not name or "\0" in name:
         raise UsageError(f"{FILE} takes the name of a file, or - for standard input")
     if name in STDIN_NAMES and shell.settings.input_use:

@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import CommandLine, UsageError
 from zkstore.errors import HistoryError, NoNodeError, RequestError, SessionExpiredError, SessionLostError
 from zkstore.model.stat import Stat
-
-if TYPE_CHECKING:
-    from zkstore.cli.shell.live_shell import LiveShell
+lazy from zkstore.cli.shell.live_shell import LiveShell
+lazy from zkstore.client.resumable_watch import ResumableWatch
+lazy from zkstore.offline.inspection import time_parsing
 
 AT = "--at"
 FROM = "--from"
 
 
 async def _zxid(shell: Shell, text: str, path: str) -> int:
-    from zkstore.offline.inspection import time_parsing  # Imported here so that other commands start faster.
-
     try:
         return await shell.client.history.resolve(time_parsing.with_zone(text))
     except RequestError as error:  # This request has no path, so report the command's path.
@@ -77,8 +74,6 @@ async def watch(shell: LiveShell, line: CommandLine, path: str) -> None:
     after_zxid = await _zxid(shell, line.values[FROM], path)
     if not (await shell.client.history.facts()).sees_all:
         shell.print_error("only the user super sees events of znodes that no longer exist (`zkstore manual security`)")
-    from zkstore.client.resumable_watch import ResumableWatch  # Imports trio, which most commands avoid.
-
     async with shell.renewing_client() as client:
         resumable = ResumableWatch(client, path, after_zxid, shell.print_event)
         while True:

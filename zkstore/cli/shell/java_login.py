@@ -26,6 +26,9 @@ from typing import Final
 from zkstore.cli.common import terminal
 from zkstore.cli.common.credentials import JAVA_OPTIONS, Identities
 from zkstore.errors import ConfigError
+lazy from zkstore.common import decoding, gssapi
+lazy from zkstore.server.access import jaas
+lazy from zkstore.server.config import properties
 
 _FILE: Final = "java.security.auth.login.config"
 _SECTION: Final = "zookeeper.sasl.clientconfig"
@@ -38,8 +41,6 @@ def from_variables(environ: Mapping[str, str]) -> Identities:
     """Return the identity from the JAAS file that the JVM options name, if there is one."""
     if not any(_FILE in environ.get(name, "") for name in JAVA_OPTIONS):
         return Identities()
-    from zkstore.server.config import properties  # Imported here because most runs have no JAAS file.
-
     options = dict(option for name in JAVA_OPTIONS for option in properties.from_options(environ.get(name, "")))
     if _FILE not in options or options.get(_SWITCH, "").lower() == "false":
         return Identities()
@@ -56,9 +57,6 @@ def _read(path: Path, name: str, jvm_options: Mapping[str, str]) -> bytes | None
 
     Raises ConfigError.
     """
-    from zkstore.common import decoding
-    from zkstore.server.access import jaas
-
     try:
         text = decoding.read(path)
     except OSError as error:
@@ -79,8 +77,6 @@ def _read(path: Path, name: str, jvm_options: Mapping[str, str]) -> bytes | None
 
 def _configure_kerberos(options: Mapping[str, str], jvm_options: Mapping[str, str], place: str) -> None:
     """Configure GSSAPI with the krb5.conf and the module's keytab, if they are given. Raises ConfigError."""
-    from zkstore.common import gssapi
-
     if _KRB5_CONF in jvm_options:
         gssapi.use_configuration(Path(jvm_options[_KRB5_CONF]))
     if "keyTab" not in options:

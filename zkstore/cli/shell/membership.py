@@ -11,6 +11,8 @@ from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError
 from zkstore.errors import ConfigError
+lazy from zkstore.common import decoding
+lazy from zkstore.server.config import properties
 
 _RECONFIG_USAGE: Final = (
     "[-s] [-v version] [[-file path] | [-members serverID=host:port1:port2;port3[,...]*]] | "
@@ -84,10 +86,6 @@ def _version(word: str) -> int:
 
 def _members(path: Path) -> str:
     """Read a membership file and return its lines, except `version`, which does not apply to the new membership."""
-    # Imported here so that other commands start faster.
-    from zkstore.common import decoding
-    from zkstore.server.config import properties
-
     try:
         given = properties.parse(decoding.read(path), str(path))
     except (OSError, ConfigError) as error:

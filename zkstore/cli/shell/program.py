@@ -17,6 +17,7 @@ from zkstore.client.operations import Operations
 from zkstore.client.session.one_shot import finish, open_session
 from zkstore.client.watch_table import WatchTable
 from zkstore.errors import ConfigError
+lazy from zkstore.cli.shell import repl
 
 _EXAMPLES = """\
 examples:
@@ -109,8 +110,6 @@ def _input_use(options: argparse.Namespace) -> str:
 def _run(settings: Settings, command: list[str]) -> int:
     status = _run_blocking(settings, command) if command else None
     if status is None:
-        from zkstore.cli.shell import repl  # Imports trio, which takes longer than a request does.
-
         status = repl.run(settings, command)
     return status
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkstore.cli.common import planned_writes
 from zkstore.cli.common.progress import progress_to_stderr
@@ -25,9 +25,7 @@ from zkstore.common.progress import Progress
 from zkstore.errors import BadArgumentsError, ClientError, NoNodeError, NotEmptyError, RequestError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line
-
-if TYPE_CHECKING:
-    from zkstore.cli.shell.live_shell import LiveShell
+lazy from zkstore.cli.shell.live_shell import LiveShell
 
 _DELETE_FAILED: Final = "Failed to delete some node(s) in the subtree!"  # as in zkCli.sh
 

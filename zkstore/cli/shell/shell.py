@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import ssl
+lazy from contextlib import AbstractAsyncContextManager
 
 from zkstore.cli.common import terminal
 from zkstore.cli.shell import formatting
@@ -11,13 +13,8 @@ from zkstore.cli.shell.formatting import CommandResult
 from zkstore.client.operations import Operations
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import ClientError
-
-if TYPE_CHECKING:
-    import ssl
-    from contextlib import AbstractAsyncContextManager
-
-    from zkstore.client import Watch
-    from zkstore.client.client import Client
+lazy from zkstore.client import Watch
+lazy from zkstore.client.client import Client
 
 HISTORY_LINES: Final = 11
 """How many commands `history` shows: itself and the ten before it."""

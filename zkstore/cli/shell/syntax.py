@@ -9,7 +9,7 @@ import re
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.common import durations
@@ -17,9 +17,7 @@ from zkstore.errors import ZkStoreError
 from zkstore.model import paths
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line
-
-if TYPE_CHECKING:
-    from zkstore.cli.shell.live_shell import LiveShell
+lazy from zkstore.cli.shell.live_shell import LiveShell
 
 # Matches one word: "a b", 'a b' or ab. Quoting can begin only at the start of a word. There is no escape character.
 _WORD: Final = re.compile(r"""\s*(?:"(?P<double>[^"]*)"|'(?P<single>[^']*)'|(?P<plain>[^\s"']\S*))""")

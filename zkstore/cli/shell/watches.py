@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkstore.cli.common import terminal
 from zkstore.cli.shell import formatting, history
@@ -11,9 +11,8 @@ from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path
 from zkstore.model.watches import WatchKind
 from zkstore.protocol.opcodes import AddWatchMode
-
-if TYPE_CHECKING:
-    from zkstore.cli.shell.live_shell import LiveShell
+lazy from zkstore.cli.shell.live_shell import LiveShell
+lazy from zkstore.control.lasting_watch import LastingWatch, Report
 
 _KINDS: Final = {
     "-c": WatchKind.CHILDREN,
@@ -50,7 +49,6 @@ async def _watch(shell: LiveShell, line: CommandLine) -> CommandResult:
     if history.FROM in line.values:
         await history.watch(shell, line, path)
         return CommandResult()
-    from zkstore.control.lasting_watch import LastingWatch, Report  # Imports trio, which most commands avoid.
 
     def tell(report: Report) -> None:
         if shell.settings.as_json:

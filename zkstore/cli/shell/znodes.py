@@ -23,6 +23,7 @@ from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
 from zkstore.model.acl import OPEN_ACL, READ, Acl
 from zkstore.model.escaping import escape_line, is_text
 from zkstore.model.paths import ROOT, is_reserved
+lazy from zkstore.cli.shell import recursive_writes, tree_data
 
 LISTS_AT_ONCE: Final = 100
 """How many listings are pipelined, so that they share one round trip to a distant server."""
@@ -210,8 +211,6 @@ async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
     if batch is None and not is_dry_run and (count := await _delete_at_once(shell, top)):
         return CommandResult(value=count)
     client = shell.live_client()
-    from zkstore.cli.shell import recursive_writes
-
     return await recursive_writes.delete_all(shell, client, top, batch, is_dry_run=is_dry_run)
 
 
@@ -238,8 +237,6 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
     if depth < 0:
         raise UsageError("--depth takes a number from 0 up")
     if "--data" in line.flags:
-        from zkstore.cli.shell import tree_data  # Imports trio, which most commands avoid.
-
         return await tree_data.draw(shell, path, depth)
 
     root: dict[str, formatting.DrawnTree] = {}

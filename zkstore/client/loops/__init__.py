@@ -9,16 +9,16 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Generator
-from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Generic, Protocol, Self, TypeVar
+lazy import socket
+lazy import ssl
 
 import anyio
 import anyio.lowlevel
 
 from zkstore.common.system import clock_s as clock_s
-
-if TYPE_CHECKING:
-    import socket
-    import ssl
+lazy from zkstore.client.loops.asyncio_loop import AsyncioLoop
+lazy from zkstore.client.loops.trio_loop import TrioLoop
 
 T = TypeVar("T")
 
@@ -99,12 +99,8 @@ def current() -> Loop:
     """Return the loop in which the caller runs."""
     name = running()
     if name == "trio":
-        from zkstore.client.loops.trio_loop import TrioLoop
-
         return TrioLoop(clock_s)
     if name == "asyncio":
-        from zkstore.client.loops.asyncio_loop import AsyncioLoop
-
         return AsyncioLoop(clock_s)
     raise RuntimeError("this needs asyncio or trio running; without an event loop, use connect_blocking()")
 

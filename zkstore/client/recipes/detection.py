@@ -7,14 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
+from typing import Final, Literal, NamedTuple, Protocol
 
 from zkstore.client.chroot import child_of
 from zkstore.client.recipes.sequence_numbers import NUMBER
 from zkstore.model.stat import Stat
-
-if TYPE_CHECKING:
-    from zkstore.client.recipes.service_formats import Instance
+lazy from zkstore.client.recipes.service_formats import Instance, read_instance
 
 Kind = Literal["exclusive", "read", "lease"]
 
@@ -327,9 +325,6 @@ def detect_service(path: str, source: VisibleZnodes) -> DetectedRecipe | None:
 
 
 def _instances(paths: Sequence[str], source: VisibleZnodes) -> list[Participant]:
-    # Imported here, so that locks do not load json and dataclasses.
-    from zkstore.client.recipes.service_formats import read_instance
-
     found = []
     for path, znode in source.read(paths).items():
         data, stat = znode or (None, None)

@@ -8,7 +8,7 @@ import uuid
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Self, TypeVar
+from typing import Any, Final, Generic, NamedTuple, Self, TypeVar
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of, parent_of
@@ -27,9 +27,7 @@ from zkstore.client.recipes.service_formats import (
 )
 from zkstore.errors import ClientError, ConfigError
 from zkstore.model.acl import Acl
-
-if TYPE_CHECKING:
-    from zkstore.client.recipes.mirror import Changes, Mirror
+lazy from zkstore.client.recipes.mirror import Changes, Mirror
 
 T = TypeVar("T")
 

@@ -29,6 +29,7 @@ from zkstore.client.session.state import SessionState
 from zkstore.errors import AuthFailedError, ConnectionLossError, ProtocolError
 from zkstore.limits import PASSWORD_BYTES
 from zkstore.protocol.records import ConnectRequest, ConnectResponse
+lazy from zkstore.client.session.ping_thread import PingThread
 
 PAUSE_S_MIN = 0.05
 PAUSE_S_MAX = 1.0
@@ -151,8 +152,6 @@ class Connector:
         dial = self._servers.dialler_of(server)
         relay = None
         if session.has_ping_thread:
-            from zkstore.client.session.ping_thread import PingThread
-
             relay = PingThread()
         reason = NO_ANSWER
         self._servers.note_attempt(server)

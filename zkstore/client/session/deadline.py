@@ -21,16 +21,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from threading import Lock
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+lazy import logging
 
 from zkstore.errors import NoAuthError, SessionExpiredError, SessionMovedError
 from zkstore.model.integers import hex_text
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.multi import MultiResponse
-
-if TYPE_CHECKING:
-    import logging
 
 NO_SESSION_CODES: Final = (SessionExpiredError.code, SessionMovedError.code)
 """A reply with any other code shows that the server had the session."""
@@ -177,6 +175,4 @@ def is_committed(frame: bytes) -> bool:
 
 
 def log() -> logging.Logger:
-    import logging  # Imported here, because it is slow to load and most clients never log.
-
     return logging.getLogger("zkstore.client")

@@ -6,6 +6,9 @@ import sys
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final, TypeVar
+lazy import secrets
+
+lazy import anyio.to_thread
 
 from zkstore.client.session.frames import FrameConnection, RequestSender
 from zkstore.errors import AuthFailedError, TicketError
@@ -13,6 +16,9 @@ from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ReplyHeader, RequestHeader, SaslPacket
+lazy from zkstore.client import loops
+lazy from zkstore.common import gssapi
+lazy from zkstore.protocol import digest_md5
 
 _Result = TypeVar("_Result")
 
@@ -44,10 +50,6 @@ async def log_in(credential: bytes | None, exchange: TokenExchange, host: str) -
 
 
 async def _log_in_digest(given: str, exchange: TokenExchange) -> None:
-    import secrets  # Imported here, because most clients never need these.
-
-    from zkstore.protocol import digest_md5
-
     user, _, password = given.partition(":")
     challenge = await exchange(b"")
     if challenge is None:
@@ -58,8 +60,6 @@ async def _log_in_digest(given: str, exchange: TokenExchange) -> None:
 
 
 async def _log_in_gssapi(server: str, exchange: TokenExchange) -> None:
-    from zkstore.common import gssapi
-
     async def asked(token: bytes) -> bytes:
         reply = await exchange(token)
         if reply is None:
@@ -85,10 +85,6 @@ async def _run_in_thread(work: Callable[[], _Result]) -> _Result:
     """Run `work` in a thread, because it may wait for the KDC. Without an event loop, call it directly."""
     if "anyio" not in sys.modules:
         return work()
-    import anyio.to_thread
-
-    from zkstore.client import loops
-
     return await anyio.to_thread.run_sync(work, abandon_on_cancel=True) if loops.running() else work()
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from math import inf
 from typing import Any
 
+lazy import trio
+
 from zkstore.client import loops
 from zkstore.client.loops import Mailbox
 from zkstore.client.session.state import SessionState
@@ -25,8 +27,6 @@ class StateChannels:
         sender: Any
         receiver: Any
         if loops.wants_trio():
-            import trio
-
             sender, receiver = trio.open_memory_channel[SessionState](inf)
         else:
             sender = receiver = Mailbox[SessionState]()

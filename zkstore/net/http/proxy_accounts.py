@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from functools import cache
 from typing import Final
+lazy import pwd  # Windows lacks it.
 
 from zkstore.common import system
 
@@ -28,8 +29,6 @@ def owns(peer: tuple[str, int], own: tuple[str, int]) -> bool:
 
 @cache
 def _is_web_servers(user_id: int) -> bool:
-    import pwd  # Windows lacks it.
-
     try:
         if user_id == _NOBODY:
             return (system.OWN_PROCESS / "uid_map").read_text().split() == _ALL_IDS_MAPPED

@@ -12,14 +12,14 @@ import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+
+lazy from cryptography import x509
+lazy from cryptography.x509 import Name
 
 from zkstore.key_files.pem import Block
 from zkstore.net.tls.expiry import Expiry
 from zkstore.net.tls.openssl import FullHandshakeContext
-
-if TYPE_CHECKING:
-    from cryptography.x509 import Name
 
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
 _CERTIFICATE_REVOKED: Final = 23  # X509_V_ERR_CERT_REVOKED
@@ -40,8 +40,6 @@ class Revocations:
     """
 
     def __init__(self, lists: Iterable[Block], authorities: Iterable[Block] = ()) -> None:
-        from cryptography import x509  # Most servers never need it.
-
         self._parse = x509.load_der_x509_certificate
         self._revoked: dict[x509.Name, set[int]] = {}
         ends: dict[str, datetime] = {}

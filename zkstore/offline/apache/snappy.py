@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO, Final
 
+lazy import cramjam
+
 from zkstore.errors import DamageError
 from zkstore.model.integers import INT32
 
@@ -22,8 +24,6 @@ _BLOCK_BYTES_MAX: Final = 64 << 20
 
 def blocks(file: BinaryIO, where: Path) -> Iterator[bytes]:
     """Yield the decompressed blocks. Raises DamageError if the file is corrupt or truncated."""
-    import cramjam  # Imported here because few snapshots use Snappy.
-
     if not file.read(_HEADER_BYTES).startswith(MAGIC):
         raise DamageError("this does not begin as a file that was compressed by snappy-java", where=where)
     while head := file.read(INT32.size):

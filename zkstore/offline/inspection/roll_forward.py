@@ -14,7 +14,8 @@ import os
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from tempfile import NamedTemporaryFile
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+lazy import sqlite3  # Only a long log needs it, and a Python may lack it.
 
 from zkstore.common.system import SHARED_MEMORY
 from zkstore.errors import DamageError
@@ -24,9 +25,6 @@ from zkstore.offline.inspection.protocols import SegmentLog, TreeImage
 from zkstore.storage.lmdb_file.page_file import Rows
 from zkstore.storage.lmdb_file.tables import SLICE_LEAVES
 from zkstore.storage.tree_image import ImageMark, TreeCounts
-
-if TYPE_CHECKING:
-    from sqlite3 import Connection
 
 STEP_BYTES: Final = 16 << 20
 """The bytes of log in one step. Its txns need about ten times as much memory."""
@@ -50,8 +48,6 @@ def roll_forward(image: TreeImage, log: SegmentLog | None, zxid: int, step_bytes
     digests: dict[int, int] = {}
     step = Overlay(image, log, zxid, step_bytes, digests)
     if not step.is_done:
-        import sqlite3  # Only a long log needs it, and a Python may lack it.
-
         with closing(_RolledImage(image, _temporary_database())) as rolled:
             try:
                 while not step.is_done:
@@ -63,13 +59,11 @@ def roll_forward(image: TreeImage, log: SegmentLog | None, zxid: int, step_bytes
     return ReplayResult(step.zxid, step.digest, step.damage)
 
 
-def _temporary_database() -> Connection:
+def _temporary_database() -> sqlite3.Connection:
     """Open a database in a file without a name.
 
     If no temporary directory is writable, as in a container with a read-only root, the file goes to shared memory.
     """
-    import sqlite3
-
     usual = (os.environ.get("SQLITE_TMPDIR", ""), os.environ.get("TMPDIR", ""), "/var/tmp", "/tmp")
     if any(os.access(each, os.W_OK) for each in usual) or not os.access(SHARED_MEMORY, os.W_OK):
         return sqlite3.connect("")
@@ -82,7 +76,7 @@ class _RolledImage:
 
     counts: TreeCounts | None = None
 
-    def __init__(self, image: TreeImage, changed: Connection) -> None:
+    def __init__(self, image: TreeImage, changed: sqlite3.Connection) -> None:
         self._image = image
         self.mark = image.mark
         self.name = image.name

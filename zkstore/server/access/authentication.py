@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+lazy from collections.abc import Callable
 
 from zkstore.errors import ConfigError
 from zkstore.model.acl import DEFAULT_SCHEMES
 from zkstore.replica.sasl import SaslLogin, SaslSettings
 from zkstore.server.config.config import Config
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from zkstore.net.tls.certificates import Certificates, TlsSettings
-    from zkstore.server.access.sasl_users import SaslUsers
+lazy from zkstore.net.tls.certificates import Certificates, TlsSettings
+lazy from zkstore.server.access import kerberos
+lazy from zkstore.server.access.sasl_users import SaslUsers
 
 logger = logging.getLogger(__name__)
 
@@ -57,8 +55,6 @@ def load(config: Config) -> Authentication:
         fixed[_SUPER] = config.sasl_super_password
     users = None
     if config.sasl_users_file is not None:
-        from zkstore.server.access.sasl_users import SaslUsers  # Imported lazily: most servers have no such file.
-
         users = SaslUsers(config.sasl_users_file, config.sasl_section, fixed)
     passwords = fixed if users is None else users.passwords
 
@@ -83,8 +79,6 @@ def _kerberos(config: Config, users: SaslUsers | None) -> Callable[[], SaslLogin
     """Return a factory for Kerberos logins, or None if the users file names no server keys."""
     if users is None or users.keys is None:
         return None
-    from zkstore.server.access import kerberos
-
     return kerberos.log_in_factory(users, config)
 
 
@@ -93,8 +87,6 @@ def _certificates(config: Config) -> tuple[Certificates | None, Certificates | N
     peers = None if config.ensemble is None else config.ensemble.tls
     if not config.speaks_tls and peers is None:
         return None, None
-    from zkstore.net.tls.certificates import Certificates  # Imported lazily: only TLS needs it.
-
     return (
         Certificates(tls_settings(config)) if config.speaks_tls else None,
         None if peers is None else Certificates(peers, dials=True),
@@ -108,8 +100,6 @@ def tls_settings(config: Config) -> TlsSettings:
             "TLS needs ssl.keyStore.location (--tls-certificate-file): name a PEM file with the server's certificate "
             "and its private key, or remove secureClientPort and client.portUnification"
         )
-    from zkstore.net.tls.certificates import TlsSettings
-
     return TlsSettings(
         certificate_file=config.tls_certificate_file,
         key_file=config.tls_key_file,

@@ -14,7 +14,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -30,9 +30,8 @@ from zkstore.server.http_rights import HttpRights
 from zkstore.server.reports import ensemble_reports
 from zkstore.server.runtime import late_imports
 from zkstore.server.view import ServerView
-
-if TYPE_CHECKING:
-    from zkstore.client.client import Client
+lazy from zkstore.client.client import Client, connect
+lazy from zkstore.client.session.connection import dial_in_process
 
 REPORT: Final = "limits"
 REFUSAL_S: Final = 3_600
@@ -188,9 +187,6 @@ class _Call(Call):
     async def _client(self) -> AsyncIterator[Client]:
         """Open a session on the caller's behalf, and sync, so that this server's tree has all earlier limits."""
         await late_imports.load("zkstore.client.client")
-        from zkstore.client.client import connect
-        from zkstore.client.session.connection import dial_in_process
-
         peer = self._request.acl_address, self._request.port or 1
         identities = self._rights.authenticated
         dial = dial_in_process(lambda theirs: self._view.port.adopt(theirs, peer, identities, self._request.address))

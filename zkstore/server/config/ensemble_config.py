@@ -13,8 +13,10 @@ from zkstore.errors import ConfigError
 from zkstore.net.listeners import Encryption
 from zkstore.server.config.ensemble_settings import EnsembleSettings
 from zkstore.server.config.value_parsers import ensemble_secrets
+lazy from zkstore.net.peers import authentication
+lazy from zkstore.net.tls import certificates
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # A dataclass would resolve a lazy import that names the type of a field.
     from zkstore.net.peers.authentication import EnsembleSecret
     from zkstore.net.tls.certificates import TlsSettings
 
@@ -150,9 +152,7 @@ def _secret(settings: EnsembleSettings) -> EnsembleSecret | None:
                 "zkstore.ensembleSecretFile, too, or remove it"
             )
         return None
-    from zkstore.net.peers.authentication import EnsembleSecret
-
-    return EnsembleSecret(secrets, is_optional)
+    return authentication.EnsembleSecret(secrets, is_optional)
 
 
 def _login(settings: EnsembleSettings) -> tuple[str, str] | None:
@@ -177,16 +177,14 @@ def _read_secrets(path: Path) -> tuple[str, ...]:
 
 def tls_settings(settings: EnsembleSettings) -> TlsSettings:
     """Return the settings for mutual TLS between servers. Raises ConfigError."""
-    from zkstore.net.tls.certificates import PEER_SETTING_NAMES, TlsSettings
-
     if settings.quorum_tls_certificate_file is None:
-        raise _missing_store(PEER_SETTING_NAMES.key_store, "--quorum-tls-certificate-file")
+        raise _missing_store(certificates.PEER_SETTING_NAMES.key_store, "--quorum-tls-certificate-file")
     if settings.quorum_tls_ca_file is None:
-        raise _missing_store(PEER_SETTING_NAMES.trust_store, "--quorum-tls-ca-file")
+        raise _missing_store(certificates.PEER_SETTING_NAMES.trust_store, "--quorum-tls-ca-file")
 
     versions = settings.quorum_tls_protocols or settings.quorum_tls_protocol
     checks_names = settings.quorum_tls_checks_names
-    tls = TlsSettings(
+    tls = certificates.TlsSettings(
         certificate_file=settings.quorum_tls_certificate_file,
         key_file=settings.quorum_tls_key_file,
         key_password=settings.quorum_tls_key_password,
@@ -198,7 +196,7 @@ def tls_settings(settings: EnsembleSettings) -> TlsSettings:
         ciphers=settings.quorum_tls_ciphers,
         checks_names=checks_names,
         checks_callers=checks_names and settings.quorum_tls_checks_callers,
-        names=PEER_SETTING_NAMES,
+        names=certificates.PEER_SETTING_NAMES,
     )
     return tls if versions is None else replace(tls, versions=versions)
 

@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping, MutableMapping
 from enum import Enum, auto
 from pathlib import Path
 from typing import Final, NamedTuple
+lazy import difflib
 
 from zkstore.common import decoding
 from zkstore.errors import ConfigError
@@ -483,8 +484,6 @@ def unknown_variable_warnings(environ: Mapping[str, str]) -> list[str]:
 
 def _hint(prefix: str, name: str, value: str) -> str:
     """Return a "did you mean" suffix for a warning, or "". Raises ConfigError if `name` looks security-related."""
-    import difflib  # Only unknown names need it.
-
     # Suggest neither the bare prefix ZOO_CFG_, nor a ZOOKEEPER_* variable that has no effect.
     left_out = Kind.IGNORED if prefix == CONFLUENT else Kind.ANY_SETTING
     known = [row.name.removeprefix(prefix) for row in VARIABLES if row.name.startswith(prefix) and row.kind != left_out]

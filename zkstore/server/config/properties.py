@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
+lazy import javaproperties
+
 from zkstore.common.decoding import lines
 from zkstore.errors import ConfigError
 from zkstore.server.config.value_cleanup import split_words
@@ -29,8 +31,6 @@ def parse(text: str, name: str) -> list[Property]:
 
     Raises ConfigError, whose message calls the file `name`.
     """
-    import javaproperties  # Imported here because it loads packages for XML and HTTP, and many runs have no such file.
-
     if sum(map(is_continued, lines(text))) > _CONTINUED_LINES_MAX:
         raise ConfigError(f"{name}: more than {_CONTINUED_LINES_MAX:,} lines end in a backslash; join some of them")
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
+lazy import tomllib
 
 from zkstore.common import decoding, failpoints
 from zkstore.errors import ConfigError
@@ -204,8 +205,6 @@ def _read(path: Path) -> str:
 
 
 def _from_toml(text: str, path: Path) -> Iterator[RawSetting]:
-    import tomllib  # Imported here because few servers use TOML.
-
     lines = decoding.lines(text)
     for number, line in enumerate(lines, 1):
         if _DEEP_KEY.match(line):  # `tomllib` takes quadratic time and memory for it.

@@ -10,6 +10,7 @@ import logging
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
+lazy import difflib
 
 from zkstore.errors import ConfigError
 from zkstore.server.config import settings, sources, unsupported_settings, value_parsers
@@ -150,8 +151,6 @@ class _Suggestion(NamedTuple):
 
 
 def _suggest(given: RawSetting) -> _Suggestion:
-    import difflib
-
     key = given.key.lower()
     if given.label == f"{sources.PREFIX}{given.key.upper()}":  # It is a ZKSTORE_* variable.
         fields = {setting.field: setting for setting in settings.SETTINGS}

@@ -17,6 +17,7 @@ from zkstore.settings.plain import (
     whole_number,
     words,
 )
+lazy from zkstore.model import kerberos_names
 
 _PROVIDERS: Final = {
     "DigestAuthenticationProvider": "digest",
@@ -248,8 +249,6 @@ def ciphers(text: str) -> tuple[str, ...]:
 
 def kerberos_rules(text: str) -> str:
     """Validate auth_to_local rules, in the syntax of krb5.conf and Hadoop."""
-    from zkstore.model import kerberos_names  # Most servers have no such rules.
-
     kerberos_names.parse_rules(text)
     return text
 

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import trio
 
@@ -25,11 +25,9 @@ from zkstore.server.health.kinds import WarningKind
 from zkstore.server.health.large_znodes import LargeZnodes
 from zkstore.server.health.scrubs import ScrubStatus
 from zkstore.storage.disk_space import tree_bytes
-
-if TYPE_CHECKING:
-    from zkstore.net.clients.client_certificates import ClientCertificates
-    from zkstore.net.tls.certificates import Certificates
-    from zkstore.net.tls.expiry import Expiry
+lazy from zkstore.net.clients.client_certificates import ClientCertificates
+lazy from zkstore.net.tls.certificates import Certificates
+lazy from zkstore.net.tls.expiry import Expiry
 
 logger = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -19,10 +19,10 @@ from zkstore.replica.mirrors import Gap, MirrorStream, Piece
 from zkstore.replica.replica import Replica
 from zkstore.server.config.config import Config
 from zkstore.server.runtime import memory
-
-if TYPE_CHECKING:
-    from zkstore.history.files import HistoryFiles
-    from zkstore.history.mirror_replay import AclHistory
+lazy from zkstore.history import mirror_replay
+lazy from zkstore.history.access import HistoryAccess
+lazy from zkstore.history.files import HistoryFiles
+lazy from zkstore.history.mirror_replay import AclHistory
 
 logger = logging.getLogger(__name__)
 
@@ -104,11 +104,6 @@ class MirrorCatchUp:
             return None
 
     def _read(self, gap: Gap) -> Piece:
-        # Imported here, in the thread, so that clients need not wait.
-        from zkstore.history import mirror_replay
-        from zkstore.history.access import HistoryAccess
-        from zkstore.history.files import HistoryFiles
-
         if self._open is None:
             files = HistoryFiles(*self._directories, memory.guard, stays_open=True, on_damage=self._on_damage)
             self._open = files, mirror_replay.AclHistory(files)

@@ -9,7 +9,7 @@ import logging
 import math
 from collections.abc import Awaitable, Callable
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -22,9 +22,8 @@ from zkstore.replica.waiting import HistoryRead
 from zkstore.server.config.config import Config
 from zkstore.server.runtime import late_imports, memory
 from zkstore.storage.backup_markers import write_last_backup
-
-if TYPE_CHECKING:
-    from zkstore.server.history.reader import HistoryReader
+lazy from zkstore.history.files import HistoryFiles
+lazy from zkstore.server.history.reader import HistoryReader, decode_query
 
 logger = logging.getLogger(__name__)
 
@@ -69,9 +68,6 @@ class HistoryService:
 
     @cached_property
     def _reader(self) -> HistoryReader:
-        from zkstore.history.files import HistoryFiles
-        from zkstore.server.history.reader import HistoryReader
-
         data_dir = self._config.data_dir
         files = HistoryFiles(data_dir, self._config.data_log_dir, memory.guard, on_damage=self._on_damage)
         return HistoryReader(files, lambda: self._replica.tree, partial(write_last_backup, data_dir))
@@ -132,8 +128,6 @@ class HistoryService:
                 await self._serve(lookup, end_zxid)
 
     async def _serve(self, lookup: HistoryRead, end_zxid: int) -> None:
-        from zkstore.server.history.reader import decode_query
-
         query = decode_query(self._replica, lookup)._replace(end_zxid=end_zxid)
         await self._await_log(end_zxid)
         code, body = await trio.to_thread.run_sync(self._reader.execute, query, abandon_on_cancel=True)

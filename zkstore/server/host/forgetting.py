@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -26,9 +26,7 @@ from zkstore.replica.replica import Replica
 from zkstore.server.host.checkpoints import Checkpoints
 from zkstore.storage.log_metadata import LastForgetRequest
 from zkstore.storage.store import Store
-
-if TYPE_CHECKING:
-    from zkstore.storage.forgetting import ForgetResult
+lazy from zkstore.storage.forgetting import ForgetResult, forget
 
 logger = logging.getLogger(__name__)
 
@@ -117,8 +115,6 @@ class ForgetWorker:
         return done
 
     def _forget(self, request: ForgetRequest) -> ForgetResult | None:
-        from zkstore.storage.forgetting import forget  # Imported lazily: such requests are rare.
-
         with self._checkpoints.lock:
             return forget(self._store, request, may_go_on=self._checkpoints.may_continue)
 

@@ -29,6 +29,8 @@ from zkstore.storage.damage import SMALL_FILES, Place
 from zkstore.storage.durable_files import replace_file
 from zkstore.storage.paced_io import Pacer, Urgency
 from zkstore.storage.store import Store
+lazy from zkstore.server.host.compactor import Compactor
+lazy from zkstore.storage import repair, scrub
 
 logger = logging.getLogger(__name__)
 
@@ -105,8 +107,6 @@ class Scrubber:
         if report is None or report.has_ended:
             return await self.scrub()
 
-        from zkstore.server.host.compactor import Compactor  # Few servers ever need it.
-
         is_complete = await self.scrub(_COMPACTION_SHARE)
         if not is_complete:
             report.failure = self._status.failure
@@ -123,8 +123,6 @@ class Scrubber:
 
     async def scrub(self, share: float = CHECK_SHARE) -> bool:
         """Read all files with this share of a core, and repair them. Return False if one could not be checked."""
-        from zkstore.storage import scrub  # Imported late, because it is not needed before the first scrub.
-
         status = self._status
         damage = self._store.damage
         # A routine scrub continues an interrupted one. After a request or a sign of damage, all files are read again.
@@ -164,8 +162,6 @@ class Scrubber:
         return not failure
 
     async def _check(self, place: Place, share: float) -> None:
-        from zkstore.storage import scrub
-
         try:
             self._checkpoints.scrubbed = place
             await trio.to_thread.run_sync(lambda: scrub.check(self._store, place, Pacer(self._stopping, share)))
@@ -180,8 +176,6 @@ class Scrubber:
 
     def _check_under_lock(self, place: Place) -> float:
         """Report the place if it is damaged, and return the CPU time that this took."""
-        from zkstore.storage import scrub
-
         began_s = time.thread_time()
         with self._checkpoints.lock:
             if not self._checkpoints.may_continue():
@@ -203,8 +197,6 @@ class Scrubber:
             for place in SMALL_FILES:
                 if place not in damage:
                     continue
-                from zkstore.storage import repair  # Few servers ever need it.
-
                 try:
                     await trio.to_thread.run_sync(repair.rewrite_small_file, self._store, place)
                 except StorageError as error:

@@ -22,6 +22,7 @@ from zkstore.net.http.messages import Request
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
+lazy from zkstore.net.peers.queries import NO_HTTP, QueryError
 
 SESSIONS_REPORT: Final = "sessions"
 _IS_STRANGER: Final = "is_stranger"
@@ -81,8 +82,6 @@ async def ask(view: ServerView, server_id: int, name: str, rights: HttpRights, p
         return await view.reporters[name](view, rights, parameters)
     if queries is None or server_id not in view.member.members.by_id:
         return {"trouble": "is no member"}
-    from zkstore.net.peers.queries import QueryError  # A standalone server never loads the peer port.
-
     # If the identities do not fit into a query, send only the caller's address, and SUPER if the caller has it.
     # The caller then merely sees less.
     address = rights.identities[0]
@@ -105,8 +104,6 @@ async def answer(view: ServerView, body: bytes) -> bytes:
     name, parameters, identities = json.loads(body)
     address, *logged_in = (Identity(*each) for each in identities)
     if name not in view.reporters:
-        from zkstore.net.peers.queries import NO_HTTP, QueryError
-
         raise QueryError(NO_HTTP)
     rights = rights_of(view, address.id, logged_in, is_vouched_for=parameters.pop(_IS_STRANGER, None) == "false")
     report = await view.reporters[name](view, rights, parameters)

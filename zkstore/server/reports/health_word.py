@@ -20,6 +20,7 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.waiting import ConnectionState
 from zkstore.server.health.facts import REPORT, TEST_DISKS, WORD
 from zkstore.server.view import ServerView
+lazy from zkstore.server.reports import ensemble_reports, health_reports
 
 logger = logging.getLogger(__name__)
 
@@ -91,8 +92,6 @@ class HealthWord:
             await trio.sleep(_PAUSE_S)
 
     async def _reply(self, question: _Question) -> bytes:
-        from zkstore.server.reports import ensemble_reports, health_reports
-
         view = self._view
         sees_all = question.is_from_owner or "*" in view.config().four_letter_words
         rights = ensemble_reports.rights_of(view, "0.0.0.0", (SUPER,) if question.is_from_owner else ())
@@ -105,6 +104,4 @@ class HealthWord:
 
 
 async def _report(*arguments: Any) -> dict[str, Any]:
-    from zkstore.server.reports import health_reports  # Imported lazily, to keep startup fast.
-
     return await health_reports.report(*arguments)

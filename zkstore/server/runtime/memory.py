@@ -21,6 +21,7 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
+lazy import ctypes
 
 from zkstore import limits
 from zkstore.common.system import OWN_PROCESS, peak_resident_bytes
@@ -217,8 +218,6 @@ def enable_eager_release() -> None:
 def _glibc_function(name: str) -> Callable[..., object]:
     """Return a function of glibc's allocator, or a no-op. Other C libraries release memory by themselves."""
     try:
-        import ctypes  # Imported lazily, to keep startup fast.
-
         return ctypes.CDLL(None)[name]
     except (AttributeError, ImportError, OSError):
         return lambda *_: None

@@ -13,6 +13,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+lazy import trio
+
 from zkstore.common import system
 
 _INIT_PID: Final = 1
@@ -42,8 +44,6 @@ def is_pid1() -> bool:
 
 async def reap() -> None:
     """Reap the children that no other code waits for, until cancelled."""
-    import trio  # Imported lazily: every command imports this module, and most do not need trio.
-
     last_seen = 0
     while True:
         await trio.sleep(_REAP_INTERVAL_S)

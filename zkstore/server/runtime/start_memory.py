@@ -14,6 +14,7 @@ from typing import Final
 
 from zkstore.errors import StorageError
 from zkstore.server.runtime import memory
+lazy from zkstore.offline.inspection.stored_image import StoredImage
 
 logger = logging.getLogger(__name__)
 
@@ -53,8 +54,6 @@ def _check_checkpoint(path: Path, limit_bytes: int) -> bool:
         file_bytes = (path / "data.mdb").stat().st_size
         if memory.resident_bytes() + _EXPANSION_MAX * file_bytes <= limit_bytes:
             return True
-        from zkstore.offline.inspection.stored_image import StoredImage  # Most starts can do without this import.
-
         with closing(StoredImage(path, "checkpoint")) as image:
             znodes = image.znodes
             counts = image.counts

@@ -26,6 +26,7 @@ from zkstore.protocol.segment import Segment
 from zkstore.server.takeover.participant_state import Founding, TakeoverRequest
 from zkstore.storage.rechaining import with_crc
 from zkstore.storage.store import Store
+lazy from zkstore.offline.inspection.stored_log import StoredLog
 
 _DIGEST_BYTES: Final = 8
 
@@ -56,10 +57,8 @@ def read_former_record(former: Path) -> TakeoverRecord | None:
 
     Damage is not an error here, because it may be the reason why the data was set aside.
     """
-    from zkstore.offline.inspection.stored_log import StoredLog  # LMDB itself may crash on a damaged file.
-
     try:
-        with closing(StoredLog(former / "log")) as log:
+        with closing(StoredLog(former / "log")) as log:  # LMDB itself may crash on a damaged file.
             return _decode_record(log.takeover_state)
     except (StorageError, OSError, TypeError, ValueError):
         return None

@@ -25,7 +25,7 @@ import ssl
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import trio
 
@@ -61,9 +61,7 @@ from zkstore.server.takeover.participant_state import (
 )
 from zkstore.server.takeover.rehearsal import Rehearsal
 from zkstore.storage.store import Store
-
-if TYPE_CHECKING:
-    from zkstore.apache.adapter import LeaderAdapter
+lazy from zkstore.apache.adapter import LeaderAdapter
 
 logger = logging.getLogger(__name__)
 

@@ -39,6 +39,7 @@ from zkstore.server.service import Service
 from zkstore.testing import environment, forks
 from zkstore.testing.ports import HeldPort
 from zkstore.testing.servers.hints import explain_missing
+lazy from zkstore.testing.servers import restoring
 
 logger = logging.getLogger(__name__)
 
@@ -79,8 +80,6 @@ def restore_into(servers: Sequence[Server], source: Path | str, close: Callable[
             raise ServerFailedError(reason)
         if not source:  # An unset variable must not stand for the working directory.
             raise ServerFailedError("restore is empty; name a snapshot, a backup or a data directory")
-        from zkstore.testing.servers import restoring  # Most tests need none of the readers that it imports.
-
         logs = servers[0]._settings.get("data_log_dir")
         try:
             restoring.fill(Path(source), [server.data_dir for server in servers], Path(logs) if logs else None)

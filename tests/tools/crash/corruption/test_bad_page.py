@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import faulthandler
+import mmap
 import os
 import signal
 from collections.abc import Callable
@@ -58,8 +59,6 @@ def test_one_page_fails_with_eio_and_all_others_are_unchanged(file: Path) -> Non
 
 
 def test_reading_the_page_through_a_map_raises_sigbus(file: Path) -> None:
-    import mmap
-
     def look(page: int) -> None:
         with BadPage(file, BAD), file.open("rb") as opened:
             assert mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)[page * PAGE_BYTES] == page
