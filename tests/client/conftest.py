@@ -36,7 +36,7 @@ class FakeConnection:
         while len(self.received) < 4 or len(self.received) < 4 + int.from_bytes(self.received[:4], "big"):
             try:
                 data = await self.stream.receive_some()
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 data = b""
             if not data:
                 return None

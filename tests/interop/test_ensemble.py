@@ -79,7 +79,7 @@ class Writer:
             number += 1
             try:
                 self._client.create(f"/load/{number}")
-            except (KazooException, KazooTimeoutError):
+            except KazooException, KazooTimeoutError:
                 continue  # The outcome is unknown.
             self.acknowledged.append(str(number))
 

@@ -90,7 +90,7 @@ def until_closed(connection: socket.socket) -> bytes:
     connection.settimeout(DEADLINE_S)
     try:
         return b"".join(iter(partial(connection.recv, 4096), b""))
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return b""
 
 

@@ -70,7 +70,7 @@ class Port:
                         secure.sendall(self._request)
                         if not secure.recv(100):
                             return None
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return None
         return agreed and agreed[0]
 

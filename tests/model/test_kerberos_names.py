@@ -73,6 +73,6 @@ def test_rules_that_make_no_sense_are_refused(rules: str, complaint: str) -> Non
 def test_arbitrary_text_is_refused_without_a_crash(principal: str, rules: str) -> None:
     try:
         name = NameRules(parse_rules(rules)).user_of(principal, REALM)
-    except (ValueError, AuthFailedError):
+    except ValueError, AuthFailedError:
         return
     assert name

@@ -68,7 +68,7 @@ def points(far: FarPoint) -> object:
 def called_on(box: Box, point: Point, way: i64) -> object:
     try:
         return box._limit() if way == 0 else box.is_full if way == 1 else point.moved() if way == 2 else Box._limit(box)
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         return "refused"
 
 

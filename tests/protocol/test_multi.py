@@ -166,6 +166,6 @@ def test_a_result_of_unknown_type_is_the_server_s_fault() -> None:
 def test_garbage_is_decoded_or_refused_and_nothing_else(garbage: bytes, opcode: Opcode) -> None:
     try:
         request = MultiRequest.decode(Reader(garbage), opcode)
-    except (TruncatedRecordError, MarshallingError):
+    except TruncatedRecordError, MarshallingError:
         return
     assert Reader(garbage).remaining >= len(request.ops) * 9

@@ -182,7 +182,7 @@ def test_a_record_cut_anywhere_is_truncated(record: Any) -> None:
 def test_garbage_is_decoded_or_refused_and_nothing_else(kind: Any, garbage: bytes) -> None:
     try:
         record = kind.decode(Reader(garbage))
-    except (ProtocolError, MarshallingError):
+    except ProtocolError, MarshallingError:
         return
     assert isinstance(record, kind)
 

@@ -32,7 +32,7 @@ _NEWER: dict[str, Any] = {"lib_version": 1}
 def newer_engine() -> None:
     try:
         lmdb.version(**_NEWER)
-    except (TypeError, lmdb.Error):
+    except TypeError, lmdb.Error:
         pytest.skip("this build of lmdb has no LMDB 1.0")
 
 

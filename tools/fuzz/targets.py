@@ -191,7 +191,7 @@ def _decode_record(number: int, data: bytes) -> None:
             record: FuzzedRecord = MultiRequest.decode(reader, Opcode.MULTI_READ)
         else:
             record = EXAMPLES[number].decode(reader)
-    except (ProtocolError, RequestError):
+    except ProtocolError, RequestError:
         return
     assert reader.offset <= len(data), f"{record} was read past the end of the input"
     again = Reader(record.encode())

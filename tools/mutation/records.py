@@ -43,7 +43,7 @@ class Records:
             with self._file(name).with_suffix(".lock").open("w") as lock:
                 try:
                     fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                except (BlockingIOError, PermissionError):
+                except BlockingIOError, PermissionError:
                     taken.append(name)
                     continue
                 yield name

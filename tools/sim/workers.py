@@ -33,7 +33,7 @@ class _Worker(NamedTuple):
     connection: Connection
 
 
-def outcomes(seeds: Iterator[int], run: Run, jobs: int) -> Generator[Outcome | Died, None, None]:
+def outcomes(seeds: Iterator[int], run: Run, jobs: int) -> Generator[Outcome | Died]:
     """Yield each seed's outcome as soon as it is known. With one job, run them in this process, in order.
 
     The next seed is taken when a worker becomes free. Closing the generator terminates all workers.
@@ -61,7 +61,7 @@ def outcomes(seeds: Iterator[int], run: Run, jobs: int) -> Generator[Outcome | D
                 worker, seed = busy.pop(connection)
                 try:
                     outcome: Outcome = connection.recv()
-                except (EOFError, ConnectionError):
+                except EOFError, ConnectionError:
                     yield _describe_death(worker, seed)
                 else:
                     assign_seed(worker)
@@ -104,5 +104,5 @@ def _work(connection: Connection, run: Run) -> None:
     try:
         while True:
             connection.send(run(connection.recv()))
-    except (EOFError, ConnectionError):
+    except EOFError, ConnectionError:
         return

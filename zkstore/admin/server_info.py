@@ -57,7 +57,7 @@ def _try_lookup(find: Callable[[], object]) -> str | None:
     """
     try:
         return str(find())
-    except (KeyError, OSError, RuntimeError):
+    except KeyError, OSError, RuntimeError:
         return None
 
 

@@ -193,6 +193,6 @@ def is_readable(opcode: int, body: bytes) -> bool:
     try:
         if decode is not None:
             decode(Reader(body))
-    except (RequestError, TruncatedRecordError):
+    except RequestError, TruncatedRecordError:
         return False
     return True

@@ -197,7 +197,7 @@ def _write_with_retries(
         attempts_left -= 1
         try:
             return write(options, report, rotation, progress_to_stderr("zkstore backup"))
-        except (MovedOnError, RetryError):
+        except MovedOnError, RetryError:
             if is_piped or not attempts_left:
                 raise
             report.parts.clear()  # Drop the findings of the failed attempt.

@@ -47,7 +47,7 @@ def _link_from_directory(data_dir: Path, is_token: bool) -> str:
         text = owner_token.read(data_dir / (owner_token.TOKEN_FILE if is_token else owner_token.LINK_FILE))
     except PermissionError:
         raise ZkStoreError(f"you may not read {data_dir}; run this as the server's user, or as root") from None
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         text = ""
     if not holder_of(data_dir):
         raise ZkStoreError(f"no server runs on {data_dir}; start one, or name its directory with --data-dir")

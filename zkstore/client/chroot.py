@@ -30,7 +30,7 @@ class Chroot(NamedTuple):
             if not self.prefix:
                 return encoded
             return self.prefix.encode() + (b"" if path == "/" else encoded)
-        except (BadArgumentsError, UnicodeEncodeError):  # A path made from a file name may contain lone surrogates.
+        except BadArgumentsError, UnicodeEncodeError:  # A path made from a file name may contain lone surrogates.
             flaw = paths.invalid_reason(path.encode("utf-8", "surrogatepass"))
             raise BadArgumentsError(path, reason=f"{flaw}. A path looks like /app/config") from None
 

@@ -259,7 +259,7 @@ def _call(name: str, *arguments: object) -> bool:
 def _c_function(name: str) -> Callable[..., int] | None:
     try:
         return ctypes.CDLL(None, use_errno=True)[name]
-    except (AttributeError, ImportError, OSError):
+    except AttributeError, ImportError, OSError:
         return None
 
 
@@ -641,7 +641,7 @@ def user_of_socket(local: tuple[str, int], remote: tuple[str, int]) -> int | Non
         with socket.socket(_AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
             kernel.send(_DIAG_HEADER.pack(_DIAG_HEADER.size + len(query), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST) + query)
             kind, user_id = _DIAG_REPLY.unpack_from(kernel.recv(_DIAG_REPLY_BYTES_MAX, socket.MSG_DONTWAIT))
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return None
     return user_id if kind == _SOCK_DIAG_BY_FAMILY else None
 

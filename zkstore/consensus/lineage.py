@@ -41,7 +41,7 @@ def with_segment(starts: EpochStarts, segment: Segment) -> EpochStarts:
         # A membership's version is the start of its epoch only if it is the ensemble's first membership, or if an
         # operator has forced it.
         sets_members = isinstance(txn, ReconfigTxn) and membership.parse(txn.data).version == zxids.make(epoch, 0)
-    except (ConfigError, DamageError, FormatTooNewError):
+    except ConfigError, DamageError, FormatTooNewError:
         return starts  # The state machine reports such a segment.
     return _newest([*starts, EpochStart(epoch, segment.prev_zxid, txn.time_ms, sets_members)])
 

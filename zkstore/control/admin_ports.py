@@ -193,7 +193,7 @@ class AdminClient:
             if isinstance(error, ConnectionRefusedError) and not is_local(port.address):
                 reason += "; if the server runs, open that port with admin.serverAddress, or run this on its machine"
             raise AdminError(f"HTTP port {port.address.port}: {reason}") from None
-        except (HTTPException, ValueError):
+        except HTTPException, ValueError:
             raise AdminError(f"port {port.address.port} does not speak HTTP") from None
 
     def _connection(self, port: AdminPort) -> HTTPConnection:
@@ -224,7 +224,7 @@ def _fields(status: int, content: bytes) -> dict[str, Any]:
         raise AdminError("not allowed; log in as super with --auth-file, or run this on its machine")
     try:
         fields = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     error = str(fields.get("error") or "") if isinstance(fields, dict) else ""
     if status == HTTPStatus.METHOD_NOT_ALLOWED or error.startswith("Unknown command"):

@@ -239,7 +239,7 @@ def _claimed(ports: Iterable[int], claims: ExitStack) -> list[int]:
                 with socket.socket() as listening:
                     listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                     listening.bind((_HOST, port))
-            except (OSError, OverflowError):
+            except OSError, OverflowError:
                 return []
             claimed.append(port)
         claims.enter_context(trying.pop_all())
@@ -425,7 +425,7 @@ def relay_log_line(number: int, line: str, is_stopping: bool = False, *, is_brie
         record = json.loads(line)
         level = logging.getLevelNamesMapping()[record.pop("level").upper()]
         message = record.pop("message")
-    except (ValueError, KeyError, AttributeError, TypeError):
+    except ValueError, KeyError, AttributeError, TypeError:
         logger.warning("server %d: %s", number, line)  # The line is not JSON; it may be part of a traceback.
         return
     if is_stopping and level == logging.WARNING:

@@ -104,7 +104,7 @@ def owned_at(host: str, port: int) -> list[RunningServer]:
     """Return the servers of the process that listens at a loopback address, if this user may read their tokens."""
     try:
         entries = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):  # The later connection attempt reports the invalid name.
+    except OSError, UnicodeError:  # The later connection attempt reports the invalid name.
         return []
     hosts = {str(socket_address[0]) for *_, socket_address in entries}
     if not all(map(local_sockets.is_loopback, hosts)):

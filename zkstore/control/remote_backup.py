@@ -252,7 +252,7 @@ async def _facts(client: Client, job: RemoteBackup) -> HistoryFacts:
         raise errors.StorageError("you may not back up this server", where=where, advice=advice) from error
 
 
-async def first_slice(slices: AsyncGenerator[Slice, None]) -> Slice:
+async def first_slice(slices: AsyncGenerator[Slice]) -> Slice:
     """Return the first slice, and fetch no other."""
     async with aclosing(slices):
         return await anext(slices)

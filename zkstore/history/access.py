@@ -165,7 +165,7 @@ class HistoryAccess(NamedTuple):
             passed.append(path)
             try:
                 self.read_record(tree, path, current_of)
-            except (NoNodeError, NoAuthError):
+            except NoNodeError, NoAuthError:
                 is_found = False
         open_parents.update(dict.fromkeys(passed, is_found))
         return is_found

@@ -90,7 +90,7 @@ class CopyCheck:
         else:
             try:
                 changed = self._changed_paths(result.zxid, end_zxid)
-            except (DamageError, MovedOnError):
+            except DamageError, MovedOnError:
                 raise
             except StorageError:  # The log no longer reaches back that far.
                 return view.znodes()

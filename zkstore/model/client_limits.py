@@ -208,7 +208,7 @@ def decode(path: bytes, record: bytes) -> ClientLimit:
         raise ValueError("it was changed after its creation")
     try:
         fields = json.loads(data_of(record) or b"")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     if not isinstance(fields, dict):
         raise ValueError("its data is no JSON object")

@@ -67,7 +67,7 @@ def name_of(certificate: bytes) -> str:
         return subject
     try:
         uris = list(_uris(certificate))
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise ProtocolError("the certificate's alternative names cannot be read") from None
     if len(uris) == 1 and is_uri(uris[0]):
         return uris[0]
@@ -80,7 +80,7 @@ def subject_of(certificate: bytes) -> str:
         (outer,) = _elements(certificate)
         _, _, subject = _signed_fields(outer)
         return _name(subject)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise ProtocolError("the certificate's subject cannot be read") from None
 
 
@@ -96,7 +96,7 @@ def summary_of(certificate: bytes) -> CertificateSummary:
         # The text is YYYYMMDDHHMMSSZ now.
         not_after_s = datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp()
         return CertificateSummary(_name(subject), _name(issuer), int(not_after_s) * 1000, name_of(outer.whole))
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise ProtocolError("the certificate cannot be read") from None
 
 

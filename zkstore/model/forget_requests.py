@@ -101,7 +101,7 @@ def find_requests(tree: Tree, after_zxid: int = 0) -> list[ForgetRequest]:
             wanted = ForgetTarget(str(value["path"]).encode(), bool(value["with_subtree"]))
             name = name_of(path).decode()
             requests.append(ForgetRequest(wanted, str(value["who"]), stat.ctime_ms, stat.czxid, name))
-        except (ValueError, LookupError, RecursionError):
+        except ValueError, LookupError, RecursionError:
             continue  # written by hand or by a later version
     return sorted(requests, key=lambda request: request.zxid)
 

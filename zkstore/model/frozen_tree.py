@@ -51,7 +51,7 @@ class FrozenTree:
     def _note(self, previous: Mapping[bytes, bytes | None]) -> None:
         self._unseen.append(previous)
 
-    def pause(self) -> Generator[None, None, None]:
+    def pause(self) -> Generator[None]:
         """End a slice, and begin the next one by catching up with the changes since."""
         if not self._has_paused:  # What the current segment has changed so far is part of the frozen state.
             self._has_paused = True

@@ -139,7 +139,7 @@ def _read_failure() -> Loaded:
         with open(f"{_ROOT}/zkstore/native/{FAILURE_FILE}", encoding="utf-8") as file:  # noqa: PTH123
             state = ExtensionState(file.readline().strip())
             return Loaded(state, error=file.readline().strip())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return Loaded(ExtensionState.NOT_BUILT)
 
 

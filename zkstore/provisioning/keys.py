@@ -178,5 +178,5 @@ def _parse_issued(text: str) -> dict[str, list[str]]:
             folder: [each if each == _UNKNOWN else f"{int(each, 16):x}" for each in serials]
             for folder, serials in json.loads(text).items()
         }
-    except (AttributeError, TypeError, RecursionError):
+    except AttributeError, TypeError, RecursionError:
         raise ValueError from None

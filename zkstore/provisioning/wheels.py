@@ -64,7 +64,7 @@ def read(folder: Path) -> Wheels:
                 text = archive.read(listed).decode(errors="replace")
                 if archive.testzip():
                     raise ValueError
-        except (ValueError, EOFError, zipfile.BadZipFile, zlib.error):
+        except ValueError, EOFError, zipfile.BadZipFile, zlib.error:
             raise ConfigError(f"{folder / name} is damaged, or no wheel. {HOW_TO_BUILD}") from None
         # Takes "trio" from "Requires-Dist: trio>=0.30", and skips requirements with a condition after a semicolon.
         needed.update(map(_normal, re.findall(r"^Requires-Dist: *([\w.-]+)[^;\n]*$", text, re.MULTILINE)))

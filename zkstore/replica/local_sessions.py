@@ -81,6 +81,6 @@ def creates_ephemeral(opcode: int, body: bytes) -> bool:
                 isinstance(request, CreateRequest) and part_opcode in PLAIN_CREATES and request.flags in EPHEMERAL_MODES
                 for part_opcode, request in operations
             )
-    except (RequestError, TruncatedRecordError):
+    except RequestError, TruncatedRecordError:
         pass
     return False

@@ -338,7 +338,7 @@ class SubtreeSnapshot:
         self._siblings = siblings
         siblings.readers += 1
 
-    def _walk(self) -> Generator[_Rows, None, None]:
+    def _walk(self) -> Generator[_Rows]:
         yield from self._rows(self._siblings.paths, skipped=())
         while self._parents:
             parent = self._parents.popleft()

@@ -179,7 +179,7 @@ def _segments_in(content: bytes, key: bytes) -> Iterator[Segment]:
         try:
             size = envelope.row_bytes(content, at)
             yield segments_.decode(envelope.unwrap(content[at : at + size]))
-        except (DamageError, StructError):
+        except DamageError, StructError:
             size = KEY_BYTES
         at += size
 

@@ -26,7 +26,7 @@ def below(reader: UserView, top: bytes, moment: str) -> Iterator[dict[str, Any]]
     def may_see(path: bytes) -> bool:
         try:
             reader.record(tree, path)
-        except (NoAuthError, NoNodeError):
+        except NoAuthError, NoNodeError:
             return False
         return reader.access.may_discover(tree, path, trees.current_record, open_parents, top)
 

@@ -240,7 +240,7 @@ def _found(
     value = {"path": values.text(path), "part": ""}
     try:
         record = reader.record(tree, path)
-    except (NoAuthError, NoNodeError):
+    except NoAuthError, NoNodeError:
         return value if is_named else None
 
     data = record[4 : 4 + max(0, int.from_bytes(record[:4], signed=True))]  # A record starts with its data's length.

@@ -39,7 +39,7 @@ class Dialler:
 async def read_tree(client: Client, path: str) -> dict[str, Znode]:
     try:
         found = {path: Znode(*await client.get(path))}
-    except (NoNodeError, NoAuthError):
+    except NoNodeError, NoAuthError:
         return {}
     for name in await client.children(path):
         found |= await read_tree(client, f"{path.rstrip('/')}/{name}")

@@ -40,7 +40,7 @@ async def direct(zk_proxy: Proxy) -> AsyncIterator[Client]:
 def allowed_after_expiry(proxy: Proxy) -> Iterator[None]:
     try:
         yield
-    except (LockLostError, ConnectionLossError, BarrierBrokenError):
+    except LockLostError, ConnectionLossError, BarrierBrokenError:
         assert proxy.has_expired
 
 

@@ -155,7 +155,7 @@ def decode_reply(payload: bytes, opcodes: dict[int, int], normaliser: Normaliser
             if response is not None and (header.code == 0 or reader.remaining):
                 body = _masked(response.decode(reader), normaliser)
             seen = SeenReply(opcode, header.xid, normaliser.zxid(header.zxid), header.code, body)
-    except (ZkStoreError, KeyError):
+    except ZkStoreError, KeyError:
         return Bytes(payload.hex())
     return Bytes(payload.hex()) if reader.remaining else seen
 

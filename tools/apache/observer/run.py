@@ -82,7 +82,7 @@ class QuorumProxy:
                 async with caller, await trio.open_tcp_stream(*server) as called, trio.open_nursery() as nursery:
                     nursery.start_soon(self._copy, caller, called, scope)
                     nursery.start_soon(self._copy, called, caller, scope)
-            except* (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
+            except* OSError, trio.BrokenResourceError, trio.ClosedResourceError:
                 pass
             finally:
                 self._connections.discard(scope)

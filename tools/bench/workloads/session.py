@@ -28,7 +28,7 @@ _ERROR, _OK = slice(REPLY_HEADER_BYTES - 4, REPLY_HEADER_BYTES), bytes(4)
 _VERSION = slice(32 - STAT_BYTES, 36 - STAT_BYTES)
 _FAILED_RESULT = b"\xff\xff\xff\xff\0"  # A multi reports errors in its results' headers, as type -1 and not `done`.
 
-Worker = Generator[bytes, bytes, None]
+Worker = Generator[bytes, bytes]
 
 
 @dataclass(slots=True)

@@ -83,7 +83,7 @@ def batches(
             yield Batch(load, number, images, servers, str(place), str(output))
 
 
-def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome, None, None]:
+def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome]:
     """Run `jobs` batches at a time, and yield each result when it is ready. Closing the generator stops them all."""
     running: dict[Connection, tuple[BaseProcess, Batch]] = {}
     try:

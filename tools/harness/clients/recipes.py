@@ -54,7 +54,7 @@ class WaitForEvent(NamedTuple):
 
 
 Step = tuple[Request, ...] | Wait | WaitForEvent
-Recipe = Generator[Step, list[Call], None]
+Recipe = Generator[Step, list[Call]]
 """A recipe yields a batch of requests and receives all their replies, or yields a wait and receives an empty list."""
 
 CREDENTIALS: Final = (None, b"alice:a", b"bob:b")

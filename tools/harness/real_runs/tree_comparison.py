@@ -43,7 +43,7 @@ async def read_stable_trees(servers: Sequence[Address]) -> list[dict[str, SeenZn
                         if len(found) == len(servers) and await zxids(servers) == before:
                             return found
                     await trio.sleep(_RETRY_S)
-        except (ConnectionLossError, SessionLostError):
+        except ConnectionLossError, SessionLostError:
             await trio.sleep(_RETRY_S)
 
 
@@ -67,7 +67,7 @@ async def _read(client: Client) -> dict[str, SeenZnode] | None:
             data, stat = await client.get(path)
             acl, _ = await client.get_acl(path)
             names = await client.children(path) if stat.num_children else []
-        except (ConnectionLossError, SessionLostError, NoNodeError):
+        except ConnectionLossError, SessionLostError, NoNodeError:
             found = None
             nursery.cancel_scope.cancel()
             return

@@ -203,5 +203,5 @@ def accepts_write(address: load.Address) -> bool:
             with sock.makefile("rb") as replies:
                 error, _ = load.UnmeasuredSession(sock, replies).call(create_request(1, b"/f-%d" % time.time_ns(), b""))
                 return error == 0
-    except (OSError, load.LoadError):
+    except OSError, load.LoadError:
         return False

@@ -296,7 +296,7 @@ class RunningServer:
                 with load.setup_session(self.address) as client:
                     error, _ = client.call(read_request(1, GET_DATA, path))
                     seconds = time.perf_counter() - self._began
-            except (OSError, load.LoadError):
+            except OSError, load.LoadError:
                 self._check_starting()
                 time.sleep(poll_s)
                 continue

@@ -241,7 +241,7 @@ class ContendingProgram(Program):
                     if random.random() < 0.7:  # Otherwise the block's end commits it.
                         scope.relative_deadline = _SHIELDED_S
                         await write.commit()
-        except (ProgramError, Interrupt):
+        except ProgramError, Interrupt:
             if not held.is_lost:
                 held.transaction().set(_GUARDED, _FAILED)
             raise

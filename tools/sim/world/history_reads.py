@@ -95,7 +95,7 @@ class SimulatedFiles:
                 access,
                 replica.tree.records.get,
             )
-        except (StorageError, DamageError):
+        except StorageError, DamageError:
             return None
 
     def segments(self, after_zxid: int, end_zxid: int) -> list[Segment]:

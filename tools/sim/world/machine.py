@@ -117,7 +117,7 @@ class SimulatedMachine:
             self._tasks[task] = None
 
     @coroutine
-    def _wait(self, delay_us: int) -> Generator[int, None, None]:
+    def _wait(self, delay_us: int) -> Generator[int]:
         yield delay_us
 
     async def sleep(self, seconds: float) -> None:

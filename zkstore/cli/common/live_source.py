@@ -82,7 +82,7 @@ def write(job: RemoteBackup, output: AbstractContextManager[BinaryIO], progress:
     """Write the backup. Raises StorageError and ConfigError."""
     try:
         return remote_backup.write(job, output, progress)
-    except (StorageError, ConfigError):
+    except StorageError, ConfigError:
         raise
     except ZkStoreError as error:
         raise StorageError(f"{job.servers}: {credentials.explain(error)}") from error

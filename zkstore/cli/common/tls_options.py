@@ -93,7 +93,7 @@ def _key_file(file: NamedFile | None, password: str | None, store: str) -> KeyFi
         try:
             with _TERMINAL.open():
                 return getpass.getpass(f"Password of {file.path}: ")
-        except (OSError, EOFError):
+        except OSError, EOFError:
             raise ConfigError(f"{label}: encrypted; give {setting} in a file for -client-configuration") from None
 
     has_password = password is not None

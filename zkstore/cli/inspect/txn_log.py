@@ -151,7 +151,7 @@ class _Lines:
 def _time_text(second: int) -> str:
     try:
         return datetime.fromtimestamp(second).isoformat(" ")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return f"{second} s"
 
 

@@ -35,7 +35,7 @@ COMPLETION_S_MAX = 1.0
 """How long tab completion waits for the server."""
 
 
-async def read_lines(shell: LiveShell) -> AsyncGenerator[str, None]:
+async def read_lines(shell: LiveShell) -> AsyncGenerator[str]:
     """Yield the user's lines until Ctrl-D. Ctrl-C discards the line. Enter does not end it while a quote is open."""
     session: PromptSession[str] = PromptSession(
         history=open_history(),
@@ -123,7 +123,7 @@ def open_history() -> History:
         with suppress(PermissionError):  # The file may belong to another user, yet be writable.
             path.chmod(0o600)
         path.open("a+b").close()  # prompt_toolkit would fail only at the first prompt.
-    except (OSError, RuntimeError):  # RuntimeError: the user has no home directory.
+    except OSError, RuntimeError:  # RuntimeError: the user has no home directory.
         return InMemoryHistory()
     return _History(path)
 

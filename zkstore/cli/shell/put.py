@@ -31,7 +31,7 @@ async def _put(shell: Shell, line: CommandLine) -> CommandResult:
             return CommandResult(value={"path": path, "created": []})
         try:
             created = await _create(shell.client, path, data, acl)
-        except (NoNodeError, NodeExistsError):
+        except NoNodeError, NodeExistsError:
             tries_left -= 1
             if not tries_left:
                 raise

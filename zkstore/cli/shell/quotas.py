@@ -196,7 +196,7 @@ async def _delete_empty_parents(client: Operations, path: str) -> None:
     while path != _ROOT:
         try:
             await client.delete(path)
-        except (NotEmptyError, NoNodeError):
+        except NotEmptyError, NoNodeError:
             return
         path = path.rpartition("/")[0]
 

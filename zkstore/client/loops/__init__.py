@@ -30,7 +30,7 @@ class Latch(Protocol):
 
     def set_result(self, result: None, /) -> None: ...
 
-    def __await__(self) -> Generator[Any, None, None]: ...
+    def __await__(self) -> Generator[Any]: ...
 
 
 def release(latch: Latch | None) -> None:
@@ -86,7 +86,7 @@ def running() -> str | None:
     if trio is not None:
         try:
             trio.lowlevel.current_task()
-        except (RuntimeError, AttributeError):  # AttributeError means that another thread is still importing trio.
+        except RuntimeError, AttributeError:  # AttributeError means that another thread is still importing trio.
             pass
         else:
             return "trio"

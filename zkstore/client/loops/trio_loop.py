@@ -29,7 +29,7 @@ class _Latch:
         if self._task is not None:
             reschedule(self._task, outcome.Value(None))
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         return self._wait().__await__()
 
     @enable_ki_protection

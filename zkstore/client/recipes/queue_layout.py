@@ -162,7 +162,7 @@ class Cursor:
         try:
             cursor = cls(**json.loads(data or b""))
             numbers = [number for first, last in cursor.free for number in (first, last)]
-        except (ValueError, TypeError, RecursionError):
+        except ValueError, TypeError, RecursionError:
             return None
         numbers += [cursor.size, cursor.claims_zxid, cursor.since_ms, cursor.length_ms]
         return cursor if all(type(each) is int for each in numbers) and isinstance(cursor.next, int | None) else None

@@ -594,7 +594,7 @@ class ItemSearch:
                 else:  # An older dead item has this name, because sequence numbers restart if `items` is deleted.
                     name = f"{found.name}-{random.getrandbits(31):010d}"
                 continue
-            except (NoNodeError, BadVersionError):
+            except NoNodeError, BadVersionError:
                 if self._sends == 1:  # Another consumer was faster.
                     return
             tries = version - found.unseen_count

@@ -425,9 +425,9 @@ class Registration(AsyncOnly):
                     self._path = str(results[-1])
                     self._owner = lease.session_id
                     self._czxid = 0
-            except (NoNodeError, NodeExistsError):
+            except NoNodeError, NodeExistsError:
                 pass
-            except (NoAuthError, InvalidAclError):
+            except NoAuthError, InvalidAclError:
                 self._attempt = None
                 raise
             except ZkStoreError:

@@ -324,7 +324,7 @@ def read_instance(name: str, data: bytes | None, *, is_expected: bool = True) ->
     """
     try:
         entry = json.loads(data or b"")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         if is_expected and "://" in (url := unquote(name)):
             return _read_dubbo(name, url)
         raise ValueError("its data is not JSON") from None

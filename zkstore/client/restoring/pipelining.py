@@ -15,7 +15,7 @@ T = TypeVar("T")
 _IN_FLIGHT_MAX: Final = 64
 
 
-async def pipelined(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> AsyncGenerator[tuple[str, T], None]:
+async def pipelined(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> AsyncGenerator[tuple[str, T]]:
     """Yield each path, in order, with the result of `ask`. Raises the error of the first path that fails."""
     for first in range(0, len(paths), _IN_FLIGHT_MAX):
         part = paths[first : first + _IN_FLIGHT_MAX]
@@ -32,7 +32,7 @@ async def pipelined(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) ->
 
 async def subtrees(
     tops: list[str], ask: Callable[[str], Awaitable[tuple[T, list[str]] | None]], is_wanted: Callable[[str], bool]
-) -> AsyncGenerator[tuple[str, T], None]:
+) -> AsyncGenerator[tuple[str, T]]:
     """Walk some znodes and their wanted descendants, level by level.
 
     `ask` returns a znode's value and the names of its children, or None if the znode is gone.

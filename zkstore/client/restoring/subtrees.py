@@ -62,7 +62,7 @@ def with_known_digests(read: bytes | None, known: bytes | None) -> bytes | None:
 
 def read(
     client: Operations, top: str, *, with_zookeepers: bool = False, on_found: Callable[[str], None] = lambda _: None
-) -> AsyncGenerator[tuple[str, bytes], None]:
+) -> AsyncGenerator[tuple[str, bytes]]:
     """Yield the subtree level by level, or nothing if `top` does not exist. Raises NoAuthError.
 
     Znodes that are deleted meanwhile are omitted. So is /zookeeper, unless `with_zookeepers` is set. `on_found` gets

@@ -218,7 +218,7 @@ def open_session(
                 finish(session.send_identities(identities))
                 stream = None
                 return session
-        except (OSError, ConnectionLossError, ProtocolError):
+        except OSError, ConnectionLossError, ProtocolError:
             continue
         finally:
             if stream is not None:

@@ -34,7 +34,7 @@ class Report(NamedTuple):
         """Read a group member's data. Raises ValueError if it is no report, or one of a later version."""
         try:
             fields = json.loads(data)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             fields = None
         match fields:
             case {"version": int(version)} if version > _VERSION:

@@ -86,7 +86,7 @@ class OldMachine:
         """Send a command and return the reply. Raises MachineError."""
         try:
             await self._sender.send_all(f"{word}\n".encode())
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             raise self._failure(_ENDED) from None
         return await self.receive()
 

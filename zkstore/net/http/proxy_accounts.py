@@ -33,5 +33,5 @@ def _is_web_servers(user_id: int) -> bool:
         if user_id == _NOBODY:
             return (system.OWN_PROCESS / "uid_map").read_text().split() == _ALL_IDS_MAPPED
         return user_id in _SYSTEM_IDS and pwd.getpwuid(user_id).pw_name in _ACCOUNTS
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return False

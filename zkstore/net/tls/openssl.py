@@ -18,7 +18,7 @@ def call(function: str, context: ssl.SSLContext, *arguments: int | bytes | None)
         import ctypes
 
         found = ctypes.CDLL(str(sys.modules["_ssl"].__file__))[function]
-    except (ImportError, AttributeError, OSError):  # This Python lacks ctypes, or has OpenSSL built in.
+    except ImportError, AttributeError, OSError:  # This Python lacks ctypes, or has OpenSSL built in.
         return False
     # In these releases of CPython, OpenSSL's SSL_CTX is the first field after the object's header.
     found(ctypes.c_void_p.from_address(id(context) + object.__basicsize__), *arguments)

@@ -76,7 +76,7 @@ def _claim(file: BinaryIO, temporary: Path, path: Path) -> None:
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         is_claimed = os.path.samestat(os.fstat(file.fileno()), temporary.stat())
-    except (BlockingIOError, FileNotFoundError):  # Another process is writing it, or has just renamed it.
+    except BlockingIOError, FileNotFoundError:  # Another process is writing it, or has just renamed it.
         is_claimed = False
     except OSError:  # a file system without locks
         return

@@ -18,7 +18,7 @@ class LastWrite(NamedTuple):
     def __str__(self) -> str:
         try:
             text = f"{datetime.fromtimestamp(self.time_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
-        except (ValueError, OverflowError, OSError):
+        except ValueError, OverflowError, OSError:
             text = f"{self.time_ms} ms"
         return f"the last write was at {text}" if self.is_exact else f"the newest value was written at {text}"
 

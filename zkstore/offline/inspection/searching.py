@@ -103,5 +103,5 @@ def _compile_for_bytes(pattern: str, flags: int) -> re.Pattern[bytes] | None:
     """
     try:
         return re.compile(pattern.encode("utf-8", "surrogateescape"), flags)
-    except (re.error, UnicodeEncodeError):
+    except re.error, UnicodeEncodeError:
         return None

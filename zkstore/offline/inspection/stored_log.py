@@ -251,7 +251,7 @@ class StoredLog:
         content = self._retrying(lambda by_name: by_name[b"meta"].get(b"start"))
         try:
             return content is not None and int(msgpack.unpackb(content)[0]) > zxid
-        except (ValueError, TypeError, LookupError):
+        except ValueError, TypeError, LookupError:
             return False
 
     def _find_end(self) -> SegmentEnd:

@@ -222,5 +222,5 @@ def time_text(time_ms: int, precision: str = "milliseconds") -> str:
     """Format a time in the local zone, with its offset: 2026-03-01 14:00:05.250+01:00."""
     try:
         return datetime.fromtimestamp(time_ms / 1000).astimezone().isoformat(" ", precision)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return f"{time_ms} ms"

@@ -122,7 +122,7 @@ class View:
             same = [path for path in paths if path not in changed]
             guard = self._context.copy().run(GUARD.get)
             from_base = dict(zip(same, guarded(self.base.get_many(same), guard), strict=True))
-        except (MovedOnError, DamageError):
+        except MovedOnError, DamageError:
             return {path: self.get(path) for path in paths}
         return from_base | {path: changed[path] for path in paths if path in changed}
 
@@ -268,7 +268,7 @@ class View:
                     continue
                 self._bases = self._bases[number:]
                 return image, Overlay(image, None, image.mark.zxid)
-            except (DamageError, MovedOnError):
+            except DamageError, MovedOnError:
                 continue
         if not self.damage:
             raise replaced_error(zxid)

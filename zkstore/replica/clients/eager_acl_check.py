@@ -25,7 +25,7 @@ def reject_if_forbidden(
     """Check a write. If it fails, reply without a txn and return True."""
     try:
         code = _error_code(replica, connection, opcode, Reader(body))
-    except (RequestError, TruncatedRecordError):
+    except RequestError, TruncatedRecordError:
         return False
     if code:
         connection.reply(xid, 0, code, b"")

@@ -26,7 +26,7 @@ from zkstore.replica.connection import ClientConnection
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
-_Slices = Generator[None, None, None]
+_Slices = Generator[None]
 
 
 class LongReply:

@@ -251,7 +251,7 @@ def _listing_bytes(replica: FlowHost, path: bytes) -> i64:
 def _multi_read_bytes(replica: FlowHost, connection: ClientConnection, body: bytes) -> i64:
     try:
         ops = decode_ops(Reader(body), is_read=True, as_keeper=connection.has_keeper_flags)
-    except (RequestError, TruncatedRecordError):
+    except RequestError, TruncatedRecordError:
         return 0  # The reply will be an error, which is short.
     size: i64 = 0
     written = _written_bytes(replica, connection)

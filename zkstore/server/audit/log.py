@@ -275,5 +275,5 @@ def _process_user() -> str:
     """Return the name of this process's user, or its uid if it has no name, as in some containers."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return str(os.getuid())

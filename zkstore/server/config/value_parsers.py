@@ -127,7 +127,7 @@ def existing_data_dir(written: str) -> Path | None:
     try:
         directory = Path(written)
         return directory if written and (directory / "format").is_file() else None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

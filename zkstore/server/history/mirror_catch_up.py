@@ -93,7 +93,7 @@ class MirrorCatchUp:
         try:
             try:
                 return self._read(gap)
-            except (DamageError, MovedOnError):
+            except DamageError, MovedOnError:
                 self._close()  # The open files may belong to a checkpoint that has since been replaced.
                 return self._read(gap)
         except (StorageError, ImportError, OSError, MemoryError) as error:

@@ -114,7 +114,7 @@ class HistoryService:
             try:
                 for module in _READER_MODULES:
                     await late_imports.load(module)
-            except (ImportError, OSError, MemoryError):
+            except ImportError, OSError, MemoryError:
                 logger.exception("the code that reads history cannot be loaded")
                 lookup.reply(errors.SystemFailureError.code, b"")
                 self._settle()

@@ -95,7 +95,7 @@ async def ask(view: ServerView, server_id: int, name: str, rights: HttpRights, p
         if error.is_unsupported:
             return {"trouble": str(error), "is_unsupported": True}
         return {"trouble": str(error)}
-    except (ValueError, TypeError, zlib.error):
+    except ValueError, TypeError, zlib.error:
         return {"trouble": "has sent an invalid report"}
 
 

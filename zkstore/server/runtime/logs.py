@@ -65,7 +65,7 @@ def _is_journal(stream: TextIO | BackgroundStream, environ: Mapping[str, str]) -
     """Return whether the stream goes to systemd's journal, and was not redirected to a file or a pipe."""
     try:
         status = os.fstat(stream.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 

@@ -219,7 +219,7 @@ def _glibc_function(name: str) -> Callable[..., object]:
     """Return a function of glibc's allocator, or a no-op. Other C libraries release memory by themselves."""
     try:
         return ctypes.CDLL(None)[name]
-    except (AttributeError, ImportError, OSError):
+    except AttributeError, ImportError, OSError:
         return lambda *_: None
 
 

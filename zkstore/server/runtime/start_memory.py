@@ -57,7 +57,7 @@ def _check_checkpoint(path: Path, limit_bytes: int) -> bool:
         with closing(StoredImage(path, "checkpoint")) as image:
             znodes = image.znodes
             counts = image.counts
-    except (OSError, StorageError):  # There is no checkpoint, or it is damaged, which recovery will report.
+    except OSError, StorageError:  # There is no checkpoint, or it is damaged, which recovery will report.
         return True
 
     if counts:

@@ -60,7 +60,7 @@ def read_former_record(former: Path) -> TakeoverRecord | None:
     try:
         with closing(StoredLog(former / "log")) as log:  # LMDB itself may crash on a damaged file.
             return _decode_record(log.takeover_state)
-    except (StorageError, OSError, TypeError, ValueError):
+    except StorageError, OSError, TypeError, ValueError:
         return None
 
 

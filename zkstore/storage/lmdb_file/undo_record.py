@@ -50,7 +50,7 @@ def read(directory: Path) -> UndoRecord | None:
     try:
         fields = checked_json.decode((directory / NAME).read_bytes())
         return UndoRecord(int(fields["page"]), bytes.fromhex(fields["head"]), bytes.fromhex(fields["beside"]))
-    except (OSError, ValueError, TypeError, KeyError):
+    except OSError, ValueError, TypeError, KeyError:
         return None
 
 

@@ -456,7 +456,7 @@ class _ServerThread:
         try:
             self._token.run_sync_soon(lambda: future.set_result(outcome.capture(function, self.service)))
             return future.result(START_S_MAX).unwrap()
-        except (trio.RunFinishedError, InjectedCrash):
+        except trio.RunFinishedError, InjectedCrash:
             raise self._failed("it has stopped by itself") from self._failure
 
     def end(self, *, is_crash: bool) -> None:

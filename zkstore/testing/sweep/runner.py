@@ -228,7 +228,7 @@ class _Child:
         self.kill()
         try:
             run: Run = pickle.loads((self._folder / "run").read_bytes())
-        except (OSError, EOFError, pickle.UnpicklingError):
+        except OSError, EOFError, pickle.UnpicklingError:
             ending = f"its process {exit_text(os.waitstatus_to_exitcode(status))}"
             run = Run(self.case, ending if has_ended else _hang(self.limits.timeout_s))
         if run.failure and (output := end_of(self._folder / "output")):

@@ -308,7 +308,7 @@ async def _read(client: Client, tree: TreeAt, top: str) -> dict[bytes, bytes]:
     return found
 
 
-async def _walk(client: Client, tree: TreeAt, top: str) -> AsyncGenerator[tuple[str, bytes], None]:
+async def _walk(client: Client, tree: TreeAt, top: str) -> AsyncGenerator[tuple[str, bytes]]:
     """Yield a subtree's znodes, read with the user's rights. Raises HttpError if the server's memory limit is reached.
 
     Many reads are in flight at once, so memory is reserved before each znode is requested, based on its size in `tree`.

@@ -26,7 +26,7 @@ def test_a_passing_run_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture
 def test_a_failure_is_reported_and_can_be_replayed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome, None, None]:
+    def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome]:
         monkeypatch.setattr(
             run.Campaign, "run", lambda self, images: iter([run.Defect(run.PowerCut(9, "all", 0), "bad")])
         )
@@ -45,7 +45,7 @@ def test_a_failure_is_reported_and_can_be_replayed(
 def test_a_run_that_makes_no_image_gives_up(
     findings: list[str], code: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome, None, None]:
+    def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome]:
         for batch in work:
             yield BatchOutcome(batch, findings=findings)
 
@@ -60,7 +60,7 @@ def test_every_load_runs_although_the_first_has_made_enough_images(
 ) -> None:
     ran = []
 
-    def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome, None, None]:
+    def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome]:
         for batch in work:
             ran.append(batch.load)
             yield BatchOutcome(batch, tally=run.CutStats(images=0 if batch.load == fruitless else 100))
@@ -72,7 +72,7 @@ def test_every_load_runs_although_the_first_has_made_enough_images(
 
 
 def test_an_interrupted_run_does_not_report_success(monkeypatch: pytest.MonkeyPatch) -> None:
-    def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome, None, None]:
+    def outcomes(work: Iterator[Batch], jobs: int) -> Generator[BatchOutcome]:
         yield BatchOutcome(next(work))
         raise KeyboardInterrupt
 
