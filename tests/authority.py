@@ -1,7 +1,5 @@
 """A certificate authority for tests, which writes its certificates as PEM files into the test's directory."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from datetime import datetime

@@ -1,7 +1,5 @@
 """What the tests share that build the C extension in a copy of the checkout."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

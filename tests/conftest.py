@@ -3,8 +3,6 @@
 `ZKSTORE_COMPILED=false pytest` runs any test without the C extension.
 """
 
-from __future__ import annotations
-
 import gc
 import getpass
 import logging

@@ -1,7 +1,5 @@
 """Makes the root file system of a new Debian 13, whose compiler, Python and libraries are newer than CI's."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -18,8 +18,6 @@ All happens in a network of its own, so that the ports are those of the page. It
 Where an ensemble of Apache's is observed, there is one; its names in the page stand for it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

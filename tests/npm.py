@@ -1,7 +1,5 @@
 """Installs the packages that tests need from npm, and skips those tests within seconds where it cannot."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

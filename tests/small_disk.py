@@ -1,7 +1,5 @@
 """Small private file systems that a test can fill up."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The README's two commands, run by an ordinary user on a new Debian 13. `tools/image/` tests the image there."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The runner of the manual's pages notices what is wrong in a page."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

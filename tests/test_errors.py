@@ -1,7 +1,5 @@
 """Every exception: its family, its ZooKeeper code, and what it says."""
 
-from __future__ import annotations
-
 import inspect
 import pickle
 from pathlib import Path

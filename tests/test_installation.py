@@ -1,7 +1,5 @@
 """Installing: the C extension where it can be built, Python alone elsewhere, and advice where lmdb has no wheel."""
 
-from __future__ import annotations
-
 import ast
 import base64
 import compileall

@@ -3,8 +3,6 @@
 A folder of wheels stands for the package index. It also offers a stranger's `zkstore`, and a newer `trio`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

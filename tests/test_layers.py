@@ -1,7 +1,5 @@
 """The layers of the packages: which may import which. import-linter checks the contracts in pyproject.toml."""
 
-from __future__ import annotations
-
 import ast
 import io
 import re

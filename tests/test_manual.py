@@ -1,7 +1,5 @@
 """The manual and the README: every command in them works, and every page can be found."""
 
-from __future__ import annotations
-
 import ast
 import re
 import signal

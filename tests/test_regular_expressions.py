@@ -1,7 +1,5 @@
 """Regular expressions avoid possessive and atomic groups, which Debian 12's Python 3.11.2 matches incorrectly."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

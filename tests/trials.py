@@ -1,7 +1,5 @@
 """How often randomised tests are tried, and whether a test may be skipped if a program is missing."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from typing import Final, NoReturn

@@ -1,7 +1,5 @@
 """Waits for a condition that another thread, task or process fulfils, with one deadline for all tests."""
 
-from __future__ import annotations
-
 import inspect
 import time
 from collections.abc import Callable

@@ -8,8 +8,6 @@ This module may import only the standard library, `common.system` and `native`, 
 dependency is installed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

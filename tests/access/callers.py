@@ -1,7 +1,5 @@
 """A server that is set up for the access table in `cases`, and the kinds of caller that connect to it."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

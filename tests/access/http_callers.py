@@ -1,7 +1,5 @@
 """A caller of the HTTP port that keeps its cookie and its connection, as a browser does."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import ssl

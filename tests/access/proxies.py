@@ -1,7 +1,5 @@
 """Runs real proxies and tunnels in front of a local port, with their defaults or with the manual's configuration."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import re

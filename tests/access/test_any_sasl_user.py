@@ -1,7 +1,5 @@
 """`letAnySaslUserDoX` names an ACL id that matches every user who has logged in by SASL."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every kind of server enforces the access table, and the manual shows that table."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Collection

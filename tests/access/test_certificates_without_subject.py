@@ -1,7 +1,5 @@
 """A certificate without a subject is named by its URI, and shares its identity with no other."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

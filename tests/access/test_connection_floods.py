@@ -1,7 +1,5 @@
 """Probes and the owner get responses, however many connections unauthenticated clients hold."""
 
-from __future__ import annotations
-
 import http.client
 import socket
 from collections.abc import Iterator

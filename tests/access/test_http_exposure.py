@@ -1,7 +1,5 @@
 """The HTTP port is no unseen way around the client port."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import threading

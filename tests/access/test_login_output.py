@@ -1,7 +1,5 @@
 """What a server says about logins: enough to find out why one has failed, and never a password."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """How operators get into a server that has only a TLS port, as those of `zkstore init` do."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """While `/` is open, HTTP gives what the client port gives: open znodes without a header, and closed ones never."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Awaitable, Callable, Iterator, Mapping

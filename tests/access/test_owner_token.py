@@ -1,7 +1,5 @@
 """The owner's token is shown on a terminal, and never logged."""
 
-from __future__ import annotations
-
 import logging
 import os
 import pty

@@ -1,7 +1,5 @@
 """A real proxy or tunnel gives its callers no extra rights, and probes and the web UI work through it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from pathlib import Path

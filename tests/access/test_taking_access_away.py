@@ -1,7 +1,5 @@
 """Follows each cell of the manual's table "Take access away": access lasts until the moment that it names."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Fake `ServerView`s with the stats recorded from an Apache ZooKeeper 3.8 that had two sessions."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field

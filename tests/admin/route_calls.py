@@ -1,7 +1,5 @@
 """Calls the admin HTTP routes of a fake server directly, without a socket."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass

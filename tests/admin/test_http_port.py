@@ -1,7 +1,5 @@
 """The admin HTTP port, which opens before recovery starts."""
 
-from __future__ import annotations
-
 import logging
 import re
 import shutil

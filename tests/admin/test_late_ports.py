@@ -1,7 +1,5 @@
 """An HTTP port whose address is missing at the start opens when the address appears."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The liveness and readiness probes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

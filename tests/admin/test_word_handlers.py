@@ -1,7 +1,5 @@
 """The handlers through which client connections run four-letter words."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test harness: a member that observes an Apache ensemble, with a fake network, disk and clock."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol

@@ -1,7 +1,5 @@
 """An observer of an Apache ensemble keeps the same tree and gives the same replies, across faults and new leaders."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

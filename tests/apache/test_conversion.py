@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import pytest
 
 from tools.harness.fake_apache.server import Server, copy_tree

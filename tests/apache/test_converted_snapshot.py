@@ -1,7 +1,5 @@
 """Converting an Apache leader's snapshot, and comparing it with the local tree."""
 
-from __future__ import annotations
-
 from itertools import chain
 
 from tools.harness.fake_apache.server import Server

@@ -1,7 +1,5 @@
 """A request that an Apache leader could not parse is never forwarded to it."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.apache.forwarded_requests import REJECTED_DELETE, is_readable

@@ -1,7 +1,5 @@
 """When a server that is behind Apache's leader hangs up, and for how long it stays away."""
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import accumulate
 

@@ -1,7 +1,5 @@
 """The fake Apache leader, and an observer that follows it through faults."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Replays recorded traffic between Apache's servers through the code that parses it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

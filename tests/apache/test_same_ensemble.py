@@ -1,7 +1,5 @@
 """Checking that a received tree can be a later state of the local one."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.offline.backup.trees import loaded

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from tools.harness.fake_apache import formats
 from zkstore.apache import txns
 from zkstore.apache.tree import ApacheTree, RawStat, node_digest, split

@@ -1,7 +1,5 @@
 """Parsing a run of similar siblings in bulk gives the same result as parsing them one by one."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """`zkstore backup` of running servers: where it ends, who may make it, and what the servers learn of it."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,7 +1,5 @@
 """Commands that change or compare a live server work when it requires client certificates."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """bash completes commands and flags from the commands' own parsers."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

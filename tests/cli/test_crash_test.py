@@ -1,7 +1,5 @@
 """`zkstore crash-test` finds a loss where there is one, and leaves nothing behind otherwise."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

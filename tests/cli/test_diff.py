@@ -1,7 +1,5 @@
 """`zkstore diff` on points in time, directories, backups and a live server."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`zkstore diff` on the data directories of an ensemble's members."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`zkstore digest` prints the digest with which a server checks a login."""
 
-from __future__ import annotations
-
 import getpass
 import io
 import sys

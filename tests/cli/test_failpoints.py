@@ -1,7 +1,5 @@
 """`zkstore failpoints`, and a server with armed failpoints."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

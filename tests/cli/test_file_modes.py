@@ -1,7 +1,5 @@
 """Files that hold znodes or session passwords are readable only by their owner, whatever the umask."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

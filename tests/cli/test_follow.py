@@ -1,7 +1,5 @@
 """`zkstore follow` as a process: its arguments, its exit status and its end."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

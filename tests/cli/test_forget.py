@@ -1,7 +1,5 @@
 """`zkstore forget` on a data directory and on a running server: permissions, output, and that no value remains."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path

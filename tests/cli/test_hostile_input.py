@@ -1,7 +1,5 @@
 """Files and trees that are too deep, too long or ambiguous: a command does its work, or says why not in one line."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -1,7 +1,5 @@
 """`zkstore init` writes a closed ensemble, changes only what it must, and refuses before it writes."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

@@ -1,7 +1,5 @@
 """`zkstore link`, and what its token opens."""
 
-from __future__ import annotations
-
 import json
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The `zkstore` command: dispatch to subcommands, help and usage errors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

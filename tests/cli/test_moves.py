@@ -1,7 +1,5 @@
 """`zkstore lead` and `zkstore rebalance` with real servers and clients."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack

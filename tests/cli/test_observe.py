@@ -1,7 +1,5 @@
 """How `zkstore observe` translates its arguments into server flags."""
 
-from __future__ import annotations
-
 import re
 import socket
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """No command passes forgotten data or a hidden digest off as real."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

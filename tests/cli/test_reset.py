@@ -1,7 +1,5 @@
 """`zkstore reset` sets a whole data directory aside, or changes nothing."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shlex

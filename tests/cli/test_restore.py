@@ -1,7 +1,5 @@
 """`zkstore backup` and `zkstore restore` with a live server."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """`zkstore scrub` with a real server."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every command, and a test server, opens every kind of source, and no copy silently lacks writes."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import shutil

@@ -1,7 +1,5 @@
 """`zkstore status` and `zkstore limits` on the machine of one member, and from elsewhere."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

@@ -1,7 +1,5 @@
 """`zkstore takeover` when the new servers are invalid or unreachable."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

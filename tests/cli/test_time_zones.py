@@ -1,7 +1,5 @@
 """A time on the command line is in the user's zone, also if a server in another zone resolves it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`zkstore undo` against a live server: preview, apply, and refusal after concurrent changes."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

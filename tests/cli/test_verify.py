@@ -1,7 +1,5 @@
 """The output and exit codes of `zkstore verify`."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A scripted in-memory server for the client's tests. It sends only the frames that a test tells it to."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Invalid arguments raise in the call that passes them, before any request is sent."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The client's conveniences on a real server: parents, recursive deletes, transactions, retries and errors."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Connect strings and the chroot."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.client import connect

@@ -1,7 +1,5 @@
 """Ctrl-C in a program with a client."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 

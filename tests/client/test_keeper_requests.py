@@ -1,7 +1,5 @@
 """The client's use of Keeper's requests, and what it does on a server that lacks them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 import pytest

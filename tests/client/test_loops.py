@@ -1,7 +1,5 @@
 """The client under asyncio and trio on a real server, including asyncio's kinds of cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The habits of other clients work, or their errors name the cure."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

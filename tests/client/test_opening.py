@@ -1,7 +1,5 @@
 """Opening a client: by hand, with a default ACL, and while no server is there."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable
 from typing import Any

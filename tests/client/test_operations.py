@@ -1,7 +1,5 @@
 """Each operation's request and reply, and the exception for each error code."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any

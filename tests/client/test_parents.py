@@ -1,7 +1,5 @@
 """The parents that recipes create: persistent znodes whose ACL protects secrets and locks no team out."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any

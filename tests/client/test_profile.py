@@ -1,7 +1,5 @@
 """A profile is read as people save it, or refused with its flaw."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 import ssl

@@ -1,7 +1,5 @@
 """No example of the manual hangs under a fault, and none of its recipes raises while the session lives."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import runpy

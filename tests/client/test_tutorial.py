@@ -1,7 +1,5 @@
 """A reader can run each example of the tutorial again."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

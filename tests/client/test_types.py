@@ -1,7 +1,5 @@
 """mypy and pyright accept the manual's programs, and see the client's real types."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import os

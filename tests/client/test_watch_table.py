@@ -1,7 +1,5 @@
 """The client's watch table: which watches an event fires, and which are set again on a new connection."""
 
-from __future__ import annotations
-
 import sys
 from weakref import WeakSet
 

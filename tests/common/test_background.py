@@ -1,7 +1,5 @@
 """Blocking calls that the event loop does not wait for."""
 
-from __future__ import annotations
-
 import threading
 from itertools import count
 

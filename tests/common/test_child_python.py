@@ -1,7 +1,5 @@
 """A child process imports what its parent would."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Durations have one syntax, in flags and in settings."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.cli.common.parsing import Parser

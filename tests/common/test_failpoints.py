@@ -1,7 +1,5 @@
 """Failpoints: the list of names, how they are armed, and the faults that they inject."""
 
-from __future__ import annotations
-
 import ast
 import errno
 import logging

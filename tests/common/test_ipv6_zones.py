@@ -1,7 +1,5 @@
 """Translation of interface names in IPv6 zones to interface numbers."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

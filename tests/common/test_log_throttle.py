@@ -1,7 +1,5 @@
 """Throttling of repeated log lines."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from hypothesis import given

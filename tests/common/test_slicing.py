@@ -1,7 +1,5 @@
 """Batches, and sorting in steps."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Test harness for peers: ordered links, disks that can be stepped, and a fake clock."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from itertools import chain

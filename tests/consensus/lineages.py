@@ -1,7 +1,5 @@
 """The lineages of an ensemble's member, and of servers that it may meet."""
 
-from __future__ import annotations
-
 from zkstore.model.zxid import make
 from zkstore.protocol.messages import EpochStart, Lineage
 

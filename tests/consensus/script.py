@@ -1,7 +1,5 @@
 """Drives one role on a `Core` event by event, and records its effects for assertions."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TypeVar
 

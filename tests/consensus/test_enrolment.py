@@ -1,7 +1,5 @@
 """Enrolment: when a server with an empty or damaged disk counts towards a quorum."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import Disk, Node, World, members

@@ -1,7 +1,5 @@
 """How long a leader counts on a follower whose link has ended, and when it blames the link."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.consensus.evidence import Evidence

@@ -1,7 +1,5 @@
 """What a server remembers of a forked peer, what it tells that peer, and when it stops serving for it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import Disk, a_segment, make_chain

@@ -1,7 +1,5 @@
 """Choosing between a server's locally configured addresses and those of the agreed membership."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """How far a starting member applies its log."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import Disk, make_chain, make_segment

@@ -1,7 +1,5 @@
 """Parsing and formatting a membership as ZooKeeper does, with errors that name the line."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Which txns count as clients' writes, and what is said of those that cannot be read."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import Disk, a_segment, make_chain

@@ -1,7 +1,5 @@
 """When exactly one server suspects its leader, leaves it, and becomes patient. `test_suspicion.py` has ensembles."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.election.voting import looking, sent_votes, vote

@@ -1,7 +1,5 @@
 """Progress counts as life, and heartbeats do not. `tests/tools/sim/world/test_lasting.py` has whole networks."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import World

@@ -1,7 +1,5 @@
 """Quorums: who decides, and the law that any two of them have a server in common (R4)."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Applying incremental and bulk reconfigurations, and refusing invalid ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.consensus.membership import parse

@@ -1,7 +1,5 @@
 """A quorum replaces a silent leader after a tick, and an election ends however slow the disks are."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import World, started

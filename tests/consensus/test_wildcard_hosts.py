@@ -1,7 +1,5 @@
 """Server lines with a wildcard host, and how a routable address is found for them."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """`backup`, `export` and `restore` treat a member's log alike, whether it is ahead of its ensemble or behind."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from itertools import count

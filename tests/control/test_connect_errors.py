@@ -1,7 +1,5 @@
 """A command says at once that nothing listens at a loopback address."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

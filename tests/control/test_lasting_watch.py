@@ -1,7 +1,5 @@
 """A watch that goes on after a lost connection or session, with zkstore and with Apache."""
 
-from __future__ import annotations
-
 import math
 from contextlib import asynccontextmanager, nullcontext
 

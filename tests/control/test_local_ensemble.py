@@ -1,7 +1,5 @@
 """The files and the ports of an ensemble on one machine; its processes run in tests/interop/test_local_ensemble.py."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Root finds another user's server also where it may not inspect that process, as under `docker exec`."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Which member `--ok-to-stop` means."""
 
-from __future__ import annotations
-
 from zkstore.control.status import ok_to_stop
 from zkstore.control.status.member_status import MemberStatus
 from zkstore.control.status.survey import Survey

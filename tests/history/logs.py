@@ -1,7 +1,5 @@
 """A history in memory, which a test writes in a few words. It keeps the whole tree of every zxid."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Property tests of the access rules for history, over any past record, current record and requester."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

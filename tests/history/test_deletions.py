@@ -1,7 +1,5 @@
 """A deletion is what one session deleted in a subtree, and each znode comes from just before its own delete."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The files that history queries keep open."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

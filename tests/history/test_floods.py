@@ -1,7 +1,5 @@
 """Folding shortens the list of deletions, and loses none."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.history.logs import Log

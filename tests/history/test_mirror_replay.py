@@ -1,7 +1,5 @@
 """What a mirror of /m may receive from the log when it resumes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A partial tree finds a few past znodes without rebuilding the full tree, and must agree with the full tree."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """The origins that one query has found serve the next one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import cast
 

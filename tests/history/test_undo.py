@@ -1,7 +1,5 @@
 """The writes that undo a txn, or all changes since a point in time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

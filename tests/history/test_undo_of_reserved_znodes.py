@@ -1,7 +1,5 @@
 """An undo leaves the servers' own records alone, and names each quota that it changes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.history.logs import Log

@@ -1,7 +1,5 @@
 """What each kind of caller may see of history. Every case holds for the client protocol and for the web UI."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncIterator, Awaitable

@@ -1,7 +1,5 @@
 """Events replayed from the log match those that a persistent recursive watch received at the time."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import WatchEvent

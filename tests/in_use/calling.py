@@ -1,7 +1,5 @@
 """Runs a command line or sends an HTTP request, as a user does, and returns the `Outcome`."""
 
-from __future__ import annotations
-
 import gc
 import http.client
 import io

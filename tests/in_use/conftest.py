@@ -1,7 +1,5 @@
 """The fixture of an ensemble in use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path

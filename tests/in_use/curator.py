@@ -1,7 +1,5 @@
 """Runs the programs of CuratorProgram.java."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Draws the conditions of a write of many znodes, and plays the user who follows the printed way to go on."""
 
-from __future__ import annotations
-
 import posixpath
 import random
 import re

@@ -7,8 +7,6 @@
 /blog/drafts    closed to all but bob
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, suppress

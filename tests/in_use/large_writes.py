@@ -1,7 +1,5 @@
 """The tasks that write many znodes. Each sets its scene, says what the user wants, and runs the commands."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The servers of an ensemble in use: one in this process for quick tests, or three processes."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager

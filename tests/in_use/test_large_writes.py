@@ -10,8 +10,6 @@ Most tests use one server. The stage `in-use` also uses three, with a default Cu
 only commands of the command line are interrupted.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

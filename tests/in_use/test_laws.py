@@ -1,7 +1,5 @@
 """Each law notices a violation that is planted on a real server. Super's session plays the faulty command."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

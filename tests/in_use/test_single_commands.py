@@ -1,7 +1,5 @@
 """Every command and route is run beside the programs, or is excused with a reason."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable
 

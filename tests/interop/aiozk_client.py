@@ -3,8 +3,6 @@
 A program of its own, because aiozk leaves sockets to the garbage collector, and a test run takes that for a failure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

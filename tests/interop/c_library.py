@@ -1,7 +1,5 @@
 """ctypes bindings for the parts of Apache's C client (Debian's libzookeeper_mt) that the tests use."""
 
-from __future__ import annotations
-
 import ctypes
 import queue
 from typing import Any, Final, NamedTuple

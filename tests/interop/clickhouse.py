@@ -1,7 +1,5 @@
 """Real ClickHouse processes for tests: today's engine from chdb-core, and Debian's clickhouse-server."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

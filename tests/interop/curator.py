@@ -1,7 +1,5 @@
 """What is needed to run Curator."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 JARS = [

@@ -1,7 +1,5 @@
 """An ensemble of three server processes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.interop.processes import ServerProcess

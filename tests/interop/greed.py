@@ -1,7 +1,5 @@
 """Clients that take as much of a server's memory as they can, each in another way."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Generates HTTP requests that are valid except for a field or two, so that they get past the first checks."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -8,8 +8,6 @@ Two variables direct it: ZKSTORE_KAZOO_SERVER names the server, `zkstore` or `ap
 the outcome of every test, as JSON: {"test_client.py::TestClient::test_x": "passed" | "failed" | "skipped", ...}.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

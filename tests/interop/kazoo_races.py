@@ -5,8 +5,6 @@ fail them. Here each wait lasts until the deadline, and each race is decided the
 is changed. kazoo is imported only in the fixture, after `kazoo_cluster` has replaced its servers.
 """
 
-from __future__ import annotations
-
 import inspect
 import itertools
 import sys

@@ -3,8 +3,6 @@
 Debian's packages krb5-kdc, krb5-admin-server and krb5-user have them.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

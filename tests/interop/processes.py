@@ -1,7 +1,5 @@
 """Real server processes that a test can start, query, kill, and restart on the same port and data."""
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

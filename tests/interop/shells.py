@@ -1,7 +1,5 @@
 """Drives Apache's zkCli.sh and `zkstore shell` through their standard input."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ In a round, a client watches its own znode, sets it, and waits for the event. No
 show a write that is lost or doubled, and no later write can make up for a lost event.
 """
 
-from __future__ import annotations
-
 import subprocess
 import threading
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The admin commands return the same field names and value types as Apache's."""
 
-from __future__ import annotations
-
 import json
 import re
 import urllib.request

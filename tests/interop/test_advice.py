@@ -1,7 +1,5 @@
 """Advice that needs running servers is followed while clients go on writing. `cli/test_advice.py` has the list."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Clients that break the protocol or misbehave are refused or disconnected, and other clients are unaffected."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import socket

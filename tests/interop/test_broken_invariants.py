@@ -1,7 +1,5 @@
 """A server that finds an invariant broken: it ends, says why in one line, and leaves the evidence behind."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Real ClickHouse as a client. It is too large for CI: install it, and run this file with `-m long`."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

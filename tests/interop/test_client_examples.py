@@ -1,7 +1,5 @@
 """The manual's recipe examples that need both event loops, Apache, or three processes."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

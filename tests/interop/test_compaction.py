@@ -1,7 +1,5 @@
 """`zkstore scrub --compact` on real servers, while kazoo holds a lock and writes."""
 
-from __future__ import annotations
-
 import json
 import signal
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Configuration files that Apache's parser accepts are accepted by zkstore, with the same meaning."""
 
-from __future__ import annotations
-
 import random
 import shutil
 import subprocess

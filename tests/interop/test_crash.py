@@ -5,8 +5,6 @@ order, so what is found after a crash must be exactly what the first k writes ma
 acknowledged and those that were sent.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -1,7 +1,5 @@
 """Curator's recipes work with applications on different servers, and when sessions move between servers."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Service discovery beside the programs whose formats it speaks: Prometheus and Curator's x-discovery."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """On a full disk, a server refuses writes and keeps serving reads. Writes resume once there is space."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

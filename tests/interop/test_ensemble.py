@@ -1,7 +1,5 @@
 """An ensemble of three server processes with real clients: replication, failover and recovery."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from collections.abc import Callable, Iterator

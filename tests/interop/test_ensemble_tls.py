@@ -1,7 +1,5 @@
 """TLS between three server processes, and the peers that they reject."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Callable, Iterator

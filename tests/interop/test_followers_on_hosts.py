@@ -1,7 +1,5 @@
 """The manual's advice for followers on real hosts: the systemd unit, a reader that is another user, and a container."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """`zkstore forget` erases a value on all servers of an ensemble, including those that were down or are new."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Awaitable, Callable
 from pathlib import Path

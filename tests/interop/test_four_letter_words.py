@@ -1,7 +1,5 @@
 """Four-letter words over real sockets, sent as kazoo, nc and monitoring scripts send them."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

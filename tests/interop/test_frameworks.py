@@ -1,7 +1,5 @@
 """A Django application under real gunicorn and Celery workers, while the leader of three servers is killed."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

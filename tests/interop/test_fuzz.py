@@ -1,7 +1,5 @@
 """Random bytes over real connections: the server replies or disconnects, and keeps serving other clients."""
 
-from __future__ import annotations
-
 import struct
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A real server with a limit of 256 MiB stays below it, and takes a neighbour's small writes, whatever others do."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import ssl

@@ -4,8 +4,6 @@ The tests look for them with the shell, backups, the client library and raw requ
 after restarts, and after a restore.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Bad input at the HTTP port of an ensemble gets a clear error, and affects no other client."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """kazoo's client against a real server: the operations, watches and errors that applications use."""
 
-from __future__ import annotations
-
 import queue
 import time
 

@@ -3,8 +3,6 @@
 A server of an ensemble may lag, so whoever reads what another application wrote syncs first.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter as Tally
 from collections.abc import Callable

@@ -5,8 +5,6 @@ CI runs it on three servers, but for what repeats the client's tests with anothe
 outside CI, some of it stands for the rest, without the tests that are known not to pass: those mostly wait in vain.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

@@ -1,7 +1,5 @@
 """Clients that log in by Kerberos, at a realm of the test's own."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Requests as long as `jute.maxbuffer` allows, in an ensemble."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

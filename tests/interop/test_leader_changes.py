@@ -3,8 +3,6 @@
 `python -m tools test-ensemble --load comparison` measures what the other clients suffer. One of its faults runs here.
 """
 
-from __future__ import annotations
-
 import ctypes.util
 import signal
 import threading

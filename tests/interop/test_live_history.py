@@ -1,7 +1,5 @@
 """History over the network, from a real server process: reads, resumed watches and online backups."""
 
-from __future__ import annotations
-
 import json
 import random
 import secrets

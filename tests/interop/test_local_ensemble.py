@@ -1,7 +1,5 @@
 """A local ensemble, started by `zkstore serve --ensemble` and checked with `zkstore status`."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

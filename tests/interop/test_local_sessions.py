@@ -1,7 +1,5 @@
 """Local sessions in real ensembles, with kazoo and raw clients. They behave as in Apache ZooKeeper."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

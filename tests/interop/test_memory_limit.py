@@ -1,7 +1,5 @@
 """A server in a control group with a real limit of memory, where the machine lets the test make one."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

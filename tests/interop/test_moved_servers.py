@@ -1,7 +1,5 @@
 """Copying, moving and replacing the servers of an ensemble with only config files and restarts."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path

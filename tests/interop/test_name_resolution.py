@@ -1,7 +1,5 @@
 """An ensemble on machines with different hosts files: where each server listens, and how its peers find it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

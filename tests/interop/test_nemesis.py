@@ -1,7 +1,5 @@
 """The nemesis on real servers: recorded client histories under faults pass the checkers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

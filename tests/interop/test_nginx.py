@@ -1,7 +1,5 @@
 """Real nginx behind `zkstore follow` and `zkstore push`, through the failures of servers, files and followers."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

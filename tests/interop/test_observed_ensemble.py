@@ -1,7 +1,5 @@
 """A kazoo client whose session goes from Apache's servers to an observer of ours and back."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 from kazoo.protocol.connection import _CONNECTION_DROP

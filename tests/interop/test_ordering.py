@@ -1,7 +1,5 @@
 """The order of replies and watch events on one connection. It is checked on the wire, as client threads blur it."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Basic operations with other client libraries: create, get, set, watch, ephemeral, multi and reconnect."""
 
-from __future__ import annotations
-
 import importlib.util
 import itertools
 import json

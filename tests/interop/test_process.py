@@ -1,7 +1,5 @@
 """The server as a process: its ready line, log, exit codes, signals and startup errors."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import json

@@ -1,7 +1,5 @@
 """A server that runs out of memory, descriptors or disk space, or has a slow disk."""
 
-from __future__ import annotations
-
 import resource
 import threading
 import time

@@ -1,7 +1,5 @@
 """Clients keep their sessions, ephemerals and locks when the server is killed and restarted."""
 
-from __future__ import annotations
-
 import queue
 import threading
 

@@ -1,7 +1,5 @@
 """SASL DIGEST-MD5 with kazoo and with Apache's shell."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

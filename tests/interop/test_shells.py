@@ -1,7 +1,5 @@
 """The walk-through that people try first, from Apache's zkCli.sh and from `zkstore shell`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """An operator's mistakes with real servers: the healthy ones go on, and the odd one names its cure."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

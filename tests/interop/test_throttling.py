@@ -1,7 +1,5 @@
 """Request and connection limits, tested with kazoo and with many connections."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """TLS, with other projects' clients and with our own shell."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Every TLS port follows its own settings for protocols, ciphers and client certificates."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Callable, Iterator

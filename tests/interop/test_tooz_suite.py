@@ -3,8 +3,6 @@
 They pass on Apache ZooKeeper 3.8 likewise, and skip what its driver for ZooKeeper does not offer.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """What a raw client can learn from a real server about a znode that it may not read."""
 
-from __future__ import annotations
-
 import pytest
 from kazoo.security import make_digest_acl
 

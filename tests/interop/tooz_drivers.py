@@ -4,8 +4,6 @@ They import the drivers for other stores, to ask whether it is one of these that
 and compilers that nobody has here; so this module makes classes of their names, of which nothing is an instance.
 """
 
-from __future__ import annotations
-
 import sys
 from types import ModuleType
 from typing import Final

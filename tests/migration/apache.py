@@ -1,7 +1,5 @@
 """The Apache ZooKeeper ensemble that an operator has before the migration. A seed draws its settings."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from random import Random
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Checks the laws of `tools.harness.in_use` on one history, which it reads from the log of whichever side leads."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.migration.servers import connect_string, field_of, mode_of, read_tree

@@ -1,7 +1,5 @@
 """Stories with one mistake. zkstore must make it harmless, or name it; the operator then corrects it, and goes on."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Takes commands and settings from the manual, so that the story fails if the manual is wrong."""
 
-from __future__ import annotations
-
 import re
 
 from zkstore import manual

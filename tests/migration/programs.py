@@ -1,7 +1,5 @@
 """The programs that use the ensemble all through a migration. They know the addresses of both sides."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future

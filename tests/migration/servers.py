@@ -1,7 +1,5 @@
 """Looks at the servers of both sides from outside, without zkstore's commands."""
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The machines of a migration, with ZooKeeper and its programs running, and the operator's terminal."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """An operator who follows observe.md and migrate.md. Each class in `mistakes` gets one of these steps wrong."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from random import Random

@@ -10,8 +10,6 @@ history that both sides have logged. A plain client port is always open, and a r
 what is enabled.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """ACLs: permission checks, validation, redaction and identities."""
 
-from __future__ import annotations
-
 import ipaddress
 
 import pytest

@@ -1,7 +1,5 @@
 """Validation of ACL ids, compared with naive character-by-character definitions."""
 
-from __future__ import annotations
-
 from ipaddress import AddressValueError, IPv6Address
 
 import pytest

@@ -1,7 +1,5 @@
 """ACLs at the edges: long ones, odd entries that only an import can bring, and the limits on size."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore import limits

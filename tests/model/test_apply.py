@@ -1,7 +1,5 @@
 """What each txn does to the tree: fields of znode and parent, and nothing else."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

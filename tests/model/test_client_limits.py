@@ -1,7 +1,5 @@
 """Targets, and limits as JSON."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

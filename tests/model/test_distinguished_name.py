@@ -1,7 +1,5 @@
 """Subjects of certificates as Java writes them. The expected texts are from Java 17's X500Principal.getName()."""
 
-from __future__ import annotations
-
 import datetime
 
 import pytest

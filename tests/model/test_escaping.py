@@ -1,7 +1,5 @@
 """Escaping user-supplied text that could control a terminal or forge a log line."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Finding valid `forget` requests in a tree, and ignoring znodes that only resemble them."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.storage.histories import History, create

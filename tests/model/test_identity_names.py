@@ -1,7 +1,5 @@
 """Identities as people read them."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.model import acl as acls

@@ -1,7 +1,5 @@
 """Mapping Kerberos principals to ACL names. The expected names are those of Apache's KerberosName."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Large tables: they behave like dicts, and none of their dicts grows large. The limits are lowered for this."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

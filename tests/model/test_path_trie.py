@@ -1,7 +1,5 @@
 """The trie finds what a look at every ancestor would."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

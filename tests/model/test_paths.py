@@ -1,7 +1,5 @@
 """Which bytes are a path, and how paths split and join."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st

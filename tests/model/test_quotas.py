@@ -1,7 +1,5 @@
 """Quotas: the usage in the stats znode, and which quota a change counts towards."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

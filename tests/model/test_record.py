@@ -1,7 +1,5 @@
 """Znode records round-trip, and those of ordinary znodes carry no extras."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Session expiry, by example and against a naive model that scans every session."""
 
-from __future__ import annotations
-
 from itertools import chain
 
 import pytest

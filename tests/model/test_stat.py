@@ -1,7 +1,5 @@
 """Stat's layout, and arithmetic that wraps at 32 bits."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The tree: initial state, indexes, loading and captures. See also tests/replica/test_properties.py."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st

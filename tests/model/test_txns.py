@@ -1,7 +1,5 @@
 """Txns: the kind numbers, which are part of the log format, and the common leading fields."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.model import txns

@@ -1,7 +1,5 @@
 """Which watchers a change notifies, by example and against a naive model."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

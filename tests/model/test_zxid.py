@@ -1,7 +1,5 @@
 """zxids, and how they are shown."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

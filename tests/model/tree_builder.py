@@ -1,7 +1,5 @@
 """Builds trees with quotas."""
 
-from __future__ import annotations
-
 from zkstore.model import apply, quotas
 from zkstore.model.record import data_of
 from zkstore.model.tree import Tree

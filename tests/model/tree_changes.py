@@ -1,7 +1,5 @@
 """Builds trees, and changes to them."""
 
-from __future__ import annotations
-
 from zkstore.model import apply
 from zkstore.model.acl import Acl
 from zkstore.model.tree import Tree

@@ -1,7 +1,5 @@
 """The fixture of the tests that need the extension."""
 
-from __future__ import annotations
-
 from types import ModuleType
 
 import pytest

@@ -3,8 +3,6 @@
 The counts are process-wide, so under pytest the threads and garbage of other tests would disturb them.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from array import array

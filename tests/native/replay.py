@@ -4,8 +4,6 @@ As a program, it reads a list of scripts and prints their transcripts, both in m
 that release has too.
 """
 
-from __future__ import annotations
-
 import marshal
 import sys
 from collections import deque

@@ -1,7 +1,5 @@
 """Marked code for each rule of the translator. `results` must be the same in Python and compiled."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from struct import Struct

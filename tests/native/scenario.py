@@ -3,8 +3,6 @@
 It drives `replay.Replicas`, which records a script that another build or release can replay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random

@@ -1,7 +1,5 @@
 """The built extension replaces all that is marked, behaves as Python's objects do, and leaks nothing."""
 
-from __future__ import annotations
-
 import ast
 import builtins
 import pickle

@@ -1,7 +1,5 @@
 """Numbers at the edges of their fields, where a machine word could overflow or lose its sign. Both builds run this."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

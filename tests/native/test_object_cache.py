@@ -1,7 +1,5 @@
 """The build reuses a unit only if nothing that matters has changed, and a bad cache only costs time."""
 
-from __future__ import annotations
-
 import os
 import sys
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The C body and the Python body of each primitive give the same result, or the same error."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

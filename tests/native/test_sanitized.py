@@ -1,7 +1,5 @@
 """Builds the extension with the address and undefined behaviour sanitizers, and runs other tests on it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """How translated modules are joined into translation units."""
 
-from __future__ import annotations
-
 from zkstore.native import translation, units
 from zkstore.native.translation import Translated
 

@@ -1,7 +1,5 @@
 """A client port with a real member and real sockets. The test drives its turns, its clock and its disk."""
 
-from __future__ import annotations
-
 import fcntl
 import select
 import socket

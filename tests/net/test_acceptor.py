@@ -1,7 +1,5 @@
 """The acceptor: listening, moving to other ports, and pausing when descriptors run out."""
 
-from __future__ import annotations
-
 import errno
 import select
 import socket

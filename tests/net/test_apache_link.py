@@ -1,7 +1,5 @@
 """Finding the leader of an Apache ensemble by dialling its quorum ports, with and without TLS."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Listening sockets."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Which callers count as local, tested with real sockets and processes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """`PeerStream` receives in the loop that polls it, and pauses while the consumer is full."""
 
-from __future__ import annotations
-
 import select
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Look-ups hold up nobody who has a last good address, and their failures are named."""
 
-from __future__ import annotations
-
 import socket
 from queue import SimpleQueue
 

@@ -1,7 +1,5 @@
 """TCP options that are set for a while leave nothing behind."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

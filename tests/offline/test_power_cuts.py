@@ -1,7 +1,5 @@
 """What a backup, an export or a restore has written is whole or absent after a power cut, and whole once it is done."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

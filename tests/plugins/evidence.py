@@ -5,8 +5,6 @@ xdist's controller also samples the processes of every test that takes long. py-
 which works for any release, and for a process that answers no signal.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -6,8 +6,6 @@ A part has either heavy tests or none: a busy core can cost an ensemble with a s
 In a gate, a test that is skipped has failed, unless no installation could make it run.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Generator
 from typing import Final, Literal, NamedTuple, TypeVar

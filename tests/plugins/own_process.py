@@ -3,8 +3,6 @@
 A worker has threads, and keeps what earlier tests left: memory, descriptors, signal handlers.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

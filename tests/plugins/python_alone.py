@@ -4,8 +4,6 @@ Such a test is skipped while the extension is used, and the release gate runs it
 the patch fails.
 """
 
-from __future__ import annotations
-
 import pkgutil
 from collections.abc import Iterator
 from typing import Any

@@ -5,8 +5,6 @@ workers begin with them, while the other half keep the cores busy with the rest.
 run at once, and none runs beside a simulation. The gates go further, and run heavy tests beside no others.
 """
 
-from __future__ import annotations
-
 import fcntl
 import math
 import os

@@ -5,8 +5,6 @@ A plain `pytest` runs before every change, so it leaves out the `thorough` and t
 A gate instead names one of the parts in `gates.py`.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Runs a suite of one file with this project's plugins and settings, to test the plugins."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A test that fails leaves the logs of its servers, and the stacks of those that hang."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every test is in one of the two gates, and a gate passes only for what it has run."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

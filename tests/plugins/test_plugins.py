@@ -1,7 +1,5 @@
 """Which tests a run takes, how many run at once, and which get a process of their own."""
 
-from __future__ import annotations
-
 from itertools import accumulate
 from pathlib import Path
 from typing import Any

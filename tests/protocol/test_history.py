@@ -1,7 +1,5 @@
 """Encoding and decoding the history request."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as some

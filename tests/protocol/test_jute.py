@@ -1,7 +1,5 @@
 """The Jute encoding: null differs from empty, and every length on the wire is validated."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

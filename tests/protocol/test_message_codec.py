@@ -1,7 +1,5 @@
 """Messages between servers round-trip, and invalid ones are refused."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

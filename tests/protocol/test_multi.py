@@ -1,7 +1,5 @@
 """Encoding multi and multiRead: reference bytes, allowed operations, and results."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Protocol records: the bytes that real clients send, round trips, and truncation at every byte."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Segments round-trip, and any corruption is detected."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """deploy.sh numbers edits as `zkstore init` does, and changes no host from an older folder. Hosts are directories."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -8,8 +8,6 @@ members match the folder. An ensemble with a quorum must not force its members.
 TESTS_DEPLOY_SEED is the first seed (by default, a fresh one), and TESTS_DEPLOY_STEPS the number of steps in all.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """A power cut leaves an ensemble's keys, settings and program whole: those from before a change, or from after it."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import zipfile

@@ -1,7 +1,5 @@
 """An ensemble's life by the manual, on machines with real systemd, ssh and sudo. Only pip is left out."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A host takes the wheels that fit it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import zipfile

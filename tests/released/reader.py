@@ -1,7 +1,5 @@
 """Reads zkstore's files without its code, as the manual's page `formats` says. The layouts come from its tables."""
 
-from __future__ import annotations
-
 import json
 import re
 import struct

@@ -1,7 +1,5 @@
 """Lists and unpacks the samples of the releases."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 from pathlib import Path

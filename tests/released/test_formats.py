@@ -1,7 +1,5 @@
 """The manual's page `formats` is enough to read what every release has stored."""
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """ClickHouse Keeper's features in an ensemble that is upgraded from the last release."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path

@@ -4,8 +4,6 @@ The programs are those of `data/programs/`, and the client examples in the last 
 sides, and its output is compared line by line. The last lines are the probe's report on threads and exceptions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from itertools import zip_longest
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Opens the sample data of every release in every supported way, and compares it with what its clients saw."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The public interface of the last release still exists."""
 
-from __future__ import annotations
-
 import json
 
 from tests.released.sample_files import RELEASED

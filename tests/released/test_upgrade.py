@@ -3,8 +3,6 @@
 The clients' operations are recorded, and `tools.harness.checkers` checks them together with the servers' logs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

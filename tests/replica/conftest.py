@@ -1,7 +1,5 @@
 """Fixtures: a world with a replica in it, and a client of it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Test harness: an ensemble of members, with clients, on the network, disks and clock of `tests.consensus.harness`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """A replica whose clients have limits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from typing import Any

@@ -1,7 +1,5 @@
 """Builds and sends reconfig requests."""
 
-from __future__ import annotations
-
 from tests.replica.client import Client, Reply
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import ReconfigRequest

@@ -1,7 +1,5 @@
 """When a leader proposes its open writes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.ensemble import Ensemble

@@ -1,7 +1,5 @@
 """A whole session, byte for byte as Apache's server would reply."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.harness.turns import NO_PEERS, ManualPort, SteppingClock

@@ -1,7 +1,5 @@
 """The cache of encoded child lists: what is cached, invalidation and eviction."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

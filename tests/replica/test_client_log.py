@@ -1,7 +1,5 @@
 """The log says why a client has failed, in a few lines."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """One client connection: framing, reply order, reads after writes, syncs and malformed requests."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

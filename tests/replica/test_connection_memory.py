@@ -1,7 +1,5 @@
 """Under a memory limit, the connection that holds too much is refused or closed, and the others are served."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Callable
 from itertools import count

@@ -1,7 +1,5 @@
 """The token bucket that throttles new connections."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """When the disk is full, outstanding writes are aborted, their clients get errors, and the server carries on."""
 
-from __future__ import annotations
-
 from tests.replica.client import Client
 from tools.harness.turns import has_outstanding
 

@@ -1,7 +1,5 @@
 """Crowds of watchers get exactly what they would get one by one, at a fraction of the work."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Given invalid or fragmented input, a connection replies or closes, and never raises."""
 
-from __future__ import annotations
-
 import struct
 
 from hypothesis import example, given, settings

@@ -1,7 +1,5 @@
 """An operator's limits on one replica: rates, refusals, ended sessions, and who can make a limit."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client, Ops

@@ -1,7 +1,5 @@
 """Local sessions: what they can do, when they end, and how they are upgraded to global ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

@@ -1,7 +1,5 @@
 """Long requests are reassembled from many pieces, within a shared memory bound."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

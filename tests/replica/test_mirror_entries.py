@@ -1,7 +1,5 @@
 """Which znodes a mirror's client may see. The streams are tested in test_mirrors.py."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.model.tree_changes import created, grow

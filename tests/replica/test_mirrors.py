@@ -1,7 +1,5 @@
 """Mirror streams on a replica without sockets. The test decides when segments end and when the client reads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 from unittest.mock import patch

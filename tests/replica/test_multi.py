@@ -1,7 +1,5 @@
 """A multi is atomic and takes one zxid. The operations of a multiRead succeed or fail separately."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """Compares create, delete and setData with a naive model."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """`Outstanding`: the leader's view of the tree with all outstanding txns applied."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.model import apply

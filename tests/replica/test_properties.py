@@ -1,7 +1,5 @@
 """Properties over random workloads: recovery, digests, captures, and pipelining."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

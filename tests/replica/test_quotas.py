@@ -1,7 +1,5 @@
 """Hard quotas, when they are enforced: what is refused, and that deletes never are."""
 
-from __future__ import annotations
-
 from tests.replica.client import Client
 from tests.replica.world import World
 

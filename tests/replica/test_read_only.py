@@ -1,7 +1,5 @@
 """Read-only mode: a member without a leader serves reads to clients that accept it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A replica in isolation: learning segments, and changing roles."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.world import World

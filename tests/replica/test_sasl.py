@@ -1,7 +1,5 @@
 """SASL DIGEST-MD5, tested against another project's client, and its effect on a connection."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A server's own writes, which go through the leader as the user super."""
 
-from __future__ import annotations
-
 from tests.replica.ensemble import Ensemble
 from tests.replica.world import World
 from tools.harness.turns import has_outstanding

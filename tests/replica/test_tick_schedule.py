@@ -1,7 +1,5 @@
 """An ensemble that sleeps does everything at the same time as one that never does."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Watch events as clients receive them: timing, order and ACL checks."""
 
-from __future__ import annotations
-
 from tests.replica.client import Client
 from zkstore.model.acl import OPEN_ACL, digest_id
 

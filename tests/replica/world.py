@@ -1,7 +1,5 @@
 """Test harness: one replica without sockets, whose disk and clock the test controls."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any
 

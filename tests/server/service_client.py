@@ -1,7 +1,5 @@
 """A small client of a server in this process."""
 
-from __future__ import annotations
-
 import struct
 
 import trio

@@ -1,7 +1,5 @@
 """Opening and moving the client ports, and the error messages about them."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import socket

@@ -1,7 +1,5 @@
 """The lines about elections and catch-ups."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """The rights of an HTTP caller at a member that has no data yet."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

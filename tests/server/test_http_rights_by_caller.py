@@ -1,7 +1,5 @@
 """Which HTTP callers have each right, under each setting that changes it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from operator import attrgetter
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """When a server that has its share of the clients sends a returning one on to the next server."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.world import World

@@ -1,7 +1,5 @@
 """Settings about TLS, SASL and identities, as people write them."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """One in-process server: startup, serving, shutdown, and its handling of time and memory."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """The timer that ends a stop which takes too long."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Setting values as people write them: with quotes, comments and spaces around them, and paths that do not exist."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

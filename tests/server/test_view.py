@@ -1,7 +1,5 @@
 """`ServerView`'s stats, with a real replica, store and port."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A server view on a replica in memory."""
 
-from __future__ import annotations
-
 import select
 from pathlib import Path
 

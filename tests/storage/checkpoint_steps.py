@@ -1,7 +1,5 @@
 """Builds, writes and loads checkpoints."""
 
-from __future__ import annotations
-
 from zkstore.model.record import make
 from zkstore.model.stat import Stat
 from zkstore.model.tree import Tree

@@ -1,7 +1,5 @@
 """Shared helpers of the storage tests, which build txn histories and corrupt files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Lists the files of a data directory while its server creates, renames and removes some of them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The model follows what the log writes. When a call returns, everything that it w
 any sectors may be on disk, except LMDB's two meta pages, which are written only after everything else is synced.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

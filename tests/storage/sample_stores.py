@@ -1,7 +1,5 @@
 """Opens stores, and edits their files behind their backs."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Stores a secret, and searches files for what is left of it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The view of the log from which a leader syncs its learners."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The checkpoint is exact, incremental and atomic."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A checkpoint is synced in pieces. After a power cut meanwhile, its undo record restores the previous checkpoint."""
 
-from __future__ import annotations
-
 import errno
 import shutil
 from pathlib import Path

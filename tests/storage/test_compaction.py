@@ -1,7 +1,5 @@
 """A compaction frees space, and loses nothing if it fails. The power-cut load "compactions" covers crashes."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

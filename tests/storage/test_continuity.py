@@ -1,7 +1,5 @@
 """A tree and a log are used together only if the log provably continues the tree."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from pathlib import Path

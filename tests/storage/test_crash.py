@@ -1,7 +1,5 @@
 """A process that is killed at any time loses no acknowledged write."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

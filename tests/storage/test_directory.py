@@ -1,7 +1,5 @@
 """The data directory is created safely and recognized later, and foreign directories are refused."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import json

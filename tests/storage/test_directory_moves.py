@@ -1,7 +1,5 @@
 """Directories that cannot be renamed, such as those in a container image, and old snapshots that cannot be removed."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The rules on free space hold for disks of any size, and for file systems that report none."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

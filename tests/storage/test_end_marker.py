@@ -1,7 +1,5 @@
 """A log whose files are sound but older is refused, and a log that goes back for a good reason is not."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """An envelope returns its segment and the offset of the next row."""
 
-from __future__ import annotations
-
 from tests.storage.histories import History
 from zkstore.storage import envelope
 

@@ -1,7 +1,5 @@
 """`forget` erases a value from before the log too, and refuses where it could not keep the log's end as it is."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

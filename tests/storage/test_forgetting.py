@@ -1,7 +1,5 @@
 """`forget` erases old versions from every file and changes nothing else, even if it is interrupted."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """New tree images have full pages, of a predictable size, and appending rows for that loses none."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """When the log is not continued, the old history is archived as a data directory of its own."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import Mock
 

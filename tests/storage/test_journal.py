@@ -1,7 +1,5 @@
 """The journal returns the complete records after the table's end, and distinguishes damage from a torn write."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

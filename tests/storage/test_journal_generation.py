@@ -1,7 +1,5 @@
 """Each journal generation has a new key, and is stored durably and atomically."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

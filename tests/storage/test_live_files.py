@@ -1,7 +1,5 @@
 """The tests' listing of a running server's files tolerates a folder that vanishes, but not a wrong root."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An LMDB environment's file: unwritten pages at its end, missing pages, a removed file, and read views."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Which exits of the probing subprocess prove that a file is damaged, and which do not."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """zkstore chooses LMDB's file format regardless of py-lmdb's default, and does not treat another format as damage."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The log is a durable chain of segments, and reports where that chain is broken."""
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 from functools import partial

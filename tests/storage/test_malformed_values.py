@@ -1,7 +1,5 @@
 """A stored value that zkstore cannot have written is reported as damage, and is never used."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from hashlib import sha256
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A running server puts its missing files back, and a starting one never takes the rest for a new directory."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import ExitStack, closing

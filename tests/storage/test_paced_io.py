@@ -1,7 +1,5 @@
 """Large files are written and synced with pauses that spare the disk, unless they are urgent."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from threading import Thread

@@ -1,7 +1,5 @@
 """After a power cut, every acknowledged segment is present, and no refused or truncated segment comes back."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

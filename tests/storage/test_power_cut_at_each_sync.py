@@ -1,7 +1,5 @@
 """A power cut at any sync of the storage loses nothing, and a cut after an operation does not undo it."""
 
-from __future__ import annotations
-
 import errno
 import os
 import tempfile

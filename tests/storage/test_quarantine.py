@@ -1,7 +1,5 @@
 """Damaged data is moved into quarantine completely, even if a crash interrupts the move."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Recovery rebuilds the exact tree, or fails with an error that locates the damage."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

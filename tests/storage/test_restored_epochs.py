@@ -1,7 +1,5 @@
 """Restored data begins in an epoch that no earlier history has used."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Retention purges the oldest history first, and always keeps what recovery needs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Long rows of the log's table are split into chunks, reassembled, and found from any zxid."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import lmdb

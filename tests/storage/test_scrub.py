@@ -1,7 +1,5 @@
 """A scrub finds the files that differ from a running server's memory, even if they look sound by themselves."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Snapshots are self-contained, named by zxid, and created atomically."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

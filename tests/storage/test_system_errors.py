@@ -1,7 +1,5 @@
 """An error of the system or of LMDB reaches the caller as the right StorageError, and harms nothing that is stored."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

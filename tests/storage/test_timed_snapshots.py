@@ -1,7 +1,5 @@
 """Snapshots by the clock cost no history, neither at once nor after weeks."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from itertools import product

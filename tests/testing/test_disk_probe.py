@@ -1,7 +1,5 @@
 """A crash test tells a failing disk from a fault of the server."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The environment that server processes inherit."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore import native

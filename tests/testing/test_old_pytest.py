@@ -1,7 +1,5 @@
 """The plugin on the versions of pytest that distributions ship."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

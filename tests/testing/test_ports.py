@@ -1,7 +1,5 @@
 """Free ports are distinct, unused, and outside the range that the system assigns to clients."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The proxy injects each fault at the chosen request, and passes everything else."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The sweep, as a function, under pytest, and as a command."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

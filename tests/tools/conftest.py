@@ -1,7 +1,5 @@
 """Marks all tests of the tools as `thorough`."""
 
-from __future__ import annotations
-
 import pytest
 
 

@@ -1,7 +1,5 @@
 """A real Chromium, driven by Playwright; skipped with a reason where there is none."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """`zkstore inspect FILES --web` as a process."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Calls the web UI's API on an in-process server, without a browser or a socket."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """The web UI's JavaScript modules: their type check, their bundling, and the HTML page that loads them."""
 
-from __future__ import annotations
-
 import gzip
 import html
 import json

@@ -1,7 +1,5 @@
 """The web UI's change notifications, and how long a page counts as open."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which ACLs the web UI's Import writes, and what it says about them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

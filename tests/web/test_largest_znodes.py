@@ -1,7 +1,5 @@
 """The list of the largest znodes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

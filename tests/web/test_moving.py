@@ -1,7 +1,5 @@
 """The web UI's Move loses nothing, whatever other programs do meanwhile."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any

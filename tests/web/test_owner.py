@@ -1,7 +1,5 @@
 """The owner's token decides what a caller is offered and told. Being on the same machine does not replace it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """What the web UI shows, offers and refuses to each user."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The web UI's read API: what it shows, and to whom."""
 
-from __future__ import annotations
-
 import base64
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What the web UI shows of locks and services, and to whom."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from shutil import copytree, ignore_patterns
 from typing import Any

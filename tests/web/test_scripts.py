@@ -1,7 +1,5 @@
 """The web UI's JavaScript modules, each tested in a browser against a fake server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The server status in the web UI."""
 
-from __future__ import annotations
-
 from tests.admin.recorded_server import MemberOfThree
 from zkstore.consensus.membership import PeerAddress
 from zkstore.consensus.state import LearnerStatus

@@ -1,7 +1,5 @@
 """The table of sessions is sorted, filtered and paged over all servers' rows."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The web UI's preview of an undo."""
 
-from __future__ import annotations
-
 import base64
 from functools import partial
 from typing import Any

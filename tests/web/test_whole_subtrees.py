@@ -1,7 +1,5 @@
 """Delete and the ACL editor in the web UI, with their previews."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

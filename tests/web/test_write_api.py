@@ -1,7 +1,5 @@
 """The web UI's write API: who may write what, and what is refused."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

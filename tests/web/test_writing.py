@@ -1,7 +1,5 @@
 """Writes of a page meet what others have done since it was read."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

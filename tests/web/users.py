@@ -1,7 +1,5 @@
 """Users that tests log in as."""
 
-from __future__ import annotations
-
 from zkstore.client import Acl
 from zkstore.model import acl as acls
 

@@ -4,8 +4,6 @@ The manual lists these differences. `tools/apache/differential/known_differences
 differential test treats each. `CONFIGURATION` has the differences in how files and variables are read.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

@@ -19,8 +19,6 @@ load generator runs in its own process, and spreads its clients evenly over an e
 warmed up on each kind of load before it counts, except where its start is what is measured.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

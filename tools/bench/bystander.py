@@ -8,8 +8,6 @@ a process of its own, which sends a get and a set every few milliseconds. The re
 With `--servers 3`, the load is at the leader, and the bystander at a follower.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import sys

@@ -10,8 +10,6 @@ and with 100 `get_async` calls in flight. The last column compares with the fast
 With `--release COMMIT`, it compares the CPU time of the ordinary `programs` with that on an earlier release instead.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import resource

@@ -4,8 +4,6 @@ A preloaded library (`delays.c`) delays each sync, and redirects new connections
 this process, which holds all bytes for half a round trip. It has no limit of bandwidth, and loses nothing.
 """
 
-from __future__ import annotations
-
 import json
 import select
 import shutil

@@ -6,8 +6,6 @@ CONNS connections watch one znode, and another connection sets it. Each round is
 connection has received the whole event.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import json

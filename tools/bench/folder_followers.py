@@ -4,8 +4,6 @@ Each follower is a process with a folder of its own, and all share one disk with
 or pause. A follower logs a switch after its last sync, so the arrival of that line ends its time.
 """
 
-from __future__ import annotations
-
 import selectors
 import statistics
 import subprocess

@@ -4,8 +4,6 @@ Each case yields the requests that prepare the tree, and last the one that is me
 request. The tree always has what makes a write dearer: a quota, a recursive watch and a mirror.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 

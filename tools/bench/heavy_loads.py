@@ -3,8 +3,6 @@
 Each is a context manager that takes a server, a path of its own and a size. It prepares, and yields the job to measure.
 """
 
-from __future__ import annotations
-
 import select
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence

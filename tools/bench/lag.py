@@ -7,8 +7,6 @@ zxid, and a read's reply carries the last zxid that its server applied. A txn's 
 first read that returns its zxid or a later one. This overstates the lag by up to one read.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import json

@@ -4,8 +4,6 @@ python -m tools load 127.0.0.1:2181 get 100 16 5
 python -m tools load 127.0.0.1:2281 lock 99 1 5 --tls
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -15,8 +15,6 @@ With `--followers`, it times `zkstore follow` instead, as folder_followers.py de
 The exit code is 2 if the server does not start or the copies time out.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

@@ -12,8 +12,6 @@ With --zkstore-command, another version takes turns with this one:
     --zkstore-command "env PYTHONPATH=/other/checkout python -m zkstore serve"
 """
 
-from __future__ import annotations
-
 import argparse
 import shlex
 import sys

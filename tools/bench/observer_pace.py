@@ -7,8 +7,6 @@ digest. This leaves the CPUs free for the observer and its reading client. A txn
 a reply from the observer carries its zxid or a later one.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import select

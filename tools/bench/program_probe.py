@@ -7,8 +7,6 @@ The two are separate runs, because tracing threads costs CPU time. This script r
 path, so it imports nothing from `tools`.
 """
 
-from __future__ import annotations
-
 import importlib
 import logging
 import runpy

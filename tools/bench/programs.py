@@ -3,8 +3,6 @@
 `tests/released/test_programs.py` compares their behaviour, and `bench-client --release` their CPU time.
 """
 
-from __future__ import annotations
-
 import compileall
 import statistics
 import subprocess

@@ -12,8 +12,6 @@ same one have done the same.
 With --growth, each kind of request is served at a usual size and at ten times that. It should take ten times as long.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import sys

@@ -6,8 +6,6 @@ the browser's own overhead, and then the tree. Finally, the history slider is mo
 This needs Debian's `chromium`. Creating a million znodes takes a minute; `--home` keeps them for the next run.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -15,8 +15,6 @@ Exits with 0 if all servers kept both limits for at least a month's work. Exits 
 Exits with 2 if less than a month's work was done.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

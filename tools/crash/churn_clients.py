@@ -8,8 +8,6 @@ new client certificate each hour. The watches are of all kinds, and some never f
 watches every change.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import ssl
 import struct

@@ -15,8 +15,6 @@ after the middle third. Otherwise it exits with 1, or with 2 if the run is too s
 With --churn, the tool checks the memory of an ensemble whose clients come and go instead; see `churn`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -26,8 +26,6 @@ normally mean root. Slow disks need strace.
 Exits with 0 on success, 1 on failure, and 2 if it cannot be run.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import signal

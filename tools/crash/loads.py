@@ -1,7 +1,5 @@
 """One run of a case, with the load that it names. Its files are kept if it fails."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import time

@@ -10,8 +10,6 @@ A failed check raises AssertionError, and any other exception is a failure too. 
 kind for a fuzzer to start from.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, Protocol
 

@@ -3,8 +3,6 @@
 It is deterministic, so an input that fails once always fails.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from struct import Struct

@@ -1,7 +1,5 @@
 """Helpers for the programs: lists of names, seed ranges, a work directory that is kept on failure, and SIGTERM."""
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Finds patches that compiled code would ignore, so that a test or a mutant cannot pass without having any effect."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from types import ModuleType

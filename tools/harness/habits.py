@@ -4,8 +4,6 @@ Times in ms are fixed in those libraries. They are a quarter as long here, as ar
 go-zookeeper 1.0.4, and "Node" is node-zookeeper-client.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final, Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """Says how exact a measured ratio is, from how much it varies between the rounds of one run."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from statistics import fmean, stdev

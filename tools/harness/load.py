@@ -5,8 +5,6 @@ The load generator is `tools.bench.workloads`, and `load_requests` builds the fr
 This module imports nothing from zkstore, so that it cannot share a bug with the server that it measures.
 """
 
-from __future__ import annotations
-
 import gc
 import resource
 import socket

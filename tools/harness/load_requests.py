@@ -3,8 +3,6 @@
 Records and opcodes follow zookeeper.jute. A frame is a length prefix and a payload.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Iterator

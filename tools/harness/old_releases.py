@@ -1,7 +1,5 @@
 """Gives access to earlier releases: their code, from this repository's history, and their sample data."""
 
-from __future__ import annotations
-
 import io
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A blocking client that sends raw bytes, for malformed requests and for tests that check every reply."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import struct

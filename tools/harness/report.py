@@ -1,7 +1,5 @@
 """Formats benchmark results and their goals as Markdown tables and as an SVG chart. This module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from enum import Enum

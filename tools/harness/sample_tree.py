@@ -1,7 +1,5 @@
 """Fills a server with every kind of znode, and reads back everything that a client can see."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from contextlib import suppress
 from typing import Any, NamedTuple

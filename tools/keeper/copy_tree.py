@@ -3,8 +3,6 @@
 Stop all ClickHouse servers first. `zkstore manual clickhouse` has the steps.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """The flags of `find-known-bugs` that change the source, and the report on the mutants."""
 
-from __future__ import annotations
-
 import argparse
 import fcntl
 import hashlib

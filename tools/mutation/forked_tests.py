@@ -1,7 +1,5 @@
 """Runs collected tests in a fork of pytest, with one mutant or none."""
 
-from __future__ import annotations
-
 import os
 import re
 import resource

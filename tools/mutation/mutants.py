@@ -1,7 +1,5 @@
 """Finds the mutants of a module, and rewrites the module so that `switch.py` can turn on each of them."""
 
-from __future__ import annotations
-
 import ast
 from collections import Counter
 from typing import Final, Literal, NamedTuple, TypeAlias

@@ -1,7 +1,5 @@
 """Results on disk, one file for each. Workers share out their tasks by them, and a stopped run continues from them."""
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """A copy of the repository, without the C extension, in which each mutant has a switch."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Generates the Markdown reference of `zkstore.client` and `zkstore.testing` from signatures and docstrings."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -4,8 +4,6 @@ The names come from the server's own routes and tables, so a new command appears
 in `MEANINGS`, or else the first line of its handler's docstring.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator, Sequence
 from functools import partial

@@ -6,8 +6,6 @@ auditwheel checks that each wheel runs with glibc 2.28 and later, and gives it i
 use its C extension and pass the crash test in a new environment. twine checks the metadata.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import platform

@@ -1,7 +1,5 @@
 """MkDocs hooks that build a web site from the manual's pages; see mkdocs.yml."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from collections.abc import MutableMapping

@@ -6,8 +6,6 @@ A page marks each part with `<!-- generated: NAME -->` and `<!-- end -->`. Run t
 a test fails while a page is out of date.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 from collections.abc import Callable, Iterable, Sequence

@@ -5,8 +5,6 @@
 tests/released/test_overflowed.py opens all of them.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import tempfile

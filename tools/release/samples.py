@@ -5,8 +5,6 @@
 Run this once for each release, on its commit. tests/released opens all samples with every later version.
 """
 
-from __future__ import annotations
-
 import json
 import tarfile
 import tempfile

@@ -3,8 +3,6 @@
 This needs Debian's `chromium`. The data is made up here, so the screenshot shows nothing private.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

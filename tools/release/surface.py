@@ -6,8 +6,6 @@ prints it as JSON, and `missing` compares two such lists. To find the fields, it
 data directory, a tar archive made by `tools.release.samples`.
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import json

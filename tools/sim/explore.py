@@ -10,8 +10,6 @@ Exits with 1 if an invariant is violated, and prints the trace that leads there.
 stopped at `--states`, and so has not tried every interleaving.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

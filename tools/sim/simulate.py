@@ -20,8 +20,6 @@ has applied in fewer seeds than `--applied-min`. Ctrl-C stops all workers and re
 is then 130, unless a seed failed.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

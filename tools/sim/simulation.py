@@ -1,7 +1,5 @@
 """Runs a case, shrinks a failing one, and sums up the outcomes of many."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from dataclasses import dataclass, field

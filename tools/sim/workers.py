@@ -1,7 +1,5 @@
 """Runs seeds in several processes, with the same results as in one. A seed that kills its worker is reported."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Generator, Iterator
 from multiprocessing import get_context

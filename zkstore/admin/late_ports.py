@@ -3,8 +3,6 @@
 Clients do not need these ports, so the server does not exit, and no service manager would try again.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

@@ -1,7 +1,5 @@
 """Health checks for Kubernetes, for load balancers, and for tools written for ClickHouse Keeper."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from typing import Final

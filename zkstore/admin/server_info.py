@@ -1,7 +1,5 @@
 """The server's environment and settings under ZooKeeper's names, for the four-letter words and HTTP commands."""
 
-from __future__ import annotations
-
 import getpass
 import platform
 import socket

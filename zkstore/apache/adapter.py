@@ -22,8 +22,6 @@ An observer receives a txn when it is committed. A non-voting follower gets it e
 The adapter is pure. Input goes to `feed` and `from_learner`, and output collects in `to_leader` and `to_learner`.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Iterable

@@ -6,8 +6,6 @@ number, minus the current number of children. zkstore stores the cversion that c
 A *raw* znode is a value of `ApacheTree.nodes`: length-prefixed data, followed by a `tree.RawStat`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from struct import Struct
 from typing import Final, NamedTuple

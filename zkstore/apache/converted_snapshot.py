@@ -1,7 +1,5 @@
 """Converts a tree from an Apache leader into a zkstore tree, and into the messages that install it on a learner."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

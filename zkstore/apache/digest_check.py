@@ -6,8 +6,6 @@ the ephemeralOwner as it is stored, which also marks containers and TTL znodes. 
 excluded.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from struct import Struct

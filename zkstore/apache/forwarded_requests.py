@@ -7,8 +7,6 @@ A ticket is the number by which the learner recognises the reply to a request. A
 the learner which txn answers which ticket.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from itertools import starmap

@@ -12,8 +12,6 @@ because the leader would otherwise load all the missed txns into its heap at onc
 This module is pure.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, NamedTuple
 

@@ -6,8 +6,6 @@ Packets have no length prefix, so only their own fields show where they end. `Pa
 packets. The functions at the end encode a learner's payloads and decode the leader's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from struct import Struct
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Each packet is a long magic, an int status and a buffer token. The learner starts, with an empty token.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A buffer for the bytes that a connection has received but not parsed yet."""
 
-from __future__ import annotations
-
 
 class ReceiveBuffer:
     """The next unread bytes are `data[at:]`. The reader advances `at`, and calls `has` when it needs more.

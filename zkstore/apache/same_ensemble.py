@@ -4,8 +4,6 @@ Apache's servers do not identify their ensemble. But every znode in the snapshot
 tree's zxid must exist in this tree, with the same czxid and ctime.
 """
 
-from __future__ import annotations
-
 from zkstore.apache.adapter import ForeignEnsembleError, ReceivedSnapshot
 from zkstore.apache.tree import split
 from zkstore.model.paths import ROOT, is_reserved

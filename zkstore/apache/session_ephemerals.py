@@ -5,8 +5,6 @@ for upgrading from 3.5 to 3.6. zkstore's log names every deleted znode, so the p
 logged, from the tree and from the txns that are not applied yet.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from zkstore.apache.translation import Translated

@@ -1,7 +1,5 @@
 """Reads the tree that a leader sends after a SNAP packet: a snapshot's body, then the string "BenWasHere"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

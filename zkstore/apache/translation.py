@@ -1,7 +1,5 @@
 """Translates the txn in an Apache leader's PROPOSAL or INFORM into a zkstore txn, for the log and `model.apply`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from struct import Struct
 from typing import Final, NamedTuple

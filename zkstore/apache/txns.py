@@ -4,8 +4,6 @@ A body has a TxnHeader, then a record that depends on the type and may be absent
 with the tree's digest after this txn. The record has no length prefix, so only its fields show where it ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from struct import Struct

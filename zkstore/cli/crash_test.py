@@ -3,8 +3,6 @@
 The `Ledger` records which writes were acknowledged, and collects the test's findings.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -1,7 +1,5 @@
 """`zkstore digest`: prints the digest of a user and password, for `superDigest` and for ACLs."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import sys

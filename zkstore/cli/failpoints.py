@@ -1,7 +1,5 @@
 """`zkstore failpoints`: lists the places where a test can make a server crash, wait or fail."""
 
-from __future__ import annotations
-
 import json
 
 from zkstore.cli.common.parsing import Parser

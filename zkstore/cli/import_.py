@@ -1,7 +1,5 @@
 """`zkstore import`: creates a data directory from an Apache ZooKeeper server's files, or from JSON lines."""
 
-from __future__ import annotations
-
 import argparse
 from functools import partial
 from pathlib import Path

@@ -4,8 +4,6 @@ The `Folder` is the directory of --dir. Its `inventory` lists the ensemble's ser
 inventory from before this run. `changed` names the files and subfolders that this run has written.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterator, Sequence
 from datetime import timedelta

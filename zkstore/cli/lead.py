@@ -1,7 +1,5 @@
 """`zkstore lead`: makes a server the leader of its ensemble."""
 
-from __future__ import annotations
-
 import argparse
 import time
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """`zkstore link`: prints the link that opens a server's web UI as its owner, or only the token in that link."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

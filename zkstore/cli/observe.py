@@ -1,7 +1,5 @@
 """`zkstore observe`: joins a running Apache ZooKeeper ensemble as an observer, without reconfiguring it."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """`zkstore rebalance`: evens out the clients' connections over an ensemble's servers. See `server.rebalancing`."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Sequence
 from dataclasses import asdict

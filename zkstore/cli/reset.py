@@ -1,7 +1,5 @@
 """`zkstore reset`: sets a stopped member's data aside, so that it gets everything from its ensemble."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`zkstore scrub`: has running servers check, repair and perhaps compact their files now, and waits for the result."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

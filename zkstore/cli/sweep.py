@@ -1,7 +1,5 @@
 """`zkstore sweep`: tests a program by running it repeatedly, to inject each kind of fault at each of its requests."""
 
-from __future__ import annotations
-
 import argparse
 import logging
 import shlex

@@ -5,8 +5,6 @@ suspended. A `ProcessLocator` says how to find ZooKeeper's process on an old mac
 service or a container, whose automatic restart this command can switch off.
 """
 
-from __future__ import annotations
-
 import argparse
 import shlex
 from collections.abc import Sequence

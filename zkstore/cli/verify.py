@@ -1,7 +1,5 @@
 """`zkstore verify`: checks a backup or a stopped server's data directory for damage, and can repair it into a copy."""
 
-from __future__ import annotations
-
 import argparse
 import os
 from contextlib import suppress

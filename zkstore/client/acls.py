@@ -1,7 +1,5 @@
 """Helpers for building ACLs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.errors import ConfigError

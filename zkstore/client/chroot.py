@@ -1,7 +1,5 @@
 """Converts between the user's paths (str, relative to the chroot) and the server's (bytes, with the chroot)."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from zkstore.client import arguments

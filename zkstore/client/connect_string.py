@@ -1,7 +1,5 @@
 """Parses the connect string that all ZooKeeper clients use: `host:port,host:port/chroot`."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

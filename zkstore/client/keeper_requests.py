@@ -5,8 +5,6 @@ A function that sends such a request returns None if the server does not support
 The server's feature flags are read when a connection first needs them, so connecting costs nothing more.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Explains what to do when a program calls the client as it would call kazoo."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar

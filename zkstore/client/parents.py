@@ -4,8 +4,6 @@ The parent's ACL alone decides who may create and delete its children. Below an 
 private znode and create another in its place. Below a private parent, other teams could create no znodes of their own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Protocol
 

@@ -1,7 +1,5 @@
 """Deletes a subtree: atomically if the server can, and otherwise znode by znode, while other clients may change it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Turns a reply's error code into an exception that names the likely cause, since a server sends only the code."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.errors import (

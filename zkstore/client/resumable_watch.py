@@ -5,8 +5,6 @@ delivers only the watch events after that. Watches do not cover the time without
 it replays the history since the last event, from whichever server it is connected to.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import aclosing
 from typing import Final

@@ -1,7 +1,5 @@
 """Defines which errors are transient, and the backoff of `Client.retry`."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

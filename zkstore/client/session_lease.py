@@ -1,7 +1,5 @@
 """The session lease: how long one session is certain to last, for the recipes that depend on it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 

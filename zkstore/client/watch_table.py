@@ -4,8 +4,6 @@ A server drops its watches with the connection, so the table also builds the `se
 Paths in the table are the server's, as bytes. Paths in events are the user's, relative to the chroot.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from enum import Enum

@@ -1,7 +1,5 @@
 """`Watch`, the object from which users receive watch events."""
 
-from __future__ import annotations
-
 from zkstore.client.loops import Mailbox
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import ClientError, WatchOverflowError

@@ -1,7 +1,5 @@
 """A sleep that others can end early, for a task that drives a state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import trio

@@ -1,7 +1,5 @@
 """Runs blocking calls in threads, for code on the event loop that cannot await and must not wait for a hung disk."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Decides whether a thread polls for a moment before it sleeps."""
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from zkstore.native import compiled, i64, use_compiled

@@ -5,8 +5,6 @@ the CPU's own instructions, and is several times faster than zlib. Both give the
 between machines with and without it.
 """
 
-from __future__ import annotations
-
 try:
     from isal.isal_zlib import crc32
 except ImportError:  # isal has no wheels for some CPU architectures.

@@ -1,7 +1,5 @@
 """Lets a child process of `sys.executable` import the same packages as this one."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

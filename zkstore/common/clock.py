@@ -1,7 +1,5 @@
 """A server's two clocks, in whole milliseconds. The pure packages are given the time, and never read a clock."""
 
-from __future__ import annotations
-
 import time
 
 from zkstore.common import system

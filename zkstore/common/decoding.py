@@ -4,8 +4,6 @@ A legacy 8-bit encoding cannot be detected, and often affects only a comment. Su
 surrogates instead of errors. Check each value that you take from the text with `is_valid`.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds and signals all processes below one process, including those that have left its process group or session."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Parses and formats durations with units, for flags, settings and relative times."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

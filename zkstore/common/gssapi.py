@@ -4,8 +4,6 @@ The system's library is loaded on first use, so there is no package to install. 
 their C bindings. `gss_acquire_cred_from` is an MIT extension.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import weakref

@@ -1,7 +1,5 @@
 """IPv6 addresses with a zone, such as `fe80::1%eth0`, where the zone names a local interface."""
 
-from __future__ import annotations
-
 import socket
 
 

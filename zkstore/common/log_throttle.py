@@ -1,7 +1,5 @@
 """Rate-limits repeated log lines, and reports how many were suppressed."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final

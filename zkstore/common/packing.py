@@ -1,7 +1,5 @@
 """Encodes msgpack on the write path."""
 
-from __future__ import annotations
-
 from msgpack import packb
 
 from zkstore.native import compiled, use_compiled

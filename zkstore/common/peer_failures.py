@@ -1,7 +1,5 @@
 """Why another server cannot be reached. The peer port finds that out, and `zkstore status` chooses a cure by it."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final, Self
 

@@ -1,7 +1,5 @@
 """Progress reports that carry their figures, from which a command estimates the remaining time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum, auto
 from typing import Self

@@ -1,7 +1,5 @@
 """Parses and formats numbers of bytes with units."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

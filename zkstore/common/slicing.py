@@ -3,8 +3,6 @@
 A call into C, such as a sort, keeps the GIL until it returns. So even a worker thread can stall the server that way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from itertools import islice

@@ -4,8 +4,6 @@ Values are counted in exponential buckets, 32 per doubling. So a quantile is at 
 are exact. This module reads no clock: the caller of `quantiles` passes the time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import nan
 from typing import Final, final

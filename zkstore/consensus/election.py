@@ -23,8 +23,6 @@ reach. So after a while, a server that has not heard from a quorum withdraws its
 claims to lead even if no quorum confirms it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 from typing import Final, NamedTuple
 

@@ -31,8 +31,6 @@ has data. If an ensemble begins by mistake all the same, it has a new id, so tha
 returns. The new ensemble then gives up its history, unless a client has written to it (see `fork_notices`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

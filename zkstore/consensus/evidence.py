@@ -5,8 +5,6 @@ The leader, the learner and `suspicion` all write and read this record.
 Like all times in this package, the times here come from the running clock, which stops while this process is paused.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from zkstore.consensus.settings import PeerSettings

@@ -8,8 +8,6 @@ For example, let 4:7 be the seventh txn of epoch 4. The entry "epoch 6 starts af
 4:8 nor any txn of epoch 5. If another server knows that 4:8 is committed, the two histories have forked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TypeAlias
 

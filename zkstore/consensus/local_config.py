@@ -16,8 +16,6 @@ lines must then take part in the first epoch, so that the most recent log is amo
 In this module, `named` is the membership that the local lines name, and `agreed` is the committed membership.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from typing import TypeAlias
 

@@ -5,8 +5,6 @@ equal positions imply equal histories. This interface shows only what is on disk
 in flight.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple, Protocol
 
 from zkstore.model.zxid import epoch_of

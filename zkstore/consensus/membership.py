@@ -11,8 +11,6 @@
 These are pure values. Addresses are text, and names are resolved when they are dialled. All text is UTF-8.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 A *fork* means that two servers' histories have diverged (see `forks`).
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -14,8 +14,6 @@ The link between leader and learner may itself be stuck. So the leader also anno
 travels on another connection.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Safety depends on any two quorums of one configuration intersecting. The same ho
 because a `Joint` quorum decides during the change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from typing import Protocol, final

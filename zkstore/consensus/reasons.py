@@ -1,7 +1,5 @@
 """Every reason for which a server leaves its role, and what follows from it. `Core.leave` takes one."""
 
-from __future__ import annotations
-
 from enum import Enum, Flag, unique
 
 

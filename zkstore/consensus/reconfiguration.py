@@ -4,8 +4,6 @@ Only the request's text is checked here. The leader checks what depends on its s
 of the new configuration, and the version that the request names.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from zkstore import limits

@@ -12,8 +12,6 @@ and elect a new leader. The old leader then returns without having restarted. So
 next freeze of 5 s causes no election.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.consensus.core import Core

@@ -6,8 +6,6 @@ lines. The peers know the server's real address from their own lines, and report
 In this module, `named` is the membership that a server's `server.N` lines name.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -7,8 +7,6 @@ and requests to it carry the caller's login.
 In a value of the type `AdminPort | str`, a string says why the server's port was not found.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

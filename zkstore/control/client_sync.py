@@ -4,8 +4,6 @@ A sync is normally requested through files in the data directory (`storage.backu
 server that does not answer there, because it cannot write to its disk.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """One-line explanations of why a command could not reach a server."""
 
-from __future__ import annotations
-
 import errno
 import os
 

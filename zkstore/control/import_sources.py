@@ -1,7 +1,5 @@
 """Detects what a user has named as the source of an import, and explains common mistakes."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from pathlib import Path
 from typing import Final

@@ -6,8 +6,6 @@ A client without a login may get a generated one for that entry. `logins.resume_
 so that it can read what an interrupted run has left.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from shlex import quote

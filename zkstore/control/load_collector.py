@@ -1,7 +1,5 @@
 """Asks one server for the load of its whole ensemble, and merges the members' reports."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from zkstore.control.admin_ports import AdminClient, AdminPort

@@ -9,8 +9,6 @@ committed membership. An edit of those addresses therefore concerns all servers.
 A server that exits is not restarted, so that you can see how the ensemble behaves without it.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Discovers the servers that run on this machine, among the processes that this user may inspect."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Reaches an ensemble through one of its members, for `lead` and `rebalance`, which act on the whole ensemble."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple

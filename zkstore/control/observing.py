@@ -1,7 +1,5 @@
 """Prepares an observer of an Apache ensemble: its settings from a voter's zoo.cfg, its directory and its HTTP port."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -5,8 +5,6 @@ txns. So an event that the mirror has passed without a change was omitted. And a
 from a time without the watch, or is a znode that a new ACL hides or reveals.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ A share is the number of clients that a server should have. For some seconds, a 
 further clients away, so that they try another server. See `server.rebalancing`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

@@ -7,8 +7,6 @@ The server sends a tree in slices, which are runs of znodes sorted by path. `His
 client is logged in as super.
 """
 
-from __future__ import annotations
-
 import secrets
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator

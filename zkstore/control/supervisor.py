@@ -10,8 +10,6 @@ can use the terminal as if it had been started directly.
 Each message in either direction is a line of JSON: a name and one argument.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import math

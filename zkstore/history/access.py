@@ -16,8 +16,6 @@ checked, but deleted znodes remain hidden.
 The parameters `past` and `current` are a znode's records (`model.record`) then and now, or None if it is absent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import NamedTuple

@@ -8,8 +8,6 @@ The tree is scanned only once. Later changes are read from the log before the ne
 while a slice is being built stops that slice only if it lies in it; otherwise it stops the next one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple, Protocol
 

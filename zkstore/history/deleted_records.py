@@ -4,8 +4,6 @@ A *deletion* is a group of deletes by one session (see `deletions`), and a `Sele
 lists the ranges of zxids in which the history has no gap, oldest first.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -9,8 +9,6 @@ delete (see `deleted_records`), and merged into the live tree.
 txns after its first zxid, up to its last.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping

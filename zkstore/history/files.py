@@ -4,8 +4,6 @@ A `Source` is the open files, and a `View` is their tree at one zxid (see `offli
 Sources and views stay open between requests, because a client usually needs many requests to walk through a tree.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextvars import copy_context

@@ -3,8 +3,6 @@
 Folding only arranges a list. A folded row cannot be put back: the user opens it, and chooses a deletion.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from typing import Final

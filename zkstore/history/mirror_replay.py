@@ -8,8 +8,6 @@ A mirror is a client's live copy of the subtree at `top`. The txns that it misse
 identities. `current_of` returns a znode's record in the current tree.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from functools import cache, partial

@@ -13,8 +13,6 @@ history has no gap, oldest first. `with_children` takes a record, the offset at 
 increases of cversion and of numChildren, and the new pzxid.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator

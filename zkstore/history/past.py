@@ -3,8 +3,6 @@
 It is implemented for files, for a server's own history, and for a remote server's history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final, Protocol

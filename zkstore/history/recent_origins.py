@@ -5,8 +5,6 @@ thousands of segments before the session's txn. A web page that follows a busy l
 few seconds. With the notes kept, it reads only the segments that are new.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from itertools import islice
 from typing import Final

@@ -1,7 +1,5 @@
 """The interface of a tree at one point in time, and the conversion of a point in time to a zxid."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Protocol
 

@@ -4,8 +4,6 @@ Worker threads call this while the server keeps running. So the in-memory tree i
 under the GIL, and only one thread at a time reads files (`TreeHistory.file_lock`).
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator

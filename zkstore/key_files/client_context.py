@@ -1,7 +1,5 @@
 """Builds a client's TLS context. The commands and `read_profile` share it, so that they accept the same files."""
 
-from __future__ import annotations
-
 import ssl
 
 from zkstore.key_files.key_stores import KeyFile, load_identity, load_trust

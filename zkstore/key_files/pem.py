@@ -4,8 +4,6 @@ Users' PEM files are often concatenated without a newline, taken from variables 
 indented as in YAML, or saved as UTF-16. The base64 between BEGIN and END survives all of these.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from contextlib import AbstractContextManager

@@ -4,8 +4,6 @@ Tables between `<!-- generated: NAME -->` and `<!-- end -->` come from the code.
 `python -m tools update-manual`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from importlib import resources

@@ -6,8 +6,6 @@ built-in operations over hundreds of znodes at once instead of a Python loop.
 A *record* is a znode as bytes: the data's length, the data, the Stat, and any *extras*, such as an ACL (see `record`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import chain, groupby
 from operator import itemgetter, methodcaller

@@ -4,8 +4,6 @@ Records are immutable, so a capture only needs references to them. A checkpoint 
 memory only for the records that are replaced while it runs.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from zkstore.model.large_table import Table

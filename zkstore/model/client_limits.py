@@ -6,8 +6,6 @@ A limit counts only if it and its parent have an ACL that only the super user ca
 its creation. So no other user can make a limit, even under an Apache leader.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re

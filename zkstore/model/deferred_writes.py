@@ -14,8 +14,6 @@ While an update waits, the tree has the earlier record, which is outdated but we
 any time.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from zkstore.common.checksum import crc32

@@ -4,8 +4,6 @@ Control characters, line separators and bidirectional controls are escaped. Lett
 joiners are kept.
 """
 
-from __future__ import annotations
-
 import re
 import reprlib
 from typing import Final

@@ -8,8 +8,6 @@ set the ACL that marks a znode as a request. Every server erases the same versio
 at the request's zxid.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final, NamedTuple
 

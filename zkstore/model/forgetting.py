@@ -5,8 +5,6 @@ still exists. A placeholder of the same length replaces the data, so that every 
 Stats and ACLs are not changed.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 from typing import Final, NamedTuple

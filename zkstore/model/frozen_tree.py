@@ -5,8 +5,6 @@ segment, `Tree.seal` passes on the previous records of the changed znodes, which
 start of its next slice, the job saves the oldest record of each changed znode in its subtree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Mapping
 from itertools import filterfalse
 from typing import Final, Self

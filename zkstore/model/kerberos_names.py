@@ -7,8 +7,6 @@
 Settings can omit the host and the realm. A principal that matches no rule keeps its full name.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

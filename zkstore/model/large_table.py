@@ -9,8 +9,6 @@ Do not keep a reference to a table between the steps of a job, or in another thr
 Get it from the tree again.
 """
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
 from itertools import chain
 from typing import Any, Final, TypeAlias, TypeVar, final

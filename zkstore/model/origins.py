@@ -5,8 +5,6 @@ session's first txn, and its first txn after a change of address or identities. 
 history readers use them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ A full dict is rebuilt in one step, which takes about a second for five million 
 many dicts, each of which grows on its own. Only a table that was never split keeps the order of insertion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, Generic, TypeVar, final
 

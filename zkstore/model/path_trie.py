@@ -8,8 +8,6 @@ For example, the set of /a/b/c and /a/b/d has one node below the root, with the 
 with the edges /c and /d.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, final
 

@@ -5,8 +5,6 @@ UTF-16 units. So characters that need a surrogate pair are illegal, as is malfor
 path; a read of an illegal path simply finds nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """The paths of quota znodes. Limits and usage are in `quotas`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -8,8 +8,6 @@ at or below `<path>`, without a new version, zxid or watch event. A change count
 it. `replica.leading.prepare` enforces the limits. See "Quotas" in ZooKeeper's administrator's guide.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

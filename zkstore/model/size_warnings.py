@@ -1,7 +1,5 @@
 """Warnings about znodes that are nearly too large for clients to fetch. Servers and offline tools both use them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.model.escaping import escape_line, shorten

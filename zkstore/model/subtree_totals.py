@@ -4,8 +4,6 @@ Znodes store no totals, and every server must reach the same count at the same t
 without a pause for other work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -11,8 +11,6 @@ which follows from its position in a segment. Every txn starts with the same fou
 Txns are NamedTuples, because msgpack writes those as arrays without conversion.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple, TypeAlias
 
 from zkstore.model.paths import CONFIG

@@ -13,8 +13,6 @@ entries stay in the index by path until `sweep` removes them. And many persisten
 a *crowd*, which a notification refers to instead of listing its members.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterator
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """Zxids, which number the txns: the epoch is in the high 32 bits, and a counter in the low 32."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.native import compiled, use_compiled

@@ -29,8 +29,6 @@ Tracebacks from compiled code show the real file and line, but no local variable
     profile a server                     perf record -p PID; C symbols end with the function's name
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import zlib

@@ -3,8 +3,6 @@
 A *unit* is a group of modules that becomes one C file (see `units`).
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Finds the code marked `@compiled` that would mean something else in C. `translation` has the rules."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from typing import Final, TypeAlias

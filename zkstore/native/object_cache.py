@@ -4,8 +4,6 @@ An entry is a checksum and an object file. If the cache is damaged, read-only or
 without it.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from contextlib import suppress

@@ -6,8 +6,6 @@ module, that would take half of the build's time. Calls within a unit are also d
 The C compiler's time grows with the code that it gets, so `finish` and units.h shorten what Cython has written.
 """
 
-from __future__ import annotations
-
 import re
 from graphlib import TopologicalSorter
 from typing import Final, NamedTuple

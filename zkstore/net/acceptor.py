@@ -4,8 +4,6 @@ When the system runs out of descriptors or memory, accepting pauses. Open connec
 kernel's backlog, and an error is logged every ten seconds.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import socket

@@ -4,8 +4,6 @@ Only a leader listens on its quorum port, and it announces its epoch there. A hu
 listening alongside the new one. So all servers are dialled concurrently, and the reply with the highest epoch wins.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Detects changes to files, such as certificates and user lists, that are replaced while the server runs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

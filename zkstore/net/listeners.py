@@ -1,7 +1,5 @@
 """Listening sockets for clients and other servers."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Sequence

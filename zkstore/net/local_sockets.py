@@ -3,8 +3,6 @@
 Source: Linux, Documentation/networking/proc_net_tcp.rst, and proc(5).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import sys

@@ -11,8 +11,6 @@ Any program can be named curl, so the name only distinguishes a direct client fr
 who could read the token anyway. Both proofs require a loopback address, and a request without proxy headers.
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ While clients are busy, that loop yields to other trio tasks only every few mill
 would add that delay to both incoming txns and forwarded writes.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ The system's look-up cannot be cancelled, and takes five seconds for each dead n
 own thread, and its answer is kept even if nobody waits for it any more. Only one look-up of a name runs at a time.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

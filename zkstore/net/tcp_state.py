@@ -1,7 +1,5 @@
 """Queries the kernel about a TCP connection: whether the peer is still there, and whether it is reading."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 from typing import Final

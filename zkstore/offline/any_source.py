@@ -6,8 +6,6 @@ finds zkstore's files, Apache's files, or the reason why there are none. Only th
 The data in an archive is found by the rules for a folder. Only what those do not find is searched for in depth.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

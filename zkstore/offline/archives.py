@@ -3,8 +3,6 @@
 Archives come from other people. So only ordinary files are written, and their size is limited.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

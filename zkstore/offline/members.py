@@ -4,8 +4,6 @@ Two members agree if they had the same znodes and sessions at the last zxid that
 search over their snapshots and over the differences of their logs finds the last zxid at which they agreed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from heapq import merge

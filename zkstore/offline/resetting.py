@@ -1,7 +1,5 @@
 """Sets a stopped member's data aside, after checking that the directories are the right ones."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from contextlib import closing, suppress

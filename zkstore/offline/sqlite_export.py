@@ -1,7 +1,5 @@
 """Writes a source's znodes, sessions and changes to an SQLite database; see `zkstore manual inspect-details`."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing, suppress

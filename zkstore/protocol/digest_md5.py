@@ -1,7 +1,5 @@
 """SASL DIGEST-MD5 (RFC 2831): the parts that client and server share, and the client's response to a challenge."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Checks of the type and bounds of a message's field, from which `message_codec` builds its table."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeAlias

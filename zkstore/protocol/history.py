@@ -18,8 +18,6 @@ client may see. A server that is not configured to serve history still answers t
     BACKED_UP   nil; tells the server that a backup of the tree at `zxid` is complete. Refused like SLICE
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import IntEnum
 from struct import Struct

@@ -7,8 +7,6 @@ is allocated on the strength of a count alone. The functions at the end encode s
     boolean      1 byte, 0 or not         vector            int count (-1 = null), elements
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, TypeVar, final

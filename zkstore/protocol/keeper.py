@@ -4,8 +4,6 @@ After each handshake, ClickHouse reads `FEATURE_FLAGS`, outside any chroot. If t
 and if that is missing too, it sends only ZooKeeper's own requests. Keeper's requests are defined in `records`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import IntEnum
 from typing import Final

@@ -43,8 +43,6 @@ For any other ticket, it sends no more than a history request would show. So if 
 longer exists, the stream starts with REPLACED.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple

@@ -7,8 +7,6 @@ ClickHouse Keeper's form of multiRead allows more kinds of reads. In that form, 
 read's own type instead of ERROR, and has no record.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final, NamedTuple, cast
 

@@ -4,8 +4,6 @@
 The constants for watch kinds and event types are in `zkstore.model.watches`.
 """
 
-from __future__ import annotations
-
 from enum import Enum, IntEnum, auto
 from typing import Final, Self
 

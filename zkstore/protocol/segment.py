@@ -16,8 +16,6 @@ have different segments after `zkstore forget`, or after the takeover of an Apac
 Invariants: a segment has at least one txn, and its zxids are consecutive, so only the first zxid is stored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from struct import Struct

@@ -1,7 +1,5 @@
 """The ensemble's certificate authority. Keys and certificates are PEM, in a form that OpenSSL and Java both read."""
 
-from __future__ import annotations
-
 import ipaddress
 import secrets
 from collections.abc import Collection, Sequence

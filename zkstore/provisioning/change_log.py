@@ -9,8 +9,6 @@ deploy.sh records the operator's manual edits in the same way. Such a line has n
 edits get the same line.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Collects the changes to the operator's folder, and writes them at the end, so that an error changes nothing."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

@@ -1,7 +1,5 @@
 """The text of a client's settings: for zkstore's commands and client, for kazoo, for Java, and for Prometheus."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

@@ -10,8 +10,6 @@ prometheus/      the files for Prometheus and Grafana
 browser.pem      the authority for browsers, which vouches only for the servers' names
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The servers and clients of an ensemble, as `zkstore init` remembers them between its runs."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re

@@ -8,8 +8,6 @@ secret, super.auth     the ensemble's secret, and the login of the user `super`
 former-super.auth      earlier logins, which servers may accept until they restart; deploy.sh deletes this file
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Collection, Sequence

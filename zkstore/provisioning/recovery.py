@@ -5,8 +5,6 @@ authorities are trusted, and the servers keep their old certificates. The list o
 the servers do not know the clients' names.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The text of a server's files: its zoo.cfg, its units and scripts, and the Secret that holds them on Kubernetes."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

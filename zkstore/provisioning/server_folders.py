@@ -1,7 +1,5 @@
 """Brings the servers' folders in line with the inventory and the keys, and keeps the operator's edits."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

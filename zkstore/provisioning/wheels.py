@@ -1,7 +1,5 @@
 """The program as wheels, for the servers' folders: packed from this installation, or built by `pip wheel`."""
 
-from __future__ import annotations
-
 import base64
 import csv
 import hashlib

@@ -8,8 +8,6 @@ A vector is Jute's encoding of a list: a 4-byte count, and then each name with i
 offset at which a child's name starts in its path. `demand` is a `SizeCheck`, by which the caller may refuse a list.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterator
 from itertools import islice

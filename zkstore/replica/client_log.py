@@ -7,8 +7,6 @@ A session's expiry is logged by the client's last server, which knows when it la
 logs the expiry too, because that server may be dead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import suppress
 from itertools import islice

@@ -20,8 +20,6 @@ that write.
 Follow one txn through `commit_to`, `commit_all`, `commit` and `_change`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, cast, final
 

@@ -13,8 +13,6 @@ The state decides what `clients.requests` does with incoming bytes:
 Replies are sent in request order. Requests that cannot be replied to yet are queued in `waiting` (`clients.replies`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from struct import Struct

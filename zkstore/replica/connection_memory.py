@@ -14,8 +14,6 @@ to take the clients of a server that has failed. Output that many connections sh
 A client that holds little memory is always served. The tree is not counted here; see `leading.reserve`.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from operator import attrgetter
 from typing import Final, Protocol, final

@@ -5,8 +5,6 @@ to those that are connected. Each session takes tokens from a bucket. A client t
 disconnected, and retries.
 """
 
-from __future__ import annotations
-
 from zkstore.replica.settings import ReplicaSettings
 
 

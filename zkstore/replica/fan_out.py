@@ -10,8 +10,6 @@ why a held event needs no copy of its crowd. Within a segment, a client's watche
 reply to that client, and by then the client has caught up.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from zkstore.model.acl import OPEN_ACL, Acl

@@ -5,8 +5,6 @@ It also deletes the znodes of limits that no longer apply. If an operator has as
 that request's znode confirms that the session has ended.
 """
 
-from __future__ import annotations
-
 from zkstore.model import client_limits
 from zkstore.model.client_limits import LIMITS, Action, ClientLimit, Kind
 from zkstore.model.forget_requests import SUPER_ACL

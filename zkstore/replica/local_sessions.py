@@ -10,8 +10,6 @@ same server, but not on another one. They do not survive a restart.
 A server in read-only mode has only local sessions (`read_only`).
 """
 
-from __future__ import annotations
-
 from zkstore.errors import RequestError, TruncatedRecordError
 from zkstore.model.sessions import SessionTracker
 from zkstore.protocol.jute import Reader

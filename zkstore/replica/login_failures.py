@@ -1,7 +1,5 @@
 """Says why a login has failed. That is for the server's log alone: a client must not learn which users exist."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ format. The total size of the other requests is limited here, or a few dozen cli
 single request is always accepted if there is memory for it.
 """
 
-from __future__ import annotations
-
 import io
 from typing import Final
 

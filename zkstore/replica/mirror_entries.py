@@ -8,8 +8,6 @@ that copy. The client presents it when it reconnects, so that the stream can res
 A *record* is a znode as one bytes object. Its data and Stat end at `image_end`, and an ACL may follow.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
 from functools import lru_cache

@@ -14,8 +14,6 @@ sends it to them.
 it when it reconnects, so that the stream can resume from there.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial

@@ -7,8 +7,6 @@ and its response as a buffer. The client's server gets the outcomes along with t
 Each of Keeper's writes that is sent outside a multi has one outcome, even if it is a check.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Proposals: txns in flight, each with the client that gets the reply once it is applied."""
 
-from __future__ import annotations
-
 from typing import Final, Protocol, final
 
 from zkstore.model.acl import Identity

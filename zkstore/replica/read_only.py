@@ -5,8 +5,6 @@ mode, and refuses writes and syncs. Their sessions are local. As in Apache's ser
 sessions are enabled.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.errors import NotReadOnlyError

@@ -8,8 +8,6 @@ them. Neither is re-authentication, so a nonce is valid for one response. As in 
 (authzid) is hashed but otherwise ignored: a client acts as the user that it authenticated as.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 They get no reply. The caller checks the tree later to see whether the write took place.
 """
 
-from __future__ import annotations
-
 from zkstore.model.acl import SUPER
 from zkstore.replica.clients.sessions import new_session_id
 from zkstore.replica.leading.leader import LeaderRole

@@ -3,8 +3,6 @@
 The request path and the roles read and modify this state. They do not know the `Replica` subclass that drives them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Protocol

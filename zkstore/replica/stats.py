@@ -1,7 +1,5 @@
 """The replica's counters, for four-letter words and metrics. No decision depends on them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, final
 

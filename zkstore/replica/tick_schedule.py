@@ -9,8 +9,6 @@ frequent ticks therefore resume some time before each deadline. Any pause that r
 noticed, and does not count towards the client's timeout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

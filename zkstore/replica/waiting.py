@@ -3,8 +3,6 @@
 Replies are sent in request order, so a request that follows a write on the same connection has to wait for it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

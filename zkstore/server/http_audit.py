@@ -1,7 +1,5 @@
 """Writes the audit lines for what callers do at the HTTP port without a session."""
 
-from __future__ import annotations
-
 import ipaddress
 
 from zkstore.net.http.messages import Request

@@ -3,8 +3,6 @@
 The `digest` scheme accepts any password. Such a login counts as failed if neither superDigest nor any ACL has its hash.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from http import HTTPStatus
 from typing import Final

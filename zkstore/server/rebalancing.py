@@ -11,8 +11,6 @@ on only during the first quarter of its timeout, counted from when the share was
 for a frozen server arrives later than that, and is let in at once.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from typing import Final

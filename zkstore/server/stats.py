@@ -3,8 +3,6 @@
 Paths are bytes, session ids are signed, and times are in milliseconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final, NamedTuple
 

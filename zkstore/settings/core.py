@@ -1,7 +1,5 @@
 """The settings that the state machine reads. Both `ReplicaSettings` and a server's `Config` inherit them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from zkstore import limits

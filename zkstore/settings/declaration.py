@@ -1,7 +1,5 @@
 """Declares a setting as a dataclass field that also carries its zoo.cfg key, its parser and its help."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import field, fields
 from enum import Enum

@@ -1,7 +1,5 @@
 """The parsers for plain values: numbers, flags and names. Their errors describe what a valid value looks like."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

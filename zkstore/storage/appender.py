@@ -17,8 +17,6 @@ A fourth append does not fit there. So all four go into the table in one batch, 
 records stay in the file, but recovery skips them, because the table already has their zxids.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Sequence

@@ -13,8 +13,6 @@ A sync here is ZooKeeper's `sync`: the member catches up with its leader, so tha
 A starting member also reads its commit point from `committed`. Readers ignore a file that is missing or damaged.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import tempfile

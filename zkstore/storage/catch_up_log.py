@@ -1,7 +1,5 @@
 """The view of the log from which a leader reads segments for learners that are catching up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, TypeAlias
 

@@ -3,8 +3,6 @@
 {"zxid": 17, "digest": 99, "time_ms": 1700000000000, "check": "9d2c4a07"}
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

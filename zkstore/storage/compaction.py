@@ -5,8 +5,6 @@ it replaces (see `lmdb_rewrite`). So a crash at any point loses only the history
 `compaction_plan` decides which steps are worth doing.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Final

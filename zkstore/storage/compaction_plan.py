@@ -4,8 +4,6 @@ A newer checkpoint drops deleted znodes, and a new snapshot lets more of the log
 combination of the two is worked out, with the purge that would follow. The one that frees the most is chosen.
 """
 
-from __future__ import annotations
-
 import sys
 from bisect import bisect_left
 from collections import Counter

@@ -10,8 +10,6 @@ One rule orders the repairs: no txn leaves the log before a checkpoint or snapsh
 Otherwise a repair could remove the last intact copy of a write.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple

@@ -7,8 +7,6 @@ after a crash:
     NAME.zkstore-move    the target, relative to the marker; empty if the directory is being removed
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """How much of a disk must stay free. The server's health checks use these rules, as do backups to the same disk."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Final, NamedTuple

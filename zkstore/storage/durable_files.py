@@ -1,7 +1,5 @@
 """Durable operations on owner-only files and directories, and the translation of OSError to StorageError."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

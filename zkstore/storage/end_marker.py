@@ -10,8 +10,6 @@ For example, an operator puts yesterday's copy of `log/` back. That log ends at 
 The marker says 800, so recovery reports damage instead of silently dropping 300 acknowledged txns.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

@@ -5,8 +5,6 @@ An envelope and its segment make a *row*. The envelope is read only to find the 
 `zkstore manual formats` has the layout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from struct import Struct
 from typing import Final

@@ -9,8 +9,6 @@ A server starts from the checkpoint and the log after it, and the content of nei
 loses nothing, and repeating the request completes the work.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -9,8 +9,6 @@ the data volume may be much smaller. The log goes into a directory with the arch
 archive has a link to it.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

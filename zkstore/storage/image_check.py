@@ -7,8 +7,6 @@ The digest covers every path, record and session, and so all data, Stats and ACL
 StorageError if a read fails for another reason.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from struct import error as StructError
 

@@ -3,8 +3,6 @@
 The bytes of the paths and records are no measure of that. A record of 2,100 bytes takes a page of 4,096.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Iterable

@@ -18,8 +18,6 @@ Short records bypass the page cache (O_DIRECT) if the file system allows it, whi
 way, so durability does not depend on how a file system treats that flag.
 """
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

@@ -10,8 +10,6 @@ a copy-on-write file system. There, a failed attempt is retried before the next 
 `zkstore manual formats` has the layout.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from struct import Struct

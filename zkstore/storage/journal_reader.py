@@ -12,8 +12,6 @@ If either the journal's header or the generation file is damaged, the other file
 names its generation's number, and its first record has that generation's key.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Each new file is synced, and then renamed over the old one.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Final

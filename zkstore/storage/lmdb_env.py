@@ -11,8 +11,6 @@ step, the write of the meta page.
 A *batch* is LMDB's write transaction, and a *view* its read transaction.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -8,8 +8,6 @@ A child that is killed from outside, by the OOM killer or an operator, proves no
 because a read error may be transient.
 """
 
-from __future__ import annotations
-
 import logging
 import signal
 import subprocess

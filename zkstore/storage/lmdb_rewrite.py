@@ -5,8 +5,6 @@ elsewhere long ago. Only a new file is sure to be free of them. The old file sta
 Before that, the copy is read back from the disk and verified.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterator

@@ -7,8 +7,6 @@ data there too, so a server starts with a warning. It can still check that no ot
 open.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import logging

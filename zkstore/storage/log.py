@@ -12,8 +12,6 @@ Start with `read`. Only one caller at a time may append, while other threads rea
 values of `log_metadata`, such as a member's epochs.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterator

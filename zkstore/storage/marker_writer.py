@@ -4,8 +4,6 @@ A *marker* is a small file that records how far the server has got (see `backup_
 No reply to a client waits for these files. Waiting would double a write's syncs, and let a hung disk block the server.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ of it. So a large file is flushed in chunks, and after each chunk the writer pau
 leaves the disk idle half of the time.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import time

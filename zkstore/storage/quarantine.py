@@ -8,8 +8,6 @@ If a crash interrupts this, the next start completes the move, including any fil
 Without `unfinished`, the emptied member would pass for a new server, which may vote in cases where this one must not.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -21,8 +21,6 @@ A server that was down, and whose log ends within the rewritten range, has diffe
 `RewrittenRange` records the range, and such a server gets a snapshot.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final

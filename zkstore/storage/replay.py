@@ -3,8 +3,6 @@
 A segment must continue its predecessor, and the digest that it carries for an earlier zxid must be the tree's.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from struct import error as StructError
 from typing import Final

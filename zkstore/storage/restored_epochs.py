@@ -11,8 +11,6 @@ For example, a backup is from epoch 7, and the ensemble went on to epoch 9. The 
 no leader can use a lower one. A server that starts on that data in January 2026 leads an epoch above 31,000,000.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from typing import Final

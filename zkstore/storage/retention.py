@@ -21,8 +21,6 @@ purge drops the log up to 100, then the snapshot of 100, then the log up to 500.
 never goes further than that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final

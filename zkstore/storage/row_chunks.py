@@ -7,8 +7,6 @@ long: the free list then keeps growing, and each commit has to rewrite it.
 The segment's checksum detects a missing chunk. `zkstore manual formats` has the layout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 from struct import Struct

@@ -4,8 +4,6 @@ Every reader of segments uses these checks. A gap or a mismatch raises a DamageE
 zxid.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 

@@ -8,8 +8,6 @@ An *envelope* is a short header (see `envelope`). A *batch* is LMDB's write tran
 transaction.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path

@@ -9,8 +9,6 @@ crash left behind.
 A snapshot's *mark* holds its zxid, its tree's digest, and the log's CRC at that zxid.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

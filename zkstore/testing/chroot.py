@@ -1,7 +1,5 @@
 """A temporary chroot on the user's own running servers, which a test can use in place of a new, empty server."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Histograms of durations, and their percentiles."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Mapping

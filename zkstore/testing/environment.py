@@ -3,8 +3,6 @@
 The patches are those of pyfakefs, gevent and eventlet, which break a server that runs inside the test's process.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -4,8 +4,6 @@ The child has none of their threads. Its copies of the descriptors would only ke
 locks of a server alive after the test has crashed it.
 """
 
-from __future__ import annotations
-
 import _socket
 import os
 import posix  # gevent and pyfakefs replace the functions of `os`, and gevent's `close` waits for its hub.

@@ -4,8 +4,6 @@ Curator replaces its connection string with the addresses in that znode. It woul
 older releases of Curator would also leave their chroot.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

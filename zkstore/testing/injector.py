@@ -11,8 +11,6 @@ it `is_detached`, its client hears nothing more from the server. The `IDLE_FAULT
 that reply. So do an outage and a silence if the request `relies_on_session`, as the create of an ephemeral does.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager

@@ -1,7 +1,5 @@
 """Reserves ports for test servers, which must know each other's ports before they start."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import random

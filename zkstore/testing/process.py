@@ -1,7 +1,5 @@
 """A server in a process of its own, which can be killed and started again."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

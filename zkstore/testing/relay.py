@@ -1,7 +1,5 @@
 """One connection through the proxy: it passes frames both ways, and can lose a request or its reply."""
 
-from __future__ import annotations
-
 import select
 import socket
 import threading

@@ -5,8 +5,6 @@ A pattern is a request's kind and path, such as `create /jobs/job-*`. A point is
 runs a test once for each case.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from contextlib import suppress

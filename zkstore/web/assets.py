@@ -7,8 +7,6 @@ The modules in `static/` need no build step. They are bundled here at run time, 
 after its imports. This saves the browser a round trip per module, which would take longer than everything else.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -8,8 +8,6 @@ more tabs does not interrupt the server more often.
 A tab whose stream is missing or quiet asks /api/poll instead, which compares the Stat fields once.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Lists deletions, newest first. Only the super user may see them."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Any, Final
 

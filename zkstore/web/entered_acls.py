@@ -3,8 +3,6 @@
 A password that is stored in place of its hash would match no user, and readers of the ACL could see it.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections.abc import Mapping

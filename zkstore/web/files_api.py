@@ -4,8 +4,6 @@
 mark another session as closing.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """History as JSON: the retained range, a znode's versions, txns, and the differences between two points in time."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The znodes with the most data, among those that the user may find and read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import heappush, heappushpop
 from typing import Any, Final

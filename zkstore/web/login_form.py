@@ -1,7 +1,5 @@
 """Decides whether the web UI's form logs a user in, and reports the failures."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from zkstore.errors import AuthFailedError

@@ -4,8 +4,6 @@
 ValueError with a message that names the field.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Collection, Mapping

@@ -4,8 +4,6 @@ A `moment` is a zxid or a time, or "" for now. `partial_at` returns the same tre
 znodes are read. A user "may discover" a znode if listing children, from the top downwards, would reveal it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple

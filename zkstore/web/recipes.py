@@ -3,8 +3,6 @@
 A use is one lock, election or service that was found. Its participants are its holders, waiters or instances.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice

@@ -1,7 +1,5 @@
 """The status of the server, and its ensemble's health, size and load, as JSON for the web UI."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import trio

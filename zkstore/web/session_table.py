@@ -1,7 +1,5 @@
 """The sessions of all servers as a table for the web UI: filtered, sorted, and one page at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from itertools import islice
 from typing import Any, Final, NamedTuple

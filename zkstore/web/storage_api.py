@@ -7,8 +7,6 @@
 Source: ClickHouse's documentation, "Keeper HTTP API and Dashboard".
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from zkstore.model import record

@@ -7,8 +7,6 @@ show. The first preview of an undo is also GET /api/plan, because the read-only 
 A preview may have `openings` or `far_counters`. The writes then need an answer; see `writing.answers`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager

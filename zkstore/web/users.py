@@ -5,8 +5,6 @@ server's owner (`net.locality`) can read the data files anyway, and so acts as t
 another user.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Encodes znodes as JSON that a browser reads without loss: 64-bit numbers become strings, and data becomes base64."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any, Final
 

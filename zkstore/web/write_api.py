@@ -1,7 +1,5 @@
 """The web UI's POST endpoints: login, writes of one znode, and registering znodes for live updates."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, Final

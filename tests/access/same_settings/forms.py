@@ -1,7 +1,5 @@
 """The forms in which people write a setting, and forms that only look as if they set it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple

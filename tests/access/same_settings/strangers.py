@@ -1,7 +1,5 @@
 """Callers who try each port of a server, in ways that Apache ZooKeeper and zkstore both understand."""
 
-from __future__ import annotations
-
 import http.client
 import socket
 import ssl

@@ -3,8 +3,6 @@
 TESTS_SETTINGS_SEED chooses other draws.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

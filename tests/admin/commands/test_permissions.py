@@ -1,7 +1,5 @@
 """Who may run the commands that transfer the tree or steer the server."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """The URLs of the admin commands, and who may call them."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

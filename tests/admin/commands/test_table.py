@@ -1,7 +1,5 @@
 """The output of the admin commands, compared with names and formats recorded from Apache ZooKeeper 3.8."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from dataclasses import replace

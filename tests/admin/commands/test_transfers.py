@@ -1,7 +1,5 @@
 """The commands for snapshot, restore and shedding connections, on a server with real files."""
 
-from __future__ import annotations
-
 import json
 import urllib.error
 import urllib.request

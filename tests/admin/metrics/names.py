@@ -1,7 +1,5 @@
 """The names of the ZooKeeper metrics that third-party dashboards and alerts query."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _DRAWN: Final = """

@@ -3,8 +3,6 @@
 A series is in the notation of `promtool test rules`: a first value, and what is added or repeated each minute.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 OFFICIAL: Final[dict[str, tuple[str, dict[str, str]]]] = {

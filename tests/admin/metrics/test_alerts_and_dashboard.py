@@ -1,7 +1,5 @@
 """The packaged files for Prometheus and Grafana: alerts fire when they should, and panels query existing metrics."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

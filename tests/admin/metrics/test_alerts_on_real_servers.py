@@ -5,8 +5,6 @@ Prometheus's own evaluator gets the scrapes. They count as 15 s apart, and the l
 
 # ruff: noqa: F811
 
-from __future__ import annotations
-
 import ctypes
 import json
 import re

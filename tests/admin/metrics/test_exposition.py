@@ -1,7 +1,5 @@
 """The output of `/metrics`: every name that dashboards query, with its type, and user text unchanged."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

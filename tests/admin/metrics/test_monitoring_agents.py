@@ -1,7 +1,5 @@
 """Parses the server's output as Telegraf, Datadog, Zabbix and the exporters do."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The dedicated metrics port for Prometheus."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

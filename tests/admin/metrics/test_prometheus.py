@@ -1,7 +1,5 @@
 """A real Prometheus scrapes a busy ensemble that is configured by a zoo.cfg written for Apache ZooKeeper."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """The credentials of a command, from files, an environment variable and flags."""
 
-from __future__ import annotations
-
 import argparse
 import io
 import os

@@ -1,7 +1,5 @@
 """A newcomer's guess works, or leads to the nearest safe way."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """`inspect`, `export` and `restore` read a running server by its address."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import tempfile

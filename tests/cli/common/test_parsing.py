@@ -1,7 +1,5 @@
 """What is said to those who mistype an argument."""
 
-from __future__ import annotations
-
 from importlib import import_module
 
 import pytest

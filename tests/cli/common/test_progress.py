@@ -1,7 +1,5 @@
 """Long operations report their progress on stderr, at a limited rate."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

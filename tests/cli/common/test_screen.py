@@ -1,7 +1,5 @@
 """Formatting of arbitrary data, sizes, bars and columns."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Control characters in user data are escaped for a terminal, and passed unchanged to a pipe."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The shell's TLS options, from flags and from the properties files of zkCli.sh and Kafka."""
 
-from __future__ import annotations
-
 import argparse
 import ssl
 from pathlib import Path

@@ -1,7 +1,5 @@
 """All commands that read stored data succeed only if its report allows that, and say so in their last line."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable, Iterator

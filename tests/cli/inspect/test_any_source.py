@@ -1,7 +1,5 @@
 """`inspect`, `diff`, `verify`, `restore` and `export` on Apache's files and on archives."""
 
-from __future__ import annotations
-
 import csv
 import gzip
 import io

@@ -1,7 +1,5 @@
 """`zkstore inspect DIR deleted`: folded rows, pages, and the names of subtrees."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The commands `zkstore inspect DIR history` and `blame`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`zkstore inspect`: its output, exit codes, paging and error messages."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

@@ -1,7 +1,5 @@
 """`inspect` lists segments and snapshots, and its summary explains the journal and the tree."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

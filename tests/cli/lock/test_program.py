@@ -1,7 +1,5 @@
 """`zkstore lock`, as a process, with real commands and a real server."""
 
-from __future__ import annotations
-
 import os
 import pty
 import select

@@ -1,7 +1,5 @@
 """The help pages of `zkstore serve`, and of `zkstore observe`, which has the same flags."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """What `ps` shows of a secret that somebody has written on a command line."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

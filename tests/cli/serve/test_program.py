@@ -1,7 +1,5 @@
 """The settings and exit codes of `zkstore serve`, with the server replaced by a stub."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

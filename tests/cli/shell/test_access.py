@@ -1,7 +1,5 @@
 """The shell's `access` command, which explains which ACL entries grant a permission."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Shell commands against an in-memory tree: the client calls that they make, and what they print."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Files pass through the shell byte for byte."""
 
-from __future__ import annotations
-
 import base64
 import signal
 import subprocess

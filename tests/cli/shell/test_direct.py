@@ -1,7 +1,5 @@
 """`get`, `put`, `ls`, `tree` and `watch`, with and without the word `shell`."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import signal

@@ -1,7 +1,5 @@
 """The shell's output format, which matches zkCli.sh exactly."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

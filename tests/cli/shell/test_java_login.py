@@ -1,7 +1,5 @@
 """The shell accepts the Java login configuration that zkCli.sh uses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

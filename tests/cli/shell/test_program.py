@@ -1,7 +1,5 @@
 """A single shell command behaves the same with and without an event loop."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The shell's interactive prompt: line editing, completion and the history file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

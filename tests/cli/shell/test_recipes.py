@@ -1,7 +1,5 @@
 """The shell's `locks` and `services`, against a real server."""
 
-from __future__ import annotations
-
 import json
 import logging
 import subprocess

@@ -1,7 +1,5 @@
 """The shell's REPL, which runs many commands in one session."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import re

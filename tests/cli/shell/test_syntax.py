@@ -1,7 +1,5 @@
 """Parsing of command lines, options, paths and ACLs, compatible with zkCli.sh."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.cli.shell import program

@@ -1,7 +1,5 @@
 """How `zkstore top` merges the servers' reports, lays them out, and reacts to keys."""
 
-from __future__ import annotations
-
 import argparse
 import time
 

@@ -1,7 +1,5 @@
 """`zkstore top` and its admin command on real servers, and what each caller learns there."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import logging

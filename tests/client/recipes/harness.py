@@ -1,7 +1,5 @@
 """The harness of the recipe tests: clients of a real server, behind proxies that can drop requests and replies."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

@@ -1,7 +1,5 @@
 """Fixtures for each means with which a mirror follows a server, and a pair of clients."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from itertools import count

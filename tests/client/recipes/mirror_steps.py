@@ -1,7 +1,5 @@
 """Connects mirrors, and reads their changes and the trees that they copy."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Drains queues, fails items, and checks that recipes leave nothing behind."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs tests of recipes against a server, in trio and in asyncio."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 

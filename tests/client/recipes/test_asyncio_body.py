@@ -1,7 +1,5 @@
 """A body that has to stop while it waits for a thread. The threads are real, and the time is not."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable

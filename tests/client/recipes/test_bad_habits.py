@@ -1,7 +1,5 @@
 """Whoever has lost a lock stops, in every recipe, whatever its code does with the cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """Barriers and double barriers on a real server."""
 
-from __future__ import annotations
-
 import anyio
 import pytest
 

@@ -1,7 +1,5 @@
 """What queues, counters, barriers and partitioners share: argument checks and blocking wrappers."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The order of a lock's wait queue, also after the server's sequence counter has overflowed."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Counters on a real server."""
 
-from __future__ import annotations
-
 from typing import NoReturn
 
 import anyio

@@ -1,7 +1,5 @@
 """Locks and services are recognised by the znodes that each client makes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """A queue that has filled its quota or its server can be drained, and no refusal is repeated in silence."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

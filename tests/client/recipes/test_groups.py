@@ -1,7 +1,5 @@
 """Registrations, groups and service discovery on a real server, under asyncio and trio."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Iterator

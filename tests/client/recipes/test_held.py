@@ -1,7 +1,5 @@
 """Holding a lock: how a loss is signalled, `acquire` and decorators, and the cost of a long wait queue."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator

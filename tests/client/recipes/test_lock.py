@@ -1,7 +1,5 @@
 """Locks, semaphores and elections on a real server, under asyncio and trio."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import itertools

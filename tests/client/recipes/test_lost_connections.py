@@ -3,8 +3,6 @@
 The faults are the sweep's. All cases share one server, which is many times faster than a forked run for each.
 """
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable

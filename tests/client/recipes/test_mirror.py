@@ -1,7 +1,5 @@
 """Mirrors of real servers, fed by zkstore's stream, by persistent watches or by one-shot watches."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import suppress
 from itertools import count

@@ -1,7 +1,5 @@
 """Settings, mirrors, services and registrations recover from server outages, and log them."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """How a partitioner assigns partitions, and moves them as members join and leave."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import anyio

@@ -1,7 +1,5 @@
 """A queue delivers and finishes each item once, despite failures and lost connections."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Recipes at znodes whose counter of sequential names is about to pass 2147483647."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Service entries in the formats that other programs write and read."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """Settings on a real server."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Settings without a default, and settings that parse YAML or TOML, by each means of following a server."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tomllib

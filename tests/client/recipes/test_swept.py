@@ -1,7 +1,5 @@
 """Every recipe keeps its promise with every fault at every request. CI sweeps guarded writes; `-m long` sweeps all."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Mirrors, settings and groups whose znode becomes unreadable, by each means with which a mirror follows a server."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401

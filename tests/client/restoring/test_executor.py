@@ -1,7 +1,5 @@
 """Runs one table of subtrees through every way to undo, copy, move, import or restore a subtree."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A scripted server that answers every request by itself."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Any

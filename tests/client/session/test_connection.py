@@ -1,7 +1,5 @@
 """Opening a connection to a server."""
 
-from __future__ import annotations
-
 import random
 import socket
 import ssl

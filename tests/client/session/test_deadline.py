@@ -1,7 +1,5 @@
 """The client-side deadline of a session, against a scripted server in virtual time."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A session on a blocking socket. The socket is scripted, and its clock advances only while the session waits."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from typing import Any, cast

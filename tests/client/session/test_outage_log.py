@@ -1,7 +1,5 @@
 """What the log says when a connection or a session is lost, and how the client goes on."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

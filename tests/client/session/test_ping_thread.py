@@ -1,7 +1,5 @@
 """Which replies move the deadline while the event loop is blocked."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.client.session import ping_thread

@@ -1,7 +1,5 @@
 """SASL logins at a server that requires them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

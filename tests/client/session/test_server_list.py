@@ -1,7 +1,5 @@
 """How a session finds a working server despite slow DNS and unresponsive servers."""
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import AsyncIterator

@@ -3,8 +3,6 @@
 Time is virtual (`autojump_clock`): it passes at once when everybody waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, cast
 

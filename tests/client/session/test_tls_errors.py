@@ -1,7 +1,5 @@
 """The explanations of failed TLS handshakes, tested with handshakes in memory."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import datetime
 from pathlib import Path

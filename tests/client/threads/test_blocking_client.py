@@ -1,7 +1,5 @@
 """The client for threads, against a real server."""
 
-from __future__ import annotations
-
 import inspect
 import queue
 import re

@@ -1,7 +1,5 @@
 """The blocking client after a fork, under gevent and eventlet, in thread pools, and without a server."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import gc

@@ -1,7 +1,5 @@
 """Portability: zkstore runs on Pythons without Linux's features, and only `common.system` refers to those."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

@@ -1,7 +1,5 @@
 """The guarantees of `common.system`. `test_other_pythons` runs this file again without Linux's features."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

@@ -1,7 +1,5 @@
 """A developer's typical tasks, which `test_other_pythons` runs under pytest in a restricted Python."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import pkgutil

@@ -1,7 +1,5 @@
 """Where a dial tries a server, whatever the name servers do."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

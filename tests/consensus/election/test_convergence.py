@@ -1,7 +1,5 @@
 """A bad network only delays an election."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 

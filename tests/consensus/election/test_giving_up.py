@@ -1,7 +1,5 @@
 """Detecting an election result that cannot be established, so that a new election starts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.election.voting import deliver, looking, members, vote

@@ -1,7 +1,5 @@
 """How a server that starts late finds the leader, and whose votes count for that."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.election.voting import deliver, looking, members, sent_votes, vote

@@ -1,7 +1,5 @@
 """Elections with observers, unknown peers, and servers whose configurations differ."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.election.voting import SETTINGS, deliver, looking, members, sent_votes, vote

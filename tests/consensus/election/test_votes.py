@@ -1,7 +1,5 @@
 """Who wins an election, when it ends, and when votes are resent."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """How servers vote and whom they follow when they cannot reach a quorum."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.election.voting import looking, members, sent_votes, vote

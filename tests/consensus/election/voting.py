@@ -1,7 +1,5 @@
 """Helpers that create elections and deliver votes between them."""
 
-from __future__ import annotations
-
 from zkstore.consensus.election import ElectionSettings, FastLeaderElection
 from zkstore.consensus.membership import Membership, parse
 from zkstore.protocol.messages import LOOKING, VOTE, Vote

@@ -1,7 +1,5 @@
 """A leader's script with more kinds of learners: wiped ones, late ones, and ones that only answer Pings."""
 
-from __future__ import annotations
-
 from typing import Self
 
 from tests.consensus.harness import members

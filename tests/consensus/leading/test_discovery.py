@@ -1,7 +1,5 @@
 """The discovery phase: who counts, which epoch is chosen, and when the leader gives up."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Graceful handover of leadership."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import members

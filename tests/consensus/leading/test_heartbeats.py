@@ -1,7 +1,5 @@
 """Heartbeats: detecting dead learners, and confirming that a quorum still follows."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A standalone server at the end of its epoch's zxids."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import World, members

@@ -1,7 +1,5 @@
 """Which messages a learner may send at each stage of its link."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.script import ENSEMBLE, ack, new_leader_ack

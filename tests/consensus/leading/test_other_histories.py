@@ -1,7 +1,5 @@
 """What a leader does about a server whose history is ahead of its own, or has forked from it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.leading.learners import EMPTY_LINEAGE, Elected

@@ -1,7 +1,5 @@
 """The short cuts of a standalone server and of an ensemble's only voter, which no other leader may take."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import members

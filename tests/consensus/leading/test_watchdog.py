@@ -1,7 +1,5 @@
 """When a leader drops a learner, steps down, or counts as failed, and when it wants to be woken to check."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.leading.learners import FIVE, OBSERVER, THREE, Elected

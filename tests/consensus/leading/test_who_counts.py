@@ -1,7 +1,5 @@
 """Whose Joins, promises, Acks and Pongs count. A wiped server may have forgotten its promise to a rival leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import make_chain

@@ -1,7 +1,5 @@
 """The learner role, message by message: its replies, what it persists first, and what it refuses."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import make_chain, make_segment

@@ -1,7 +1,5 @@
 """What a learner accepts at each stage, and what differs if it joins ahead of its disk."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """A message that conflicts with the local history closes the link, and ends more if it would undo a commit."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import make_chain, make_segment, members

@@ -1,7 +1,5 @@
 """Runs server 1 of a world alone, so that a test can play the other servers."""
 
-from __future__ import annotations
-
 from tests.consensus.election.voting import vote
 from tests.consensus.harness import Node, World, make_chain, members
 from tests.consensus.script import ENSEMBLE

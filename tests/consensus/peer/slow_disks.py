@@ -1,7 +1,5 @@
 """An ensemble of peers whose disks can be slow."""
 
-from __future__ import annotations
-
 from tests.consensus.harness import Node, World, members
 from zkstore.consensus import effects as fx
 from zkstore.protocol.versions import DEFAULT_SUPPORT

@@ -1,7 +1,5 @@
 """Crashes and restarts: committed txns survive, and a restarted server catches up."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import Disk, World, make_chain, members, started

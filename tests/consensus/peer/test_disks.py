@@ -1,7 +1,5 @@
 """How a server behaves while its disk is slow, full or inconsistent."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import World, make_chain, members, started

@@ -1,7 +1,5 @@
 """What a server without a role votes for, waits for, and joins."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.election.voting import vote

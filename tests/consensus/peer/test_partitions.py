@@ -1,7 +1,5 @@
 """Networks in which some servers do not reach each other."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 import pytest

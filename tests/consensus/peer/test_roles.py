@@ -1,7 +1,5 @@
 """Role changes: learners that connect early, and leadership handover."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.election.voting import vote

@@ -1,7 +1,5 @@
 """When a server corrects its own address, and when its `server.N` lines replace the stored members."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

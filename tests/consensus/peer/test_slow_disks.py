@@ -1,7 +1,5 @@
 """One slow or hanging disk of three: the others commit, its server serves on, and it does not lead for long."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import Node, World, started

@@ -1,7 +1,5 @@
 """Which files a follower makes of a subtree."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

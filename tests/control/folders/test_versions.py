@@ -1,7 +1,5 @@
 """A follower's link and its versions on disk."""
 
-from __future__ import annotations
-
 import os
 import stat
 import tempfile

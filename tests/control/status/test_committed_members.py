@@ -1,7 +1,5 @@
 """Whether the members of a zoo.cfg are committed: yes, no or unknown."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A report and the four-letter words lead to one model."""
 
-from __future__ import annotations
-
 from zkstore.control.status.findings import Kind
 from zkstore.control.status.member_status import MemberStatus, compare, from_report, from_words, parse_word
 from zkstore.control.status.survey import Survey

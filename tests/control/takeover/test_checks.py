@@ -1,7 +1,5 @@
 """The plan's judgement of the old servers' settings, identities and clients."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

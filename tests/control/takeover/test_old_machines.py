@@ -1,7 +1,5 @@
 """The control script for an old machine's shell, run against a process that stands in for ZooKeeper."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

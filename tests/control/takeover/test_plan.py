@@ -1,7 +1,5 @@
 """How `zkstore takeover` plans from the membership that the old ensemble reports."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.control.takeover import plan

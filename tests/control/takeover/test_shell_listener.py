@@ -1,7 +1,5 @@
 """The listener to which manually started shells on the old machines connect."""
 
-from __future__ import annotations
-
 import re
 from contextlib import AsyncExitStack
 

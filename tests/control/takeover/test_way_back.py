@@ -3,8 +3,6 @@
 The other real takeovers find the servers by pid files, for which no commands are printed.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """At the connection limit, dead connections are evicted to admit a new one."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import socket

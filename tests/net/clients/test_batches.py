@@ -3,8 +3,6 @@
 Socket pairs are used because they deliver bytes at once, and in the same portions every time.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress

@@ -1,7 +1,5 @@
 """The client port's reactor, turn by turn: receiving, sending, backpressure and closing."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """The client port's reactor with TLS."""
 
-from __future__ import annotations
-
 import logging
 import select
 import ssl

@@ -1,7 +1,5 @@
 """What the client port adds to the accounting of load: bytes, and sockets that stay full."""
 
-from __future__ import annotations
-
 from tests.net.conftest import World
 from tools.harness.raw_client import get_data
 

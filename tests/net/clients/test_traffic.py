@@ -1,7 +1,5 @@
 """The sampling of client traffic for metrics."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.net.conftest import Caller, World

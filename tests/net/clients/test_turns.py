@@ -1,7 +1,5 @@
 """The client port's own heavy work takes turns: long replies, and events for many sockets."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """One HTTP connection over an in-memory stream. Tests that wait also need `autojump_clock`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Requests and responses on one HTTP connection, and the timeout of each step."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

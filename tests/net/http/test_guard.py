@@ -1,7 +1,5 @@
 """The checks that tell cross-site requests from those of the web UI, of programs and of proxies."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 import pytest

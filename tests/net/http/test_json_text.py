@@ -1,7 +1,5 @@
 """Streamed JSON responses."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

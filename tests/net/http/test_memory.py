@@ -1,7 +1,5 @@
 """Request bodies and responses reserve memory, and release it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

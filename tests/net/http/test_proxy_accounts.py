@@ -1,7 +1,5 @@
 """A connection from a web server's account counts as a proxy's, whatever it sends."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import subprocess

@@ -1,7 +1,5 @@
 """The HTTP server on real sockets, with real clients."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import logging

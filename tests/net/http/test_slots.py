@@ -1,7 +1,5 @@
 """Which HTTP connection is evicted to admit a new one."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked

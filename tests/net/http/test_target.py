@@ -1,7 +1,5 @@
 """Parsing of the request target, for any input."""
 
-from __future__ import annotations
-
 from urllib.parse import quote, urlencode
 
 import pytest

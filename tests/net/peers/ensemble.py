@@ -1,7 +1,5 @@
 """Peer ports that are connected over loopback. The test drives their turns and their clock."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import logging

@@ -1,7 +1,5 @@
 """Servers tell each other which address they use for the other, for servers whose own line has none."""
 
-from __future__ import annotations
-
 import pytest
 from trio.testing import MockClock
 

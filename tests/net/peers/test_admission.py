@@ -1,7 +1,5 @@
 """Which replies to a Hello are accepted, and how the others are reported."""
 
-from __future__ import annotations
-
 import pytest
 
 from zkstore.errors import ProtocolError

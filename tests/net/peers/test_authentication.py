@@ -1,7 +1,5 @@
 """Peer authentication by the ensemble's secret: a server without it is neither admitted nor told anything."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 from typing import Any

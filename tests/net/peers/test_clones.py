@@ -1,7 +1,5 @@
 """Of two processes with one server id, the peer port admits the one at that server's address."""
 
-from __future__ import annotations
-
 import pytest
 from trio.testing import MockClock
 

@@ -1,7 +1,5 @@
 """One peer connection: its send queue, and errors, which only `receive` reports."""
 
-from __future__ import annotations
-
 import select
 import socket
 import tracemalloc

@@ -1,7 +1,5 @@
 """Dialling: names are resolved each time, addresses are tried in parallel, and retries back off."""
 
-from __future__ import annotations
-
 import random
 import socket
 import threading

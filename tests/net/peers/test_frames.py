@@ -1,7 +1,5 @@
 """Frames and handshake messages: however the bytes are split, they yield the same messages or an error."""
 
-from __future__ import annotations
-
 import contextlib
 
 import msgpack

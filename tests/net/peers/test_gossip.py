@@ -1,7 +1,5 @@
 """Votes are delivered as long as either of two servers can dial the other."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Host name verification between servers: a certificate from the same authority is not enough, on either side."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Links between servers over real sockets: ordering, flow control and closing."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

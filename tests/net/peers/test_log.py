@@ -1,7 +1,5 @@
 """Rate-limited warnings about peers."""
 
-from __future__ import annotations
-
 import logging
 from types import SimpleNamespace
 from typing import cast

@@ -1,7 +1,5 @@
 """Unknown peers, impostors and members that violate the protocol are each disconnected with one log line."""
 
-from __future__ import annotations
-
 import os
 import random
 import socket

@@ -1,7 +1,5 @@
 """A reloaded certificate must still name the server's host."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

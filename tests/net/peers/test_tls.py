@@ -1,7 +1,5 @@
 """Mutual TLS between servers."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 from typing import Any

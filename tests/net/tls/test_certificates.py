@@ -1,7 +1,5 @@
 """Building TLS contexts from PEM files, and reloading them when the files change."""
 
-from __future__ import annotations
-
 import logging
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Which certificate of a port expires first."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Loading Java key stores and other formats into TLS contexts."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """No TLS session is resumed, whether or not this Python can call OpenSSL."""
 
-from __future__ import annotations
-
 import ssl
 import sys
 from contextlib import suppress

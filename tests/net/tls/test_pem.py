@@ -1,7 +1,5 @@
 """Normalising PEM text as it is found in practice."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Revocation lists hold for every authority in a client's chain, and only the issuer's own list is required."""
 
-from __future__ import annotations
-
 import ssl
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An Apache member's data directory, and the ordinary ways in which it gets damaged."""
 
-from __future__ import annotations
-
 import gzip
 import re
 import shutil

@@ -3,8 +3,6 @@
 The loader is that of Debian's package. For another release, put its `java -cp ...` into TESTS_APACHE_COMMAND.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

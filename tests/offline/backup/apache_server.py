@@ -1,7 +1,5 @@
 """A real Apache ZooKeeper server that tests can start on a directory, stop, or kill."""
 
-from __future__ import annotations
-
 import os
 import socket
 from pathlib import Path

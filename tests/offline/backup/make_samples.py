@@ -5,8 +5,6 @@
 Each sample is a dataDir and a file seen.json, which holds everything that a client saw before the server was killed.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import tempfile

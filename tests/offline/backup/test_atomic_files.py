@@ -1,7 +1,5 @@
 """A file gets its final name only when it is complete, even with concurrent writers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Backups can be inspected and restored at any point in time that they cover, and damage is reported."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Migration from Apache ZooKeeper to zkstore and back, with real servers. Clients must see no difference."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Salvage of damaged directories: the result is the newest tree that can be verified, and the loss is reported."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

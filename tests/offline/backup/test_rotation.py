@@ -1,7 +1,5 @@
 """`zkstore backup --keep`: names, the count, the budget, and the space of the server on the same disk."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Imports directories written by a real Apache ZooKeeper, and compares the result with what its clients saw."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Helpers that build in-memory trees for export, and compare trees with what clients saw."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections.abc import Mapping
 from typing import Any

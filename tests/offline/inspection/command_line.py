@@ -1,7 +1,5 @@
 """Runs a command, and captures its output."""
 
-from __future__ import annotations
-
 from contextlib import redirect_stderr, redirect_stdout
 from io import StringIO
 

@@ -1,7 +1,5 @@
 """Builds a small data directory with a bit of everything, and records its tree at each zxid."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Builds a data directory from a seed: random txns of every kind on a few paths, in segments whose digests lag."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

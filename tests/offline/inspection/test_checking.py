@@ -1,7 +1,5 @@
 """The lock-free check finds every kind of damage, and reports nothing for intact data."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import lmdb

@@ -1,7 +1,5 @@
 """Inspection of randomly corrupted directories shows correct data or reports damage, and never crashes."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections.abc import Callable

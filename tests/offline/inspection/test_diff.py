@@ -1,7 +1,5 @@
 """The streaming diff of two trees equals a comparison of the complete trees."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Reads of large old values check the server's memory while they go, not after they have loaded everything."""
 
-from __future__ import annotations
-
 import tracemalloc
 from collections.abc import Iterator
 from pathlib import Path

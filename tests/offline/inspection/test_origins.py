@@ -1,7 +1,5 @@
 """Finding the address that a session wrote from at a zxid, by the origin notes in the log."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

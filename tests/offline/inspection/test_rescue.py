@@ -1,7 +1,5 @@
 """What `verify --repair-to` saves when no image is intact, and the log does not reach back to the beginning."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from pathlib import Path

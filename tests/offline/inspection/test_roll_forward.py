@@ -1,7 +1,5 @@
 """Replaying the log in steps, with changes spilled to a file, gives the same tree as replaying it at once."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from pathlib import Path

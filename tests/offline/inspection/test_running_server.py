@@ -1,7 +1,5 @@
 """Inspection beside a busy writer sees one consistent state, or reports an error."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

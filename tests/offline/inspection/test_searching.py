@@ -1,7 +1,5 @@
 """Searching for znodes, with patterns that behave as in a shell."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`Source`: its summary, its txns, points in time, and paths that are not a source."""
 
-from __future__ import annotations
-
 import errno
 import gzip
 import shutil

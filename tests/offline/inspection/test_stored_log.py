@@ -1,7 +1,5 @@
 """Reading the log while a server writes it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Parsing of points in time, in every supported notation."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """A traced view gives what the whole view gives, without building it, and notices the same damage."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections.abc import Callable

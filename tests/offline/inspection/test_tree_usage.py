@@ -1,7 +1,5 @@
 """Subtree sizes equal the sums from a plain walk over the whole tree."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Filtering txns by path or session gives the same result as examining each txn."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

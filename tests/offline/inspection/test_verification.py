@@ -1,7 +1,5 @@
 """Verification locates damage exactly, and reports nothing for intact data."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The view at any zxid has the same znodes as the server had, whichever image and log it is built from."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A znode's versions match its record after every txn. Also covers the lifetimes of sessions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

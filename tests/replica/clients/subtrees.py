@@ -1,7 +1,5 @@
 """Fills a replica with a subtree."""
 
-from __future__ import annotations
-
 import random
 
 from tests.replica.client import Client

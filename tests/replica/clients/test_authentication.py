@@ -1,7 +1,5 @@
 """Auth and SASL packets: certificates, ensemble names, their effect on sessions, and limits on identities."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import SESSION_TIMEOUT_MS, Client

@@ -1,7 +1,5 @@
 """The ordering of history requests among a connection's other requests."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

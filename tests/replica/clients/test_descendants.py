@@ -1,7 +1,5 @@
 """Counts and recursive listings that run in slices show the moment of their request, whatever changes meanwhile."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

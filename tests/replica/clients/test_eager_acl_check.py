@@ -1,7 +1,5 @@
 """The eager ACL check: the receiving server refuses forbidden writes without the leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

@@ -1,7 +1,5 @@
 """A client learns nothing of znodes that it may not read, and a reader loses no event when it logs in late."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The connect handshake: creating, resuming and refusing sessions."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

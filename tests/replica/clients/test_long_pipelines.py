@@ -1,7 +1,5 @@
 """Reads behind a write may produce far more than was forecast. A client that reads gets all the replies."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client, Ops

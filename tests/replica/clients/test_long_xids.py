@@ -1,7 +1,5 @@
 """ClickHouse's handshakes: xids of 64 bits are accepted, and compression and trace contexts are declined."""
 
-from __future__ import annotations
-
 import struct
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A read in slices has the effect that it would have had in one step: its reply, and then the events in order."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reads, their ACL checks, and the watches that a reconnecting client sets again."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

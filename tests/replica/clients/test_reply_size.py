@@ -1,7 +1,5 @@
 """The size limit on replies that grow with the number of znodes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.world import World

@@ -1,7 +1,5 @@
 """Servers that require authentication before any other request."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

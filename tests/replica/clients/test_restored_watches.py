@@ -1,7 +1,5 @@
 """A long setWatches is served in slices, and restores what a short one would."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The estimates of work: a request that will cost much in a commit, which cannot pause, must count as much before."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

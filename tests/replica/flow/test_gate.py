@@ -1,7 +1,5 @@
 """The gate's rules hold for every reason, and when a connection passes from any reason to any other."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

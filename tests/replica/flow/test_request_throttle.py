@@ -1,7 +1,5 @@
 """The request throttle, which holds writes while too many are in flight."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client, Reply

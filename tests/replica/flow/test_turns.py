@@ -1,7 +1,5 @@
 """Fair turns: heavy clients and jobs share the server, and light clients do not wait for them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

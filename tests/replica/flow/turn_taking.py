@@ -1,7 +1,5 @@
 """Builds request frames and trees, and runs a replica turn by turn."""
 
-from __future__ import annotations
-
 from struct import Struct
 
 from tests.replica.client import Client, Reply, Verbs

@@ -1,7 +1,5 @@
 """Fixtures: a client that has read the flags, on a standalone server and on a follower."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Sends a request, and returns what the replica answers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Requests and responses as ClickHouse writes and reads them, built without zkstore's codecs."""
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

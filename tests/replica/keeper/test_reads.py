@@ -1,7 +1,5 @@
 """ClickHouse Keeper's reads, and its form of multiRead."""
 
-from __future__ import annotations
-
 import itertools
 import struct
 

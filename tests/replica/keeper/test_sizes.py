@@ -1,7 +1,5 @@
 """Keeper's reads may be as large as the plain reads that they stand for, and still take little memory."""
 
-from __future__ import annotations
-
 import random
 import sys
 from typing import Any

@@ -1,7 +1,5 @@
 """ClickHouse Keeper's writes, alone and in a multi."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

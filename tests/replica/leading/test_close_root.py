@@ -1,7 +1,5 @@
 """With `close_root`, no client ever meets an open `/`."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.ensemble import Ensemble

@@ -1,7 +1,5 @@
 """The comment `# ensembleVersion` among the members, which release 0.10.0 writes and this one only carries on."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """With `inherit_acl`, a create with the open ACL takes its parent's."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`LeaderRole` in isolation, with scripted learners: zxids, segments, claims and syncs."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import SESSION_TIMEOUT_MS

@@ -1,7 +1,5 @@
 """While any voter is at its memory limit, the whole ensemble refuses writes that grow the tree."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.ensemble import Ensemble, Host

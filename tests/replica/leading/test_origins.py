@@ -1,7 +1,5 @@
 """Origin records in the log: each client's address and identities, logged once and without secrets."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.ensemble import Ensemble

@@ -1,7 +1,5 @@
 """How writes change Stats, and which error a write gets, in ZooKeeper's order of checks."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

@@ -1,7 +1,5 @@
 """The server deletes containers and TTL znodes when they are due, and never before."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

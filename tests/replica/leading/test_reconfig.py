@@ -1,7 +1,5 @@
 """The reconfig request: clients change the ensemble's membership."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus import harness

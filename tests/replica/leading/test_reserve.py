@@ -1,7 +1,5 @@
 """Small writes to a full tree, and the bounds of what one write may expand to."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

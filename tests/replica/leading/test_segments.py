@@ -1,7 +1,5 @@
 """How proposals become segments."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

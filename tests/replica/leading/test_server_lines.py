@@ -1,7 +1,5 @@
 """Changing the membership by restarting servers with new `server.N` lines."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 
 import pytest

@@ -1,7 +1,5 @@
 """Sessions: keep-alive, expiry, closing, and the deletion of their ephemerals."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client

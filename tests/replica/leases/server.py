@@ -1,7 +1,5 @@
 """One server's `Leases` and `Expiry`. The test plays its clock, its clients and the other voters."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from tests.consensus.harness import members

@@ -1,7 +1,5 @@
 """The grants of a voter, their recovery after a restart, and the check that precedes an expiry."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

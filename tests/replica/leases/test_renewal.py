@@ -1,7 +1,5 @@
 """Which replies renew a lease or admit a reconnecting client, and when reports are sent."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

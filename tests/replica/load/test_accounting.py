@@ -1,7 +1,5 @@
 """The accounting of load by client and by path."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

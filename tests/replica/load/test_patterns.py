@@ -1,7 +1,5 @@
 """Folding paths into patterns."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.load.znode_names import name

@@ -1,7 +1,5 @@
 """The slow log names each slow request, and where its time went."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Ops

@@ -1,7 +1,5 @@
 """Makes names for znodes."""
 
-from __future__ import annotations
-
 
 def name(number: int) -> bytes:
     """Return a distinct name without digits."""

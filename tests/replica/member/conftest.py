@@ -1,7 +1,5 @@
 """A fixture: an ensemble whose network, disks and clock the test controls."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.ensemble import Ensemble

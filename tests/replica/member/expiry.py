@@ -1,7 +1,5 @@
 """Lets time pass in an ensemble until a session ends."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.replica.client import Client

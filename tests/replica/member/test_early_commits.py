@@ -1,7 +1,5 @@
 """What clients see while a follower has committed more than its leader."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.ensemble import Ensemble

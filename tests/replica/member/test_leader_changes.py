@@ -1,7 +1,5 @@
 """What happens to writes, sessions and connections when the leader changes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.ensemble import Ensemble

@@ -1,7 +1,5 @@
 """Whatever clients send to a follower, what it forwards stays within what the link and the leader take."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

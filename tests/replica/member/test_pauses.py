@@ -1,7 +1,5 @@
 """The two clocks: a server that stood still blames nobody for that time, and trusts nothing from before it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble

@@ -1,7 +1,5 @@
 """A protocol violation between servers closes a link or stops one server, and harms no other."""
 
-from __future__ import annotations
-
 from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble
 from zkstore.consensus.effects import CloseLink

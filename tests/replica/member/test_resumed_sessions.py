@@ -1,7 +1,5 @@
 """A resumed session sees each of its earlier writes that will ever commit, wherever it was and wherever it is."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import product

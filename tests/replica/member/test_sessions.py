@@ -1,7 +1,5 @@
 """Sessions in an ensemble: they move with their clients, and end everywhere at once."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.ensemble import AS_ZOOKEEPER, Ensemble

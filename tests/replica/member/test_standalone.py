@@ -1,7 +1,5 @@
 """A standalone server is a member like any other."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.replica.client import Client, Ops

@@ -1,7 +1,5 @@
 """Clients that connect while their server is switching to another ensemble."""
 
-from __future__ import annotations
-
 from tests.replica.client import Client
 from tests.replica.ensemble import Ensemble, Host
 

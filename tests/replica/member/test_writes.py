@@ -1,7 +1,5 @@
 """Consistency of writes and reads through any server of an ensemble."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """The client authentication that a `Config` results in."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

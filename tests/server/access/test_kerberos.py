@@ -1,7 +1,5 @@
 """The steps of a Kerberos login, with a fake GSSAPI library."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Where the owner's token is printed and stored."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys

@@ -1,7 +1,5 @@
 """The startup warning about a peer port that admits more than the ensemble's servers."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from pathlib import Path

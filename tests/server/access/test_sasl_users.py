@@ -1,7 +1,5 @@
 """The SASL users file, in JAAS or plain format."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

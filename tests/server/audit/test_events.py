@@ -1,7 +1,5 @@
 """The audit events of a replica's writes, in ZooKeeper's format."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The audit log file: its content on a real server, its rotation and its permissions."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

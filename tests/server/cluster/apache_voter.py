@@ -1,7 +1,5 @@
 """A scripted voter of an Apache ensemble."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

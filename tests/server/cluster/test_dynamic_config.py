@@ -1,7 +1,5 @@
 """Writing the committed membership to zoo.cfg and its dynamic file, which operators' scripts read."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

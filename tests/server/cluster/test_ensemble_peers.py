@@ -1,7 +1,5 @@
 """An in-process ensemble of three servers: disk failures, divergence, snapshots and reconfiguration."""
 
-from __future__ import annotations
-
 import logging
 import math
 import socket

@@ -1,7 +1,5 @@
 """What an observer reports about an address at which it finds no leader."""
 
-from __future__ import annotations
-
 from functools import partial
 from types import SimpleNamespace
 from typing import Any

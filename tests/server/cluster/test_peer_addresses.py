@@ -1,7 +1,5 @@
 """How a membership change affects the addresses that a server dials and listens on."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from types import SimpleNamespace

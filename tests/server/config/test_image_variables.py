@@ -1,7 +1,5 @@
 """Configuring a server with the variables of ZooKeeper's container images."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

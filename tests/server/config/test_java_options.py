@@ -1,7 +1,5 @@
 """Reading the log level from the logging configuration beside a zoo.cfg."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

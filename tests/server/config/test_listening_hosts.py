@@ -1,7 +1,5 @@
 """Which settings open a server's ports to other machines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Configuring an observer of an Apache ZooKeeper ensemble: its voters, and the observer's id."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

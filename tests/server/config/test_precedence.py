@@ -1,7 +1,5 @@
 """The precedence of the sources of settings, and the warnings about overridden values."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

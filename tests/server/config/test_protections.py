@@ -1,7 +1,5 @@
 """A protection is applied, or it stops the start. Settings without one start, however they are written."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Secrets stay out of messages, even under unknown names."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

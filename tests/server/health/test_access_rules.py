@@ -1,7 +1,5 @@
 """Members that differ in whom they admit are a fault."""
 
-from __future__ import annotations
-
 import json
 import socket
 from datetime import UTC, datetime

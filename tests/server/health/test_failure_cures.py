@@ -1,7 +1,5 @@
 """The cure for an unreachable member follows from the kind of its failure, or from the text where no code is sent."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

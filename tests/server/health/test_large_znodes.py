@@ -1,7 +1,5 @@
 """The scan for large values and lists: what it finds, and that its slices stay short while the tree changes."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.server.health.znode_writes import put

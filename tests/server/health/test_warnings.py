@@ -1,7 +1,5 @@
 """A server's warnings: when they begin and end, who learns what, and how often they are logged."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the four-letter word `hlth` tells each caller."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

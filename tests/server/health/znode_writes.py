@@ -1,7 +1,5 @@
 """Writes znodes for the health checks to find."""
 
-from __future__ import annotations
-
 from zkstore.model import record
 from zkstore.model.paths import parent_of
 from zkstore.model.stat import Stat

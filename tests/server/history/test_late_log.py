@@ -1,7 +1,5 @@
 """A server with a slow disk applies txns before it has logged them. Readers of the log wait for those."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """History queries against a data directory whose state at each zxid is known."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Iterator

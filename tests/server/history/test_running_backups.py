@@ -1,7 +1,5 @@
 """The history service knows whether a client is copying the tree, so that the timer for snapshots can wait."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Fixtures that the tests of `server.host` share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

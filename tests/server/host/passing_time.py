@@ -1,7 +1,5 @@
 """Lets time pass for a member."""
 
-from __future__ import annotations
-
 import time
 
 import trio

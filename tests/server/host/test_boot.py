@@ -1,7 +1,5 @@
 """A member sets its data aside only if the damage is persistent and the other servers can repair it."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

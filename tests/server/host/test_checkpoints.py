@@ -1,7 +1,5 @@
 """When a checkpoint is written, what it contains, and what happens if it fails."""
 
-from __future__ import annotations
-
 import logging
 import math
 import shutil

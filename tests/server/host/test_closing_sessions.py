@@ -1,7 +1,5 @@
 """A clean stop waits for the sessions that have begun to close, but not for ever."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 from trio.testing import MockClock

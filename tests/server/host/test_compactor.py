@@ -1,7 +1,5 @@
 """A compaction only shrinks the files, and the room that it asks for is enough."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

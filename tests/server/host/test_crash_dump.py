@@ -1,7 +1,5 @@
 """A bug in the server stops it like a broken invariant does, and leaves a crash dump."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Damage under a running server: when it is found, how it is repaired, and what a start finds afterwards."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

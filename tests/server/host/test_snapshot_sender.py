@@ -1,7 +1,5 @@
 """Sending a snapshot to a learner."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """When the timer writes, and what it leaves as it was."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What a start does with a damaged directory."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.consensus.harness import members

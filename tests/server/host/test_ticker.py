@@ -1,7 +1,5 @@
 """How often a whole server wakes up, on a mock clock."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

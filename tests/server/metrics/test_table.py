@@ -1,7 +1,5 @@
 """The table of metrics: the order that mntr takes from it, and what a server counts in each role."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.admin.recorded_server import MemberOfThree, RecordedServer

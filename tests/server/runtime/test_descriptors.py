@@ -1,7 +1,5 @@
 """The limit on open files, and the clients' share of it."""
 
-from __future__ import annotations
-
 import resource
 
 import pytest

@@ -1,7 +1,5 @@
 """The addresses of names outlive a restart, but not a copy to another machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A real server keeps its release when an upgrade replaces its files."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Measuring memory use, finding the limit, and the memory budget."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import subprocess

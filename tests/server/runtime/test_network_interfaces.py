@@ -1,7 +1,5 @@
 """Which interfaces a server listens on, given what the hosts of the server lines resolve to."""
 
-from __future__ import annotations
-
 import logging
 import socket
 

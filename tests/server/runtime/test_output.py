@@ -1,7 +1,5 @@
 """Output that stands still holds up nobody."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

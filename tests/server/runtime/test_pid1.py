@@ -1,7 +1,5 @@
 """Running as a container's first process."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -1,7 +1,5 @@
 """A start that does not fit the memory limit says so before the kernel ends it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

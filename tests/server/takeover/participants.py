@@ -1,7 +1,5 @@
 """Three servers that follow a fake Apache leader, and the steps of their takeover."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Mapping

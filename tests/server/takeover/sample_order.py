@@ -1,7 +1,5 @@
 """A sample order for a takeover."""
 
-from __future__ import annotations
-
 from zkstore.server.takeover.participant_state import TakeoverRequest
 
 HELD = (("zk1", 3888), ("zk2", 3888))

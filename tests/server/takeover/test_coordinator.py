@@ -1,7 +1,5 @@
 """The takeover's coordinator: each step waits for the previous one, and an early failure changes nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.server.takeover.sample_order import ORDER

@@ -1,7 +1,5 @@
 """The first segment after a takeover: all logs end identically, however their earlier segments were cut."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

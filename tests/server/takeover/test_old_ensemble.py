@@ -1,7 +1,5 @@
 """What a server that has taken over does about Apache's servers that run again."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Three servers follow a fake Apache leader, and complete or abort a takeover."""
 
-from __future__ import annotations
-
 import math
 import socket
 import time

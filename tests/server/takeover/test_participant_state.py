@@ -1,7 +1,5 @@
 """The state machine of a new server in a takeover: which events advance it, and which reset it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.server.takeover.sample_order import HELD, ORDER

@@ -1,7 +1,5 @@
 """Two new servers try out their connections."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Writes, opens and reads LMDB files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import lmdb

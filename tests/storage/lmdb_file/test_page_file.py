@@ -1,7 +1,5 @@
 """Reading an LMDB file page by page: the choice of the meta page, and files that are not LMDB's."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

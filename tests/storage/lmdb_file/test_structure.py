@@ -1,7 +1,5 @@
 """The structure check accepts intact LMDB files, and reports corruption that would mislead or crash LMDB."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import tracemalloc

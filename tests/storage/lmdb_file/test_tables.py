@@ -1,7 +1,5 @@
 """Tables read page by page yield the same rows as LMDB, in order, and never pages that a writer has reused."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

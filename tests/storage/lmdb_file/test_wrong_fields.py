@@ -1,7 +1,5 @@
 """Each reader of an LMDB file reports the wrong fields that would mislead it, or mislead LMDB after it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

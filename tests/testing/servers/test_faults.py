@@ -1,7 +1,5 @@
 """The faults of test servers hit one server, and are in effect when their call returns."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """The test servers share their process with tests that fork, freeze the clock, or monkey-patch."""
 
-from __future__ import annotations
-
 import logging
 import re
 import socket

@@ -1,7 +1,5 @@
 """Test servers that start on a copy of other servers' data. `tests/cli/test_sources.py` tries each kind of source."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A server in the test's own process, as other projects' tests use it: with kazoo from threads, and from trio."""
 
-from __future__ import annotations
-
 import socket
 from importlib.metadata import entry_points
 from pathlib import Path

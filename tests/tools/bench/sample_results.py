@@ -1,7 +1,5 @@
 """Sample results of a benchmark."""
 
-from __future__ import annotations
-
 from tools.bench.measures import summary, workloads
 from tools.harness.load import LoadResult
 from tools.harness.report import NOT_SLOWER, LoadRow

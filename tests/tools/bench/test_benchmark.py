@@ -1,7 +1,5 @@
 """The benchmark's command line and plan."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The bystander's benchmark, with tiny loads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

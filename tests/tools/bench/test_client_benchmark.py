@@ -1,7 +1,5 @@
 """The client benchmark runs, and its table compares with kazoo's faster mode."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

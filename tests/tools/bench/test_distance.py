@@ -1,7 +1,5 @@
 """The benchmark's delays on real servers, and the page that it writes."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The benchmark of a three-server ensemble."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

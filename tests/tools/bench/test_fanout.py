@@ -1,7 +1,5 @@
 """Watch fan-out and the memory of watches, measured on a server with a handful of them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

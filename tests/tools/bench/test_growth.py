@@ -1,7 +1,5 @@
 """The benchmark of requests at ten times their size, and what can be counted of that without a clock."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

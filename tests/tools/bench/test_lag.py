@@ -1,7 +1,5 @@
 """The measurement of replication lag, and the prefilled Apache data directories that it uses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

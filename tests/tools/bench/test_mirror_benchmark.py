@@ -1,7 +1,5 @@
 """The mirror benchmark, run at a tiny size."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

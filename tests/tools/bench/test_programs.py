@@ -1,7 +1,5 @@
 """The probe reports what a program's output does not show, and the table compares CPU times."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

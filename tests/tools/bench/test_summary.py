@@ -1,7 +1,5 @@
 """Which workloads the benchmark measures, in which order, and the table that it prints at the end."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The scripts of real programs: their parser, the sessions that play them, and the replay through one replica."""
 
-from __future__ import annotations
-
 import json
 import re
 import struct

@@ -1,7 +1,5 @@
 """The endurance test with --churn: a short run, its verdict, and the manual's definition of a month."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections import Counter

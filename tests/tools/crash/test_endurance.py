@@ -1,7 +1,5 @@
 """The endurance test: a short run, its verdict, and invalid options."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

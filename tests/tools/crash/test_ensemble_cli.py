@@ -1,7 +1,5 @@
 """The nemesis's command line: exit codes, reports, and the data that is kept after a failure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The fuzzer runs, and its checks can fail."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A small simulation of one server, with a clock, a slow disk, and a network that delays and breaks connections."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Any

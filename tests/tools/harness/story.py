@@ -1,7 +1,5 @@
 """Builds histories by hand. They are correct unless a test introduces a defect."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tools.harness.checkers.check import Tolerances, check

@@ -1,7 +1,5 @@
 """The load generator: its arithmetic, and whole loads against a toy server."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import threading

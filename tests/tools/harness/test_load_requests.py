@@ -1,7 +1,5 @@
 """The bytes of a load: requests against known vectors, and the requests of plain loads."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

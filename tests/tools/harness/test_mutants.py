@@ -1,7 +1,5 @@
 """Mutation tests of the checkers: each injects a bug into the real server, which some run must find."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

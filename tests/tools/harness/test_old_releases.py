@@ -1,7 +1,5 @@
 """Unpacking and running the code of earlier releases."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The benchmark's goals, medians, tables and chart."""
 
-from __future__ import annotations
-
 from xml.etree import ElementTree
 
 import pytest

@@ -1,7 +1,5 @@
 """The Helm chart: its values reach the servers' settings, and the manifest is its output."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,7 +1,5 @@
 """The manual's Helm commands on a real API server. No pod runs there, so no claim is bound unless the test says so."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

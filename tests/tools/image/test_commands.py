@@ -1,7 +1,5 @@
 """The image's commands, run outside a container."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The image as people use it: built on Debian 13, run, stopped and restarted."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

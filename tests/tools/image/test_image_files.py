@@ -1,7 +1,5 @@
 """The compose and Kubernetes files are consistent with each other and with the server."""
 
-from __future__ import annotations
-
 import base64
 import re
 import tomllib

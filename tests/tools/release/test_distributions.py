@@ -1,7 +1,5 @@
 """`python -m tools build-release`."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

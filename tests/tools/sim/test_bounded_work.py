@@ -1,7 +1,5 @@
 """Beside greedy clients, the servers work in slices, and the simulator notices if they do not."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

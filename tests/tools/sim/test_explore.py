@@ -1,7 +1,5 @@
 """The output and exit codes of `python -m tools explore-consensus`."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.tools.sim.exploration.bugs import Patch, everybody_is_a_quorum, one_acknowledgement_commits

@@ -1,7 +1,5 @@
 """The simulator's command line: its reports, and replaying a failure."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

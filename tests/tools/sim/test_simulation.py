@@ -1,7 +1,5 @@
 """Whole simulation runs: the servers keep their guarantees, and a seed determines its run."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

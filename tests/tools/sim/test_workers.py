@@ -1,7 +1,5 @@
 """Several processes give the same outcomes as one, and a worker that dies is reported."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

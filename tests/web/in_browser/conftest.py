@@ -1,7 +1,5 @@
 """Fixtures, created once per file: a browser, a server with its web UI, and a client."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The web UI on a server with ACLs and locks: its previews, and what a restricted user sees."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Editing in the web UI: creating, changing, copying, moving and deleting znodes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """History in the web UI: points in time, versions and undo."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import datetime, timedelta, timezone

@@ -1,7 +1,5 @@
 """The web UI updates live, and keeps the user's position."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

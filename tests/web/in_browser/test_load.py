@@ -1,7 +1,5 @@
 """An operator finds a busy client on the page of another server, and acts on it."""
 
-from __future__ import annotations
-
 import re
 import threading
 from pathlib import Path

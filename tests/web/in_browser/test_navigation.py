@@ -1,7 +1,5 @@
 """The web UI's first load, and navigation by mouse, keyboard and screen reader."""
 
-from __future__ import annotations
-
 import pytest
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, Route, expect

@@ -1,7 +1,5 @@
 """The page answers everyday questions, and its dialogs go on after somebody else's change."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """How the web UI shows values: without loss, and with user text never taken as markup."""
 
-from __future__ import annotations
-
 import gzip
 
 import pytest

@@ -1,7 +1,5 @@
 """The page shows nothing as current that its server cannot confirm, and raises no false alarm."""
 
-from __future__ import annotations
-
 import re
 import signal
 import socket

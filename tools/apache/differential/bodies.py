@@ -1,7 +1,5 @@
 """Random request bodies, valid and invalid, built from the pools in `values`."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -13,8 +13,6 @@ package. Both servers keep their data in memory.
 Exits with 0 if there was no difference, 1 if there was one, and 2 if the servers could not be run.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

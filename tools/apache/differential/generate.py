@@ -1,7 +1,5 @@
 """Generates a script from a seed: a weighted mix of all that a client may send, valid or not."""
 
-from __future__ import annotations
-
 import random
 import zlib
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Any difference that is not in this table is a bug in zkstore. A rule either mask
 names requests that scripts never send.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

@@ -4,8 +4,6 @@ A *fence* ensures this. It is a read sent on every open connection after each st
 the step caused on that connection, and carries the server's zxid, which is compared too.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Sequence

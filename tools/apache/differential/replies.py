@@ -4,8 +4,6 @@ Zxids become offsets from the start of the run, session ids become labels, and t
 set. Unordered lists of names are sorted. Everything else is kept exactly, and frames that do not decode stay bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeAlias
 

@@ -1,7 +1,5 @@
 """Runs scripts on a pair of servers, and shrinks one on which they differ."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import itertools

@@ -4,8 +4,6 @@ Steps use labels, so that a script means the same on every server and in every r
 znode, `a` is a connection, `s1` is a session, and zxids count from the start of the run.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple, TypeAlias
 
 from zkstore.protocol.multi import MultiRequest

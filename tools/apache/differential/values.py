@@ -3,8 +3,6 @@
 There are few paths, versions and users, so that requests interact. A script that mostly gets NONODE finds nothing.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from zkstore.model.acl import digest_id

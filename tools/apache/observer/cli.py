@@ -10,8 +10,6 @@ observer's history. Timing depends on the machine, so a seed does not reproduce 
 Exits with 0 on success. On failure it exits with 1, keeps the servers' data and logs, and prints where they are.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

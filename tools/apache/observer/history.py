@@ -1,7 +1,5 @@
 """Compares the txns that an Apache ensemble committed, according to its logs, with the observer's history."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """One run: an Apache ensemble under load and faults, its observer, and their comparison between rounds."""
 
-from __future__ import annotations
-
 import re
 import signal
 import time

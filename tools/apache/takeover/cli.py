@@ -12,8 +12,6 @@ Exits with 0 on success. On failure it exits with 1, keeps the servers' data and
 or SIGTERM stops it early and prints the results so far.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -3,8 +3,6 @@
 If a fault leaves Apache's ensemble serving and complete, a second attempt without a fault must succeed.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 import time

@@ -1,7 +1,5 @@
 """Latency and throughput with slow syncs, and with servers in different zones or regions. Clients are near a server."""
 
-from __future__ import annotations
-
 import random
 import signal
 import time

@@ -3,8 +3,6 @@
 One client writes at each follower. It reconnects at once, which is the best case: Java's client pauses first.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

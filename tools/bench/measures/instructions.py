@@ -7,8 +7,6 @@ would outweigh the requests, so the count of an idle server is subtracted; the r
 many clients, long event-loop iterations delay the timers. They add a few percent on a busy machine, so use a quiet one.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import signal

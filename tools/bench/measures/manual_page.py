@@ -3,8 +3,6 @@
 Warming Java up takes the most time. So the same servers run the workloads first, and then the profiles of `distance`.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import textwrap

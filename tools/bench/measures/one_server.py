@@ -1,7 +1,5 @@
 """Measurements of a standalone server: throughput, watches, startup, recovery, and the cost of a large tree."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What all measurements share: the plan, the order of the servers' turns, and running the load generator."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The summary: a few loads on one server and on three, the mean of all workloads, and where Apache is ahead."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Measurements of a three-server ensemble: throughput, failover, follower catch-up, and failover with a large tree."""
 
-from __future__ import annotations
-
 import itertools
 import signal
 import time

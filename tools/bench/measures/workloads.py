@@ -1,7 +1,5 @@
 """The loads of real programs (`tools.bench.workloads`), on one server or on three, and the mean of their ratios."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager

@@ -26,8 +26,6 @@ In `setup:` and in a multi, `xN` repeats a line N times. In `cycle:`, `?` allows
 Each of these has a fixed width. So all lengths in a frame are known in advance, and one `%` operation builds it.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ A worker is a generator that yields a request and is sent the reply. It shares t
 decodes only what the next request needs. Replies come in request order, so every request has the same xid.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 from collections import defaultdict, deque

@@ -1,7 +1,5 @@
 """Plays a script or a plain load on running servers, and measures it."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

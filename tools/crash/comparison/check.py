@@ -6,8 +6,6 @@ machine can cause false marks, so confirm them with another --seed. tools/crash/
 faults and the columns.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shlex

@@ -4,8 +4,6 @@ Every client holds a lock, which is an ephemeral znode. A program believes that 
 that it is connected. A rival at each server notes when it could first have taken each lock.
 """
 
-from __future__ import annotations
-
 import math
 import socket
 import threading

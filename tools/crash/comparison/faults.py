@@ -1,7 +1,5 @@
 """The rows of the comparison: which of the nemesis's faults hit whom, and for how many ticks."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import suppress

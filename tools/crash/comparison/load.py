@@ -1,7 +1,5 @@
 """The load `comparison`: one fault after another on an ensemble, each with new clients."""
 
-from __future__ import annotations
-
 import math
 import os
 import shutil

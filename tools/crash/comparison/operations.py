@@ -3,8 +3,6 @@
 Lengths count in ticks. Here half of the live clients know only one server.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -1,7 +1,5 @@
 """What a fault acts on, and how a fault is described."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ compares the twins of a group, such as the busy kazoo clients. Clients of one ru
 election. So a group is only marked if it is worse again in a second run, on new servers and with other choices.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

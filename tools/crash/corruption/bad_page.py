@@ -8,8 +8,6 @@ Only the part of the FUSE protocol (linux/fuse.h, version 7.31) is implemented t
 extend and sync one file. The structs assume a little-endian machine.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -20,8 +20,6 @@ A command, or a start that refuses, must change no file, and a start must keep e
 Exits with 1 if a trial failed, with 2 if it had to skip some or tried none, and otherwise with 0.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

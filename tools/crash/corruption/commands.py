@@ -1,7 +1,5 @@
 """Runs the reading commands on a corrupt store. Each must deliver every write, or fail and say why."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable

@@ -5,8 +5,6 @@ A file or a folder is older, comes from a restored copy, or belongs to another u
 restored from an older copy as an operator might do, in every combination.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Builds a small store with every kind of file, and records its state after each segment."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping
 from pathlib import Path

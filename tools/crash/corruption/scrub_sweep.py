@@ -6,8 +6,6 @@ The server's own scrubber and checkpoints run on a real store. Most bytes of a f
 are aimed at LMDB's meta pages, page headers, nodes and keys. Exits with 0 if all trials passed, and 1 otherwise.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import shutil

@@ -6,8 +6,6 @@ A refusal changes no file, and a member's quarantine keeps them all.
 A server that runs while its files are damaged must repair them, and lose nothing. `commands` judges the rest.
 """
 
-from __future__ import annotations
-
 import ctypes
 import faulthandler
 import json

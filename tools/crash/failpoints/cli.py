@@ -10,8 +10,6 @@ restarted without repair, and the recorded history is checked. A failpoint that 
 Exits with 0 on success, 1 on failure, and 2 if it cannot be run.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

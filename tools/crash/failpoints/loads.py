@@ -4,8 +4,6 @@ A load calls the steps of a `LoadDriver`. Whichever step is running raises `Fail
 failpoint has fired.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

@@ -3,8 +3,6 @@
 python -m tools.crash.failpoints.small_map CLOCK_FILE serve --data-dir data
 """
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from typing import Final

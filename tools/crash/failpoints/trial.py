@@ -1,7 +1,5 @@
 """One trial: runs a load until a failpoint fires, restarts the servers without repair, and checks the history."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import suppress

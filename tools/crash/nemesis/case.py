@@ -1,7 +1,5 @@
 """The parameters and the result of a run, as plain values that can be saved as JSON."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 The first three need permission to mount or to trace a process, and raise OSError without it.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -4,8 +4,6 @@ Many kernels lack netem. So the servers' routes to each other lead into TUN devi
 packet on when it is due.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import select

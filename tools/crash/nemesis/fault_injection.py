@@ -1,7 +1,5 @@
 """Executes a plan of faults on the servers of a run, and logs each fault."""
 
-from __future__ import annotations
-
 import signal
 from collections import Counter
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """The load `history`: the simulator's clients record every request under a plan of faults, and its checkers judge."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from pathlib import Path

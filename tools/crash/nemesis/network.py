@@ -6,8 +6,6 @@ connections too, and can cut a single direction. Without permission to create na
 interface, and there are no network faults.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Collection, Sequence

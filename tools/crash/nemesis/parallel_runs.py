@@ -1,7 +1,5 @@
 """Runs jobs in processes of their own. A run needs one, because its network is named after the process."""
 
-from __future__ import annotations
-
 import multiprocessing
 import signal
 from collections.abc import Callable, Generator, Iterable

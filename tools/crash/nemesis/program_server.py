@@ -1,7 +1,5 @@
 """A server of any program that takes a zoo.cfg, in the form that the injector of faults needs."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Mapping
 from typing import Any

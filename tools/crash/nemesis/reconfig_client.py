@@ -1,7 +1,5 @@
 """A recorded client that sends reconfig requests until the membership matches a target."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Final

@@ -4,8 +4,6 @@ A run's record comes from `loads.run_and_keep`. The picture needs its `lane` amo
 relative to the test's start.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from html import escape

@@ -1,7 +1,5 @@
 """The load `upgrades`: servers roll from the last release to this checkout and back, under the recording clients."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The runner of all fault tests on real servers: it starts them, injects the faults, and has a load work and check."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from functools import partial

@@ -4,8 +4,6 @@ Packet loss needs network namespaces, full disks and power cuts need mounts, and
 explicitly names an unavailable kind of fault is refused, with the reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path

@@ -3,8 +3,6 @@
 Times are microseconds on the clients' clock. The module does no I/O: `from_history` reads a finished history.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Sequence

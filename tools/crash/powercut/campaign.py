@@ -4,8 +4,6 @@ Images are deduplicated by content. A repeated image is not started again, but i
 point requires more of it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

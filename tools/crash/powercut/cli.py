@@ -15,8 +15,6 @@ Every load runs, and is cut at each of its syncs, however small `--images` is.
 Exits with 0 on success, 1 on failure, and 2 if it cannot be run or is interrupted.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

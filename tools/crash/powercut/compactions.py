@@ -1,7 +1,5 @@
 """The workload that compacts a store while segments are appended, also on a disk that fills up halfway."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Protocol
 

@@ -14,8 +14,6 @@ The model guarantees less than any common file system, so code that survives her
 - A file that was mapped for shared writing may hold anything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from random import Random

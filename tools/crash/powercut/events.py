@@ -3,8 +3,6 @@
 Files and directories are identified by `node` numbers, which survive a rename. Node 0 is the recorded directory.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias

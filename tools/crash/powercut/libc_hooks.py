@@ -8,8 +8,6 @@ It works on 64-bit Linux only. It misses calls within a library and direct syste
 recording with the files at the end.
 """
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from collections.abc import Callable, Iterator, Mapping

@@ -3,8 +3,6 @@
 `record_recovery` starts from an image of an earlier recording, which tests a power cut during recovery.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

@@ -12,8 +12,6 @@
 The marker of a call holds the call's arguments. `oracle` interprets the markers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final

@@ -4,8 +4,6 @@ for cut in power_cuts(folder, lambda: save(folder / "file", b"new")):
     assert (cut.root / "file").read_bytes() in ([b"new"] if cut.is_done else [b"old", b"new"])
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path

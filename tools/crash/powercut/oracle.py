@@ -5,8 +5,6 @@ promise are atomic, and are durable once they return. A purge of old history may
 there and intact.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple

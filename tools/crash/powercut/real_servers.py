@@ -8,8 +8,6 @@ FILE. ABOUT and FLAGS are JSON.
 A standalone server marks the zxids in its outgoing replies. A learner marks what it acknowledges to its leader.
 """
 
-from __future__ import annotations
-
 import _thread
 import json
 import shutil

@@ -6,8 +6,6 @@ byte for byte. A missed sync would only make the test stricter.
 Calls are serialised, so a sync covers exactly the writes before it.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

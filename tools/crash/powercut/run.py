@@ -5,8 +5,6 @@ then starts real servers on a few images. An invalid page can crash the process,
 the current recording and cut.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import shutil

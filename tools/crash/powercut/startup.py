@@ -1,7 +1,5 @@
 """Starts the storage on a disk image as a server would, and captures the recovered state."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

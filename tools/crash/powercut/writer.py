@@ -1,7 +1,5 @@
 """Generates a random chain of segments, as a leader would, and maintains the resulting tree."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 from random import Random
 from typing import Final

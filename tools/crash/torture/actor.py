@@ -4,8 +4,6 @@ A recipe's turn is written once, as a coroutine. With a blocking client it never
 it. `done`, `entered` and `each` hide the difference between the two clients.
 """
 
-from __future__ import annotations
-
 import inspect
 import signal
 import time

@@ -1,7 +1,5 @@
 """What each of `faults.CLIENT_KINDS` does to a worker. Each fault undoes itself before it returns."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ All workers append to one journal, a line at a time. Its order is therefore the 
 stand in for a shared external storage. Times come from the machine's monotonic clock, which no fault changes.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -4,8 +4,6 @@ The adapter is as careful as kazoo's documentation advises: a listener watches f
 from then on. kazoo has no fencing token, remaining lease time or guarded transaction, so writes are unprotected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """The load `recipes`: rounds of faults, after each of which every actor must make progress, and then the checks."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import signal

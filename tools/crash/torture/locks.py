@@ -6,8 +6,6 @@ checking again: once to a storage that checks only fences, and once to a znode u
 The holder at each zxid is derived from the server's log alone. A contender's znode has its turn's name as data.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections import Counter

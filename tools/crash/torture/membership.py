@@ -4,8 +4,6 @@ A member's data is its turn's name and a number that grows with each update. So 
 znode, and what a view may show at each zxid.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from contextlib import suppress

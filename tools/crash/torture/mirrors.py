@@ -6,8 +6,6 @@ check computes the same digest from the server's log. Changes found by comparing
     python -m tools test-ensemble --load recipes --recipes mirror --copies 1 --clients 4 --turns 2800 --turns-a-round 40
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping

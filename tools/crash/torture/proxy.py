@@ -1,7 +1,5 @@
 """Disrupts the traffic between one worker and all servers at random, handshakes and pings included."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """All recipes that can be tortured, by the names that `--recipes` takes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tools.crash.torture import locks, membership, mirrors, settings, work_sharing

@@ -1,7 +1,5 @@
 """The test of a setting that two applications update. Each update increments a count and names its author."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Tests of the queue, the counter, the barriers and the partitioner."""
 
-from __future__ import annotations
-
 import json
 import logging
 import math

@@ -4,8 +4,6 @@ Every reply carries a zxid, so no sampling or search for a linearization is need
 history. `replay` checks the contents of replies, and this module checks ordering and timing.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from dataclasses import dataclass
 

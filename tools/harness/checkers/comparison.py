@@ -4,8 +4,6 @@
 tree has reached their zxid, and then checks them in the order in which they arrived.
 """
 
-from __future__ import annotations
-
 from typing import Final, cast
 
 from tools.harness.checkers.expected_replies import expected_read_reply, sort_names

@@ -14,8 +14,6 @@ A single server can check only a few. In the simulator, this package sees all se
 I10, which only `tools.sim.exploration` checks.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 INVARIANTS: Final = {

@@ -6,8 +6,6 @@ the protocol directly: `plan` computes a write's effect on a tree that has appli
 flags.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from struct import Struct
 from typing import Final, NamedTuple

@@ -19,8 +19,6 @@ S6  It applies if the client pings on time, and a commit takes less than a quart
 If the ensemble closes connections at elections, only S5 is checked here, and S7 to S9 in `progress`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from itertools import groupby, pairwise

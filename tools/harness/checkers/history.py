@@ -5,8 +5,6 @@ and faults. This module checks only what must be checked as it happens; `check` 
 are true time in microseconds, regardless of the servers' clocks.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from typing import Final, NamedTuple, Protocol
 

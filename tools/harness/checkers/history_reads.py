@@ -5,8 +5,6 @@ of a znode if the znode still exists and the client may read it in both trees. E
 only. This module uses nothing from `zkstore.history.access`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

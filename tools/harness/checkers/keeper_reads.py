@@ -1,7 +1,5 @@
 """An independent model of ClickHouse Keeper's reads, and of its form of multiRead. See `expected_replies`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from struct import Struct
 from typing import Final

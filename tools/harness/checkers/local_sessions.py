@@ -4,8 +4,6 @@ A local session is upgraded to a global one by a txn before it owns its first ep
 from then on the session is checked like any other.
 """
 
-from __future__ import annotations
-
 from tools.harness.checkers.history import ClientSession, RunHistory
 from tools.harness.checkers.verdict import Verdict
 from zkstore.protocol.multi import MultiRequest

@@ -1,7 +1,5 @@
 """Finds write outages: the gaps between consecutive replies to writes, across all clients."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import pairwise
 from typing import Final, NamedTuple

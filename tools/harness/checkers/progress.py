@@ -12,8 +12,6 @@ S8  Time starts again after a fault or an election. Three ticks, four stalls and
 S9  Two elections are allowed between two faults.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise

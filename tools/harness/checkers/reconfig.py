@@ -1,7 +1,5 @@
 """The identity that may reconfigure an ensemble, and the check that a reconfig did what was requested."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.consensus.membership import Membership

@@ -5,8 +5,6 @@ over the history covers all replies. Each txn is also compared with its request,
 `expected_replies` computes from the preceding tree.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Checks that a rolling restart without other faults stalls writes only briefly."""
 
-from __future__ import annotations
-
 from tools.harness.checkers.history import RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.checkers.outages import handover_limit_us, outages, waited_us

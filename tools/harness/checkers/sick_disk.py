@@ -1,7 +1,5 @@
 """Checks that one slow or hanging disk holds up no write, not even of the clients of its own server."""
 
-from __future__ import annotations
-
 from tools.harness.checkers.history import WRITES, Call, RunHistory
 from tools.harness.checkers.invariants import InvariantChecker
 from tools.harness.checkers.outages import handover_limit_us, outages, waited_us

@@ -1,7 +1,5 @@
 """Keeps every past state of a tree, as a list of versions for each znode."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 

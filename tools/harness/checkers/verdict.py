@@ -3,8 +3,6 @@
 The counts are reported because a rule that was never checked proves nothing.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ The server keeps tables by path. This model keeps four sets per connection, and 
 replay reports all changes to it, and compares the expected events with those that the client received.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Recipes for greedy clients, whose requests, ephemerals and watches are too many for one step of a server."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

@@ -10,8 +10,6 @@ server with its session id, password and last zxid, authenticates again, and res
     CLOSED        stopped, or its session has ended
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from enum import IntEnum

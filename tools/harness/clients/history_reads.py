@@ -4,8 +4,6 @@ All clients work on the same few znodes, with different identities and at random
 request, with every starting point that might bypass a denial. The checkers validate the replies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import Final

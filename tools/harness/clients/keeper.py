@@ -1,7 +1,5 @@
 """Recipes with ClickHouse Keeper's requests. They contend with the other recipes for the same znodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Final

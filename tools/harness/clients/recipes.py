@@ -4,8 +4,6 @@ A recipe must handle any reply, because other clients change and delete the same
 connection is lost. Paths come from a few small sets, so that clients contend with each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Sequence
 from random import Random
 from typing import Final, NamedTuple

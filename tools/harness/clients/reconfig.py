@@ -5,8 +5,6 @@ which allows only non-incremental changes. Refusals are expected: a reconfig may
 stale, or too few of the new voters may be in sync.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import Final

@@ -4,8 +4,6 @@ Each actor has one client at a time, and runs recipes one after another with pau
 another server, with or without closing the old connection, or it stops so that its session has to expire.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """A fake Apache ensemble, which turns requests into txns and can change its leader."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

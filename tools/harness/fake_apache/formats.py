@@ -1,7 +1,5 @@
 """Encoders for Apache's log and snapshot formats. They use nothing from zkstore, so that they can test its decoders."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A fake Apache leader, as seen on the quorum port by one observer or non-voting follower."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from struct import Struct
 from typing import Final

@@ -1,7 +1,5 @@
 """A fake Apache server, which generates random txns and fuzzy snapshots of them."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from copy import copy

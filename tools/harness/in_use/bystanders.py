@@ -1,7 +1,5 @@
 """The programs that run beside a command. Each acts only when it is given a turn, so that a seed can repeat a run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from itertools import count

@@ -13,8 +13,6 @@ truth       A command reports success for unfinished work, or stops halfway and 
             on fails.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Replays a txn log into a plain dictionary, and keeps each change. So the laws see every moment, however short."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple, TypeAlias
 

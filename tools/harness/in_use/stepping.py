@@ -1,7 +1,5 @@
 """Passes a command's requests to the server one at a time. Before each write, others may act, or the command fails."""
 
-from __future__ import annotations
-
 import select
 import signal
 import socket

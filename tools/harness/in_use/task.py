@@ -1,7 +1,5 @@
 """What a user asked for, and what the commands answered. A task may take a preview, a run, and runs that finish it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The users of two tenants, and what an ACL allows each of them. This does not use the server's own ACL checks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple, TypeAlias, TypeVar

@@ -1,7 +1,5 @@
 """A simulation case: all inputs of a run as plain data, which can be printed, stored, shrunk and replayed."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """What a change of leader has to be tried with: elections in a row, pauses of the load, and ZooKeeper's behaviour."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Final

@@ -1,7 +1,5 @@
 """Plans in which one server half fails, and stays so. `sim.world.lasting` checks the others while that lasts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Final

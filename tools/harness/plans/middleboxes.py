@@ -3,8 +3,6 @@
 In a case with such a fault, the servers dial as in production: see `sim.world.dialling`.
 """
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Plans with rolling restarts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Final

@@ -3,8 +3,6 @@
 Each schedule returns the faults of one case, and `plan` mixes in a few random ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Final

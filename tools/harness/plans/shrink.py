@@ -4,8 +4,6 @@ It removes parts of the case and runs the rest again: first halves, then ever sm
 What remains is mostly what the failure needs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final, TypeVar

@@ -1,7 +1,5 @@
 """Plans in which an operator makes one mistake. `sim.world.slips` carries it out, and checks what follows."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Final

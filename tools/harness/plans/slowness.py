@@ -4,8 +4,6 @@ These come on top of a case's other faults and settings. `sim.world.slowness` ca
 `checkers.progress` checks that the ensemble gets on meanwhile.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Final

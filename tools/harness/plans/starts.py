@@ -4,8 +4,6 @@ No step knows of the others. Each hits any number of servers, so that wiped majo
 give way come about by themselves.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 from typing import Final

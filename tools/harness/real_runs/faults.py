@@ -6,8 +6,6 @@ milliseconds since the clients started. It names a server by its id, or as LEADE
 The tests of the observer and the takeover `inject` one fault into one process at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random

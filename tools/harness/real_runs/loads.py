@@ -4,8 +4,6 @@ These loads need only a client port, so they also work on Apache's servers. A te
 logs uses `run.RecordedRun` instead, with the simulator's recording clients.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence

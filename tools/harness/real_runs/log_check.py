@@ -5,8 +5,6 @@ after every stop, because it may purge its history. The time when a segment was 
 from its txns' timestamps, which come from the leader's wall clock, and from when a client first saw it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from pathlib import Path

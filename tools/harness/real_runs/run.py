@@ -1,7 +1,5 @@
 """Runs the simulator's recording clients against real servers, and checks the history. Subclasses add the faults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -3,8 +3,6 @@
 A single event loop in one thread does everything, so events are recorded in the order in which they happen.
 """
 
-from __future__ import annotations
-
 import errno
 import heapq
 import selectors

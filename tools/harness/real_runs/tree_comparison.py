@@ -1,7 +1,5 @@
 """Reads all znodes from servers while no writes happen, and reports how two servers differ."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from typing import Final, NamedTuple

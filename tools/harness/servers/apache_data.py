@@ -1,7 +1,5 @@
 """Writes Apache data directories that already hold many znodes. Creating them through a client would take minutes."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Iterator, Sequence

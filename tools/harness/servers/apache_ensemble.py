@@ -13,8 +13,6 @@ runs them until Ctrl-C, and prints their addresses. In a program:
 The servers are killed when the block ends, or when this process exits for any reason.
 """
 
-from __future__ import annotations
-
 import argparse
 import shlex
 import signal

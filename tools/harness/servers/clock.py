@@ -6,8 +6,6 @@ runs zkstore's command line with a wall clock that is the system's plus the offs
 monotonic clock, which times sessions, is unaffected, as it is when a real machine's clock is set.
 """
 
-from __future__ import annotations
-
 import mmap
 import runpy
 import sys

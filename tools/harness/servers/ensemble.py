@@ -1,7 +1,5 @@
 """Starts ensembles of server processes. For fault tests, it also steps their clocks and reads roles from their logs."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path

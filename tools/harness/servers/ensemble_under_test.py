@@ -1,7 +1,5 @@
 """An ensemble of zkstore or Apache ZooKeeper, which a benchmark or a fault test can start, query and signal."""
 
-from __future__ import annotations
-
 import re
 import signal
 import socket

@@ -1,7 +1,5 @@
 """A server process and its log. Benchmarks, fault tests and the test suite all start their servers through this."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

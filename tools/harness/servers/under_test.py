@@ -3,8 +3,6 @@
 zkstore and Apache read the same zoo.cfg, keep their data under the same directory, and both run with fsync on.
 """
 
-from __future__ import annotations
-
 import compileall
 import filecmp
 import os

@@ -3,8 +3,6 @@
 Each segment has one txn. For a reconfiguration, the txn's code is a bit mask of the new voters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final

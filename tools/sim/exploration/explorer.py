@@ -6,8 +6,6 @@ in flight; a server crashes, starts or ticks; a disk gets slow or fast. Decision
 deliveries and disk writes are not. Because the search is breadth first, the trace to a violation is a shortest one.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

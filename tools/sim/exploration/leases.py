@@ -8,8 +8,6 @@ In a change of voters, the observer replaces voter 2, or the weights change. The
 time, and the client's server last. Only server 3 checks then: a leader that has missed the change can commit nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple

@@ -27,8 +27,6 @@ The simulator checks these and more on whole servers, with `invariants.Invariant
 a segment's end, and the CRC covers everything before it. Every history here begins with (0, 0).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import pairwise
 from typing import NamedTuple, NoReturn

@@ -4,8 +4,6 @@ A scenario's script is played as written, and the search starts from the resulti
 each scenario to its end, so keep it below about 500,000 states. One more event can multiply the states by ten.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from tools.sim.exploration.explorer import Exploration

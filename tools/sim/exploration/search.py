@@ -1,7 +1,5 @@
 """A breadth-first search that visits each state once, so the trace to a violation is as short as possible."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable
 from typing import Any, Protocol, TypeVar

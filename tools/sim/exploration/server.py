@@ -7,8 +7,6 @@ Time is not modelled either. Whether a disk counts as slow is part of the state,
 then applies txns and joins leaders ahead of its disk. Slow or not, a disk may finish a write at any step.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, TypeAlias

@@ -5,8 +5,6 @@ number. The comparison ignores times and retry counters, because a timeout is an
 It also ignores the election, whose result the scenarios choose freely.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections import deque
 from collections.abc import Iterable

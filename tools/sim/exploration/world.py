@@ -1,7 +1,5 @@
 """The model checker's global state, and the transition that one action causes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, NamedTuple
 

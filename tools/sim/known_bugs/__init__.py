@@ -9,8 +9,6 @@ redesign, so if a fast test can show a bug, write that test instead.
 `server_bugs` patches the servers, and `client_bugs` patches the recipes of zkstore's client.
 """
 
-from __future__ import annotations
-
 from tools.sim.known_bugs.mutant import Detection, Mutant
 from tools.sim.known_bugs.server_bugs import SERVER_MUTANTS
 

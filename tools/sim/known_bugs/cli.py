@@ -8,8 +8,6 @@ Exits with 0 if every bug was found within its stated number of seeds, and with 
 With `--syncs`, `--guards` or `--draw`, the command measures the tests instead: see `tools/mutation`.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -1,7 +1,5 @@
 """Bugs that other clients had in their locks and caches, each as a mutant of zkstore's client."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The mutants that keep healthy servers from finding each other."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tools.harness.plans import lasting, middleboxes

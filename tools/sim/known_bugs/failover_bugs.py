@@ -1,7 +1,5 @@
 """The mutants of sessions, and of connections that outlive an election."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """The mutants that let a forked history harm its ensemble."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from random import Random

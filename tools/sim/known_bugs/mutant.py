@@ -5,8 +5,6 @@ counts as found only when a run violates one of the invariants that the mutant n
 code do not count.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The mutants that take a server's heartbeats for its progress."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tools.harness.plans import lasting

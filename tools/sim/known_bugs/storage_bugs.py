@@ -1,7 +1,5 @@
 """Known bugs in how a server treats files that rot."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """Connects a real client to the simulated network through `dial=`, and injects faults into that client only."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol

@@ -4,8 +4,6 @@ A holder *believes* that it holds the lock while its critical section runs and `
 czxid of its znode.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Programs that change a subtree, programs that mirror it, and the checker that knows its every state."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -4,8 +4,6 @@ Each run uses trio's guest mode, with the simulator's scheduler as the host loop
 process swaps its run in for its turn and out afterwards. This and seeded task scheduling need trio's private names.
 """
 
-from __future__ import annotations
-
 import math
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The base class of simulated programs: their view of the world, a real client, and per-program faults."""
 
-from __future__ import annotations
-
 import logging
 import math
 import uuid

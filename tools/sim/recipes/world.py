@@ -4,8 +4,6 @@ A run has three phases: work under faults, recovery until the servers serve agai
 program must finish and leave nothing behind.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections import Counter
 from collections.abc import Callable

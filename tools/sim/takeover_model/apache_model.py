@@ -10,8 +10,6 @@ The state is immutable, and each function returns the state after one event. As 
 Unlike in Apache's servers, a disk write is atomic, and so is an election together with the sync of its quorum.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from zkstore.model.zxid import make

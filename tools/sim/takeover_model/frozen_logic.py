@@ -1,7 +1,5 @@
 """Turns the real takeover objects into immutable values by pickling them, and caches the steps between them."""
 
-from __future__ import annotations
-
 import pickle
 from functools import lru_cache
 from typing import Any, Final

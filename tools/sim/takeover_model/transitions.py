@@ -1,7 +1,5 @@
 """Lists the events that are enabled in a takeover's state, and explores them exhaustively or at random."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from random import Random

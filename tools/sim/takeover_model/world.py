@@ -4,8 +4,6 @@ Time advances in discrete steps on one global clock. The model is asynchronous: 
 any other event, and after any delay.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from tools.sim.takeover_model import apache_model, frozen_logic

@@ -6,8 +6,6 @@ clients find out by their own timeouts, or when it restarts and resets their con
 its kernel accepts connections, and keeps their bytes and their end of file.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from random import Random

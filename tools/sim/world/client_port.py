@@ -1,7 +1,5 @@
 """The simulated client port, which runs the real port's turn loop on simulated sockets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

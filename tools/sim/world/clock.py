@@ -4,8 +4,6 @@ True time is counted in whole microseconds from 0. Events that are due at the sa
 were scheduled, which keeps runs deterministic.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from typing import Any, Final

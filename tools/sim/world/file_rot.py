@@ -1,7 +1,5 @@
 """Injects `FileRot`: flips a bit under a running server, scrubs later, and then checks that the server could start."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tools.harness.plans.faults import SEGMENT, FileRot

@@ -3,8 +3,6 @@
 The node stands for the sockets: it knows who is connected, whose dial has failed, and whose certificate is revoked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from random import Random
 from typing import Final, cast

@@ -1,7 +1,5 @@
 """Records which servers could work together at each time, judging by their machines, disks and routes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Set
 from typing import Final

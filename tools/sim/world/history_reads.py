@@ -4,8 +4,6 @@ All servers apply the same txns, so they share one record. A reply is delayed un
 connection can close in the meantime.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The world in which one server stays half broken (see `plans.lasting`). It checks I22 to I25 while that lasts."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The simulator's side of `server.host.interfaces`: clocks, threads and tasks, as events of the scheduler."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
 from functools import partial

@@ -3,8 +3,6 @@
 Subclasses of the replica and the member report internal events to the client history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final, cast

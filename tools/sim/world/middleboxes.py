@@ -1,7 +1,5 @@
 """The name servers, proxies and firewalls of a simulated network, with the faults of `plans.middleboxes`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import Final

@@ -6,8 +6,6 @@ the sender times out. The other end finds out only when it sends something, or t
 duplicate connections therefore arise naturally.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from random import Random

@@ -1,7 +1,5 @@
 """A simulated operator that restarts one server after the other, as `zkstore manual upgrade` describes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tools.harness.plans.faults import Roll

@@ -4,8 +4,6 @@ The checkers follow one history. So a server with another one is *odd*: it runs 
 reports to no checker and has no clients. Whatever it does to the healthy servers shows in their invariants.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from copy import copy as shallow_copy
 from dataclasses import replace

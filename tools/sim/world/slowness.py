@@ -1,7 +1,5 @@
 """Carries out a case's lasting `Slowness`, until all faults end. `plans.slowness` describes the kinds."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tools.harness.plans.case import Slowness

@@ -4,8 +4,6 @@ No checker can follow one history here. The operator keeps a list of the acknowl
 servers advise, at once or later, and nothing else to their data.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import product
 

@@ -5,8 +5,6 @@ instead, and strikes off those that the manual says may be lost. In the end all 
 then serve one tree, without help unless the manual asks the operator to choose a side.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Collection

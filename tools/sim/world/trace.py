@@ -4,8 +4,6 @@ Two runs are identical if their hashes are equal. The hash covers messages, disk
 changes, each with its time and server.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from functools import partial
 from hashlib import blake2b

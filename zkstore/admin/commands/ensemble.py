@@ -1,7 +1,5 @@
 """The admin commands that describe the ensemble: `leader`, `observers`, `voting_view` and `zabstate`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

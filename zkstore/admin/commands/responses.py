@@ -3,8 +3,6 @@
 Most errors have status 200, because tools written for ZooKeeper's AdminServer expect that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The HTTP routes of the admin commands: each name and alias below `admin.commandURL`, plus an index page."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import Final

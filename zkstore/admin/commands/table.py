@@ -1,7 +1,5 @@
 """The table of admin commands that report or reset stats. Their fields match Apache ZooKeeper 3.8 and 3.9."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, TypeAlias

@@ -6,8 +6,6 @@ process      process metrics: CPU, memory, threads
 port         the dedicated port that `metricsProvider.*` configures
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -4,8 +4,6 @@ The Prometheus library appends `_total` to each counter's name, as ZooKeeper doe
 their dashboards use the plain name. So each of ZooKeeper's counters is exported under both names.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from functools import cache

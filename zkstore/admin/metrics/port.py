@@ -1,7 +1,5 @@
 """The dedicated metrics port (`metricsProvider.*`), which serves only `/metrics`."""
 
-from __future__ import annotations
-
 import errno
 import logging
 from collections.abc import AsyncIterator, Callable, Collection

@@ -9,8 +9,6 @@ jvm_classes_loaded                          loaded Python modules
 jvm_gc_collection_seconds {gc="python"}     Python's cyclic garbage collector
 """
 
-from __future__ import annotations
-
 import gc
 import resource
 import sys

@@ -1,7 +1,5 @@
 """Formats ACLs, for the shell and for the commands that read files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The options and the output of the commands that use the servers' HTTP ports."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import ssl

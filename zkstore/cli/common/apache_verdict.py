@@ -1,7 +1,5 @@
 """What `verify` prints about Apache's files: the obstacles to a start, the cures, and what a repair has saved."""
 
-from __future__ import annotations
-
 import argparse
 import shlex
 from pathlib import Path

@@ -4,8 +4,6 @@ A request for security is never ignored silently. A boolean that is neither true
 that zkstore does not implement are all errors that name the line.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 import ssl

@@ -1,7 +1,5 @@
 """Makes the client of a command from the options of `server_options`."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Any
 

@@ -9,8 +9,6 @@ A finding is a problem in the source's report. It makes the command fail, unless
     PLACEHOLDER   the files are intact, but a znode lacks its real data, as after `zkstore forget`
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

@@ -8,8 +8,6 @@ Everything after the first colon is the credential, including trailing spaces. L
 Error messages never contain a credential.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

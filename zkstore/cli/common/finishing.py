@@ -1,7 +1,5 @@
 """Runs the writes of `undo` and `restore` so that the user can finish them, however they are interrupted."""
 
-from __future__ import annotations
-
 import argparse
 import math
 import signal

@@ -3,8 +3,6 @@
 Every hint must be safe to follow word for word. So a similar name is offered only for a slip of one letter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from difflib import SequenceMatcher
 from typing import Final

@@ -3,8 +3,6 @@
 The work reports its progress as text. A `CountReport` is shown with a percentage and an estimate of the remaining time.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The option --deleted of `restore` and `undo`, and the warnings that suggest it."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Sequence

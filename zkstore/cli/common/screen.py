@@ -1,7 +1,5 @@
 """Output formatting: colours, tables, bars, sizes, times, and previews of arbitrary data."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

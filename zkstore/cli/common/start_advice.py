@@ -1,7 +1,5 @@
 """What `restore` and `import` say about a new data directory, and about starting servers on it."""
 
-from __future__ import annotations
-
 from shlex import join
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Builds a command's SSL context from its TLS flags or from a zkCli.sh properties file."""
 
-from __future__ import annotations
-
 import argparse
 import getpass
 import os

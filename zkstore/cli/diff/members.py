@@ -8,8 +8,6 @@ In a `Comparison`, `first` is the newer member and `second` the older one. A mem
 zxid, and the member with the highest vote is the newest.
 """
 
-from __future__ import annotations
-
 import argparse
 from contextlib import ExitStack
 from itertools import zip_longest

@@ -1,7 +1,5 @@
 """`zkstore diff`: compares two trees, from data directories, backups or snapshots at any zxid, or from live servers."""
 
-from __future__ import annotations
-
 import argparse
 import re
 from collections.abc import Callable, Iterable, Iterator

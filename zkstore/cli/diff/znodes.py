@@ -1,7 +1,5 @@
 """Prints a znode that differs between two trees."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Parses and validates the arguments that several `inspect` commands share."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What a command of `inspect` works with, and how it says where its next page begins."""
 
-from __future__ import annotations
-
 import argparse
 import shlex
 import sys

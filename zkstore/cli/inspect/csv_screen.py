@@ -1,7 +1,5 @@
 """Prints a command's JSON objects as the rows of a CSV table that is safe to open in a spreadsheet."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -4,8 +4,6 @@ A version of the kind FOUND is not a change. It is the state in which the znode 
 `owner` is the session of an ephemeral znode, or 0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import partial
 from itertools import islice

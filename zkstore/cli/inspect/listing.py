@@ -1,7 +1,5 @@
 """`inspect ls` and `inspect tree`: print a znode's children or its whole subtree, streaming the output."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from zkstore.cli.common.parsing import Parser, non_negative

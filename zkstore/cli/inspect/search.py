@@ -1,7 +1,5 @@
 """`inspect find` and `inspect grep`: search for znodes by path or by data."""
 
-from __future__ import annotations
-
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import data_value, path_text, preview
 from zkstore.cli.inspect.arguments import cursor_of, path_of, read_progress, record_of, view_of

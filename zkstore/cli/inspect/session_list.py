@@ -1,7 +1,5 @@
 """`inspect sessions`: lists the sessions and their ephemeral znodes."""
 
-from __future__ import annotations
-
 import argparse
 
 from zkstore.cli.common.parsing import Parser

@@ -1,7 +1,5 @@
 """`inspect du` and `inspect top`: show the sizes of subtrees, and rank znodes."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 

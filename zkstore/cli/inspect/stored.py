@@ -1,7 +1,5 @@
 """`inspect segments` and `inspect snapshots`: list the parts in which the log and the tree are stored."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import Any, Final

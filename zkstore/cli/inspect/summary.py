@@ -4,8 +4,6 @@ An image is a stored tree: the checkpoint or a snapshot. A `View` is the tree at
 the changes of the later txns (`overlay`).
 """
 
-from __future__ import annotations
-
 import argparse
 from typing import Any, Final
 

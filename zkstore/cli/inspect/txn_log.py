@@ -1,7 +1,5 @@
 """`inspect log`: prints the decoded txns."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import deque

@@ -1,7 +1,5 @@
 """`inspect verify`: checks all files without taking the lock, so it works beside a server and on a read-only disk."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 

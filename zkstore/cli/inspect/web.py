@@ -1,7 +1,5 @@
 """`inspect web`: serves the web UI for a data directory, snapshot or backup, without a running server."""
 
-from __future__ import annotations
-
 import html
 import os
 import stat

@@ -1,7 +1,5 @@
 """`inspect writes`: shows who wrote most in a range of the log, with a chart."""
 
-from __future__ import annotations
-
 import argparse
 from typing import Final
 

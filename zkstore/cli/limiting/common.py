@@ -1,7 +1,5 @@
 """What the commands that slow or stop a client share: their options, finding the servers, and reporting."""
 
-from __future__ import annotations
-
 import argparse
 import math
 from collections.abc import Callable, Mapping

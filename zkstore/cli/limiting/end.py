@@ -1,7 +1,5 @@
 """`zkstore end`: ends a session, wherever its client is."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.cli.common import terminal

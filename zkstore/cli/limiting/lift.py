@@ -1,7 +1,5 @@
 """`zkstore lift`: undoes `zkstore limit` and `zkstore refuse` for one target, such as an address."""
 
-from __future__ import annotations
-
 from zkstore.cli.limiting import common
 
 

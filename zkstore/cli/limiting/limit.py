@@ -1,7 +1,5 @@
 """`zkstore limit`: limits the rate of a session, an address, an identity or a subtree."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.cli.limiting import common

@@ -1,7 +1,5 @@
 """`zkstore limits`: lists the rate limits and refusals in force, and how often the servers have applied them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial

@@ -1,7 +1,5 @@
 """`zkstore refuse`: closes the connections of an address or a network, and refuses new ones."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`zkstore lock`: runs a command while holding a lock."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging

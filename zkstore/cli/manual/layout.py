@@ -1,7 +1,5 @@
 """Lays out a page of the manual for a terminal, so that no word is cut off and code can be copied unchanged."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import ClassVar, Final

@@ -1,7 +1,5 @@
 """The flags of `zkstore serve` and its two help pages: `--help` for the common flags, and `--help-all`."""
 
-from __future__ import annotations
-
 import argparse
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Overwrites secrets in this process's command line, which every user of the machine can read with `ps`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from contextlib import suppress

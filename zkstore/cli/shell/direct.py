@@ -1,7 +1,5 @@
 """The shell's commands that also run without the word `shell`, such as `zkstore get`."""
 
-from __future__ import annotations
-
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.shell import program
 from zkstore.cli.shell.commands import COMMANDS

@@ -1,7 +1,5 @@
 """The texts of the shell's `help` command: a summary, the options and an example for each command."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 Events are printed as they arrive, and before the output of the command that caused them.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable

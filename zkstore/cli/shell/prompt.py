@@ -3,8 +3,6 @@
 prompt_toolkit reads keys in a worker thread, so events can be printed above the prompt in the meantime.
 """
 
-from __future__ import annotations
-
 import difflib
 import glob
 import os

@@ -1,7 +1,5 @@
 """The shell's `put`: sets a znode, or creates it and its missing parents."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -3,8 +3,6 @@
 The format is ZooKeeper's: `count=2,bytes=3=;byteHardLimit=-1;countHardLimit=-1`, where -1 means no limit.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 They search a subtree for the patterns of znodes that `client.recipes.detection` recognises as locks or services.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from math import isfinite

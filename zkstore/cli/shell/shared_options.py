@@ -1,7 +1,5 @@
 """The options and the decoding of arguments that the shell shares with `zkstore lock`."""
 
-from __future__ import annotations
-
 import argparse
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The shell's `tree --data`: draws a subtree with the values that it had at one moment."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

@@ -4,8 +4,6 @@
 with < for left and > for right.
 """
 
-from __future__ import annotations
-
 import time
 import unicodedata
 from collections.abc import Sequence

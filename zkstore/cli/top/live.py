@@ -1,7 +1,5 @@
 """The live view: redraws the terminal and handles keys, while a thread asks the servers."""
 
-from __future__ import annotations
-
 import os
 import re
 import select

@@ -1,7 +1,5 @@
 """The arguments of `zkstore top`, and its output for scripts."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import shlex

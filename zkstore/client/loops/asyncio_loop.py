@@ -1,7 +1,5 @@
 """Implements `loops.Loop` for asyncio."""
 
-from __future__ import annotations
-
 import _socket
 import asyncio
 import socket

@@ -1,7 +1,5 @@
 """Implements `loops.Loop` for trio."""
 
-from __future__ import annotations
-
 import contextvars
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The barrier and double barrier recipes."""
 
-from __future__ import annotations
-
 import logging
 import re
 import uuid

@@ -1,7 +1,5 @@
 """Building blocks of queues, counters, barriers and partitioners: exactly-once writes, watch groups and clean-up."""
 
-from __future__ import annotations
-
 import math
 import uuid
 from collections.abc import Awaitable, Callable

@@ -12,8 +12,6 @@ A contender of the kind "lease" uses a semaphore, and `leases` is how many holde
 `SessionLease` is unrelated: it tells how long the session is certain to last.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from functools import partial

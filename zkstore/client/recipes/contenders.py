@@ -8,8 +8,6 @@
 Other children of the lock's path are ignored. `detection` parses these names, and those of other clients.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

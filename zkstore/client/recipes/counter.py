@@ -1,7 +1,5 @@
 """The counter recipe. Its znode holds the value as decimal digits, like that of kazoo's Counter."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

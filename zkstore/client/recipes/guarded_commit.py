@@ -6,8 +6,6 @@ outcome, and a request that is still in flight can no longer commit. The czxid o
 transaction's zxid. The holder uses that zxid to find the lost reply's results in the tree.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The handle that a lock's holder gets: its fencing token, its remaining time, and guarded transactions."""
 
-from __future__ import annotations
-
 import logging
 
 import anyio

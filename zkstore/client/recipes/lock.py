@@ -1,7 +1,5 @@
 """Locks, read-write locks, semaphores and elections. All use one fair queue, and differ in who may hold it together."""
 
-from __future__ import annotations
-
 import inspect
 import logging
 import math

@@ -5,8 +5,6 @@
 A reader is an instance of `Changes`.
 """
 
-from __future__ import annotations
-
 import logging
 import weakref
 from collections import Counter, deque

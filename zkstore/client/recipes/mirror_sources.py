@@ -5,8 +5,6 @@ ensemble may mix both kinds of server, so each new connection is probed. All req
 connection. Otherwise a request could reach a server that does not know it, and that server would close the connection.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import struct

@@ -1,7 +1,5 @@
 """Tells a misspelt field of a setting from a field of another program."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

@@ -7,8 +7,6 @@
 The plan only says which member should request which lock. The locks alone keep two members from holding one partition.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

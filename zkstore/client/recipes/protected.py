@@ -3,8 +3,6 @@
 Pass them the operations of one `SessionLease`. They raise SessionLostError when that session ends.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress

@@ -7,8 +7,6 @@ A claim is an ephemeral znode that reserves an item for one consumer. The body i
 `take`. A `CommitMarker` is a znode that a transaction deletes, so that it shows the outcome if the reply is lost.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import traceback

@@ -15,8 +15,6 @@ and an item is free once the claim for its version is gone. That alone keeps two
 cursor and the waiters only save requests.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -10,8 +10,6 @@ and items there are. A consumer that finds the cursor stale lists the queue, and
 Waiters, the cursor and a claim's data all count towards a byte quota. At a full quota a consumer does without them.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import random

@@ -4,8 +4,6 @@ Unlike a lock's wait queue, this order is not needed for safety. So it can use f
 stuck waiters ahead of it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

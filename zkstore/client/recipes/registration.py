@@ -7,8 +7,6 @@ The task never deletes a znode of another session, not even of its own former on
 session could end and another process take the name. The task waits instead, and the client closes the former session.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import re

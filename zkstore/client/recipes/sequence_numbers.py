@@ -3,8 +3,6 @@
 After 2147483647, a server continues at -2147483648, and an old server at 0. Arithmetic modulo 2^31 handles both.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -4,8 +4,6 @@ An entry is the JSON object in such a znode. `READERS` lists the formats that ca
 that can be written. `_STATUSES` lists the ways in which an entry can mark its instance as unavailable.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from contextlib import suppress

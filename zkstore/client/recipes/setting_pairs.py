@@ -7,8 +7,6 @@ alias, convert a dict's keys, or reorder a list.
 A `Dump` is an object within `dump`. Its `kind` is the Python class from which it was dumped.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 So a parsed value meets the same checks as one that is stored as JSON.
 """
 
-from __future__ import annotations
-
 import json
 import reprlib
 from collections.abc import Callable, Mapping

@@ -7,8 +7,6 @@ An object is compared with the one that had its field or dict key. A list item i
 unique name, or else with the one that had its index, if the two agree in all fields that the new one stores.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

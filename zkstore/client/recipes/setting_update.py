@@ -8,8 +8,6 @@ that the stored JSON no longer decodes to the new value.
 came from. `Mend` says which parts of pydantic's own output to correct, such as aliases and masked secrets.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any, Final

@@ -11,8 +11,6 @@ queue, or another new parent, is unfinished until its counter has reached the go
 CREATE permission from other clients; see `counters`.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, KeysView, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What the user must decide before the first write, because either answer has a cost. This module does no I/O."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from zkstore.client.restoring import counters, preview

@@ -5,8 +5,6 @@ value along with the last child. A server's own records show the kind, but no St
 znode that was recreated empty and has had a child. That is a guess, and therefore does not stop the run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

@@ -13,8 +13,6 @@ Such a child may be another run's, which still writes by its entry. So unless an
 cleans only a copy of the parent's ACL, or an ACL with the writer's own entry.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final

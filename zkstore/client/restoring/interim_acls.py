@@ -5,8 +5,6 @@ that they do not know. An interim ACL is marked with such bits, so that a later 
 interrupted run has left.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from functools import lru_cache
 from typing import Final

@@ -4,8 +4,6 @@
 undo writes is as new as any file. So it must leave out each file whose value somebody else has written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from zkstore.client.chroot import child_of

@@ -1,7 +1,5 @@
 """What the client that executes a plan may do, and the login that it gets if it has none."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -5,8 +5,6 @@ is closed now. The user must then choose between the old ACLs and the target's. 
 parent was so on purpose, and needs no choice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from enum import Enum

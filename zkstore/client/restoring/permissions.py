@@ -4,8 +4,6 @@ A step is one write of a plan. `denials` decides. The web UI calls it with the s
 rights. A client knows less, such as nothing of skipACL, so `ask_server` tests each step that `doubtful_steps` finds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
 from typing import Final, NamedTuple, TypeAlias

@@ -1,7 +1,5 @@
 """Runs many requests of one client, with a bounded number in flight."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from typing import Final, TypeVar

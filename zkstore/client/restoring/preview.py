@@ -4,8 +4,6 @@ A plan is the list of writes for a restore, an undo or a similar command. A znod
 temporary entries that an interrupted restore has left.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum

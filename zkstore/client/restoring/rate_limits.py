@@ -4,8 +4,6 @@ A limit applies to a subtree, an identity or an address. Each write in a transac
 large transaction, the other clients under the same limit have to wait.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -4,8 +4,6 @@ Both previews are made from an `Outline`. A delete removes only the znodes that 
 the znodes that are created meanwhile, because otherwise a busy subtree could never be protected completely.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field

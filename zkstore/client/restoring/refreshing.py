@@ -3,8 +3,6 @@
 `advice` tells the user what to do after a ChangedSinceError.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

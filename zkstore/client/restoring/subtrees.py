@@ -4,8 +4,6 @@ A record is a znode's data, Stat and ACL as bytes; see `model.record`. A server 
 from a client without the admin permission.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Framing, heartbeats and the handshake, shared by the async session (`session`) and the blocking one (`one_shot`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """What a `Session` needs from its connector and its timers. They import the session, so it cannot import them."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from zkstore.client.connect_string import Address

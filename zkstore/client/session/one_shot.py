@@ -5,8 +5,6 @@ suspending, and `finish` runs them. It receives no watch events. It exists becau
 the time of a single command.
 """
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Callable, Coroutine, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Logs a session's outages to the logger `zkstore.client`: a warning for each loss, and a line for each recovery."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -5,8 +5,6 @@ session falls silent, the thread sends the requests that keep it alive and exten
 if the connection breaks while the loop is blocked, the deadline passes as it would without the thread.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from contextlib import suppress

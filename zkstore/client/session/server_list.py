@@ -4,8 +4,6 @@ A name may resolve to several addresses, and each counts as one server. Names ar
 tasks, so slow DNS does not use up any server's time.
 """
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Awaitable, Callable, Iterable

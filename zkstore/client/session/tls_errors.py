@@ -1,7 +1,5 @@
 """Explains a TLS failure to the user: which certificate is at fault, and how to fix it."""
 
-from __future__ import annotations
-
 import ssl
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Loads a profile's TLS files again when they change, so that a running client can outlive its first certificate."""
 
-from __future__ import annotations
-
 import logging
 import ssl
 from pathlib import Path

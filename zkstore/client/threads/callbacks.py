@@ -1,7 +1,5 @@
 """Runs the user's callbacks outside the client's loop, one at a time and in order."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

@@ -1,7 +1,5 @@
 """Runs a function when the process exits normally, even in worker processes that skip the `atexit` handlers."""
 
-from __future__ import annotations
-
 import atexit
 import sys
 import threading

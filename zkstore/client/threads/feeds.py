@@ -1,7 +1,5 @@
 """Delivers events, states and changes to threads, either by iteration or to a callback."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from abc import ABC, abstractmethod

@@ -8,8 +8,6 @@ Neither library is imported here. The functions check for monkey-patching on eve
 before or after it opens a client.
 """
 
-from __future__ import annotations
-
 import _socket
 import os
 import sys

@@ -1,7 +1,5 @@
 """The background thread that runs a blocking client's event loop, and how other threads submit work to it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """The asyncio loop of a blocking client. It is safe across a fork, and uses nothing that is monkey-patched."""
 
-from __future__ import annotations
-
 import _socket
 import asyncio
 import encodings.idna  # noqa: F401 - Import it now: a fork during its lazy import would leave it locked in the child.

@@ -1,7 +1,5 @@
 """Synchronisation primitives, time limits and callbacks that work for both threads and greenlets."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

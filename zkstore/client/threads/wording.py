@@ -1,7 +1,5 @@
 """Rewords the async client's docstrings for threads, and chooses the error messages for them."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, TypeVar
 

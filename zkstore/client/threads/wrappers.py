@@ -18,8 +18,6 @@ A `LoopThread` runs the client's event loop, and `is_inherited` in a forked chil
 block that the loop holds open for a thread. `deadline_in(None)` is the end of the caller's `time_limit`, if any.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import os

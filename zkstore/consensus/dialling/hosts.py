@@ -4,8 +4,6 @@ An answer stays until another one replaces it. A server's address changes far mo
 the handshake finds out if another server has taken the address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from ipaddress import ip_address
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ tries the last good addresses. If DNS answers during the race, the new addresses
 The delays are those of RFC 8305.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias
 

@@ -19,8 +19,6 @@ For example, the leader has promised epoch 4, and a follower joins that has prom
 epoch is 7. If both have adopted epoch 4, but the follower's log is longer, the leader steps down.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore import limits

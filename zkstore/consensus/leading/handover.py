@@ -8,8 +8,6 @@ The leader stops proposing, waits until its proposals are committed, and names a
 Safety does not depend on a handover: the successor runs discovery like any other leader.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from typing import Final
 

@@ -3,8 +3,6 @@
 It looks at the commit point once in each call of `tick`, so that a write costs nothing here.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ then elects another leader, because it may be one of a healthy majority. Any oth
 invariant by its number in the manual, I4 or I14.
 """
 
-from __future__ import annotations
-
 from zkstore.consensus.core import Core
 from zkstore.consensus.log_reader import BEGINNING, LogPosition
 from zkstore.consensus.reasons import Reason

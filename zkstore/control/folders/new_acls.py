@@ -5,8 +5,6 @@ expect: beside a znode with another ACL, or below a parent that everybody may re
 the parent's digest, `auth` replaces it where that gives the same ACL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What a follower reports in its group, so that a push can wait for it. The manual's formats.md defines the record."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Final, NamedTuple

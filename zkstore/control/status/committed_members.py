@@ -4,8 +4,6 @@ Only a server that has a leader can tell, and the leader itself is preferred. Th
 file's and no change is under way, and otherwise no. If no such server has reported, the answer is unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from enum import StrEnum

@@ -3,8 +3,6 @@
 Code decides by a finding's kind; its text is only for people.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """`zkstore status --ok-to-stop`: finds the named members, and asks `server.health.stopping` whether they may stop."""
 
-from __future__ import annotations
-
 from zkstore.control.status.survey import Survey, members_at
 from zkstore.errors import ConfigError
 from zkstore.server.health.judgement import servers_text

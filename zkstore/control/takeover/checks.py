@@ -4,8 +4,6 @@ Each check has passed, has failed, or was not checked. The takeover begins only 
 the operator accepts by name. A failure that would leave no ensemble, or end the wrong process, cannot be accepted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ The `held` servers are the old voters other than the leader, which are suspended
 the leader and the observers, which are killed last. `remote_script` explains the words that are sent to the machines.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Callable, Sequence

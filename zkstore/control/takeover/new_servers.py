@@ -1,7 +1,5 @@
 """The takeover command's calls to the new servers. A server's `number` is its index in `NewServers.addresses`."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Connections to the old servers' machines. On each, a shell runs the control script from `remote_script`."""
 
-from __future__ import annotations
-
 import secrets
 import shlex
 import subprocess

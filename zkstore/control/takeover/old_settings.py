@@ -1,7 +1,5 @@
 """Works out an Apache server's settings from its Java options and files, by Apache's rules and not by zkstore's."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ leader. "digest_zxid" is the last zxid that the server has applied, and "first_z
 txn. "silence_ms" is syncLimit in ms.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Collects the facts for `checks` from the new servers and the old machines. It changes nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -31,8 +31,6 @@ next leader may have only one follower. If that follower then fails to join, the
 The script needs only POSIX sh, as in Debian, Alpine and busybox, plus `timeout`, `awk`, `od` and /proc.
 """
 
-from __future__ import annotations
-
 import shlex
 from typing import Final, NamedTuple
 

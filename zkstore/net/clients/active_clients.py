@@ -5,8 +5,6 @@ arrival, so each request of another client would wait behind all of theirs. Whil
 therefore also reads from the clients that were already active, without waiting for the poller to report them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, final
 

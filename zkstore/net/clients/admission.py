@@ -10,8 +10,6 @@ the client out when it returns. So when an address reaches its limit, the port l
 The session survives the eviction, and the client can resume it on another connection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, final

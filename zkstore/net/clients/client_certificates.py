@@ -3,8 +3,6 @@
 An open connection outlives its certificate, so the client would notice the expiry only at its next handshake.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """TLS on the client port. Encrypts a connection's output queue in place, a few frames at a time."""
 
-from __future__ import annotations
-
 import ssl
 from bisect import bisect_right
 from collections.abc import Callable

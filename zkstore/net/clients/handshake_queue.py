@@ -1,7 +1,5 @@
 """Lets TLS handshakes take turns (`flow.turns`), because many at once would block the server for seconds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from zkstore.net import tcp_state

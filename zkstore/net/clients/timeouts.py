@@ -1,7 +1,5 @@
 """Finds the clients that take too long to send their handshake, to read their replies, or to close their socket."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

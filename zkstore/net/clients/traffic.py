@@ -5,8 +5,6 @@ under light load, and extrapolates to all requests since the previous sample. If
 client connects, the next turn is sampled instead. Paths are sampled by `replica.load`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source: HTML standard, "Server-sent events".
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 

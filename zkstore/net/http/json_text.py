@@ -4,8 +4,6 @@ Any string can be encoded. A lone surrogate, which is how Python represents a by
 escape sequence.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple

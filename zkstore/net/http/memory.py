@@ -1,7 +1,5 @@
 """Memory accounting for HTTP requests: each borrows from the server's budget for its body, work and response."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

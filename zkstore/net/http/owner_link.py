@@ -3,8 +3,6 @@
 The owner is any user that can read the server's data directory, and therefore the token in it (`net.locality`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from zkstore.net.http.messages import HttpError, Request, Response

@@ -8,8 +8,6 @@ Remote callers cannot keep every slot busy, because they are limited to:
     another quarter          for streams; further streams are refused
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Final

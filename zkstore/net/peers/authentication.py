@@ -14,8 +14,6 @@ otherwise any caller would obtain a proof to guess the secret against.
 This does not protect later messages. Only TLS stops an attacker that can modify the traffic between two servers.
 """
 
-from __future__ import annotations
-
 import hmac
 import secrets
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ A connection never blocks and never closes itself. The next `receive` reports an
 failures in one place, whichever call hit them.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

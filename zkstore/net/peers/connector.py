@@ -3,8 +3,6 @@
 A *link* connects a learner to its leader, and a *gossip* connection carries votes.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import Callable, Collection

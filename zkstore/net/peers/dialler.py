@@ -3,8 +3,6 @@
 `consensus.dialling.race` decides which addresses are tried, and when.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple, TypeAlias

@@ -5,8 +5,6 @@ other side's claims is trusted until it has proved that it knows the secret, and
 then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 

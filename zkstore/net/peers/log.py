@@ -7,8 +7,6 @@ may stop.
 A link connects a learner to its leader, and a gossip connection carries votes (`links`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Set

@@ -1,7 +1,5 @@
 """Finds out whether a reloaded certificate still names the host at which the other servers dial this server."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from zkstore.consensus.wildcard_hosts import is_routable

@@ -5,8 +5,6 @@ checks here that the certificate matches the dialled host. The accepting side le
 Hello, so `connector.HostnameVerifier` checks the certificate then.
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Collection, Mapping

@@ -4,8 +4,6 @@ Error messages name the zoo.cfg setting, the file and the fix. If a file is repl
 keep getting the last good certificate, and the error is logged. A valid revocation list applies even then.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import re

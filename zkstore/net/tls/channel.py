@@ -4,8 +4,6 @@ This lets one loop serve TLS and plaintext connections alike, which is about twi
 SSLStream per connection. `ClientTls` and `PeerTls` add what is specific to each port, mainly the error messages.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 from typing import ClassVar, Final

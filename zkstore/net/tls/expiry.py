@@ -1,7 +1,5 @@
 """Finds the certificates whose expiry will make a port's TLS handshakes fail."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Adds what Python's `ssl` lacks: calls into OpenSSL, and a context that never resumes a TLS session."""
 
-from __future__ import annotations
-
 import ssl
 import sys
 from typing import Final

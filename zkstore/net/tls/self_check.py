@@ -5,8 +5,6 @@ Members trust the same authorities, so the server makes a handshake with itself.
 `peers.own_host` checks the host names.
 """
 
-from __future__ import annotations
-
 import logging
 import ssl
 from contextlib import suppress

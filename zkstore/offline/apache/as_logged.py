@@ -3,8 +3,6 @@
 The translation into a zkstore txn keeps only the changes. It drops the checks of a multi, for example.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from zkstore.apache import txns

@@ -10,8 +10,6 @@ that is not needed to prove the tree. `files.unread` has a message for each unus
 the files that could not even be opened.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 from pathlib import Path

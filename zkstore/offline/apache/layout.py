@@ -7,8 +7,6 @@
 Apache takes any name that begins like these for a snapshot or a log, including `snapshot.1f.bak`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection

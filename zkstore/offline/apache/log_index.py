@@ -11,8 +11,6 @@ Logs may overlap: a follower that loses its connection while it catches up logs 
 In the report, `Kind.MISSING` means that txns may be lost, and `Kind.REDUNDANT` marks damage that costs no txn.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Rebuilds an Apache server's tree at any zxid, from whatever can be read. Each tree says what is in doubt."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

@@ -9,8 +9,6 @@ snapshot could not be read whole. Its `held_zxid` is the newest txn that has lef
 `zxid` if clients wrote while the snapshot was taken.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 from typing import Final, NamedTuple

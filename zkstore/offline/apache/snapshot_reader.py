@@ -9,8 +9,6 @@
 Only the remaining length of the file shows which of the last two parts are present.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import islice

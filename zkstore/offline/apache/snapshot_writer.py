@@ -3,8 +3,6 @@
 Servers since 3.6 verify the digest at the end. Older servers ignore the trailing parts that they do not know.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path

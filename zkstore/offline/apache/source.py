@@ -7,8 +7,6 @@ In the report, `Kind.MISSING` means that writes may be lost, and `Kind.REDUNDANT
 needed to prove the tree. `info.reach` lists the ranges of zxids in which the history has no gap, oldest first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from functools import lru_cache
 from operator import attrgetter

@@ -5,8 +5,6 @@ by the names of files, and takes any `log.<zxid>.*` for a log. It stops at some 
 other damage that does. Apache stops at the first problem, but this module continues, so that one run names them all.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

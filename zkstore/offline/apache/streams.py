@@ -3,8 +3,6 @@
 The window also computes Apache's checksum, the Adler-32 of all uncompressed bytes so far.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Iterator
 from functools import cached_property

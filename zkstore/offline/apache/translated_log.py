@@ -1,7 +1,5 @@
 """Presents Apache's logs as zkstore's txns and segments, which are made when they are read."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import suppress

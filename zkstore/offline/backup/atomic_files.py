@@ -1,7 +1,5 @@
 """Writes output files atomically and durably. They may hold secrets, so only their owner can read them."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Reads and writes files that may be gzipped, and reads their lines of text."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

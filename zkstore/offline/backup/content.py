@@ -1,7 +1,5 @@
 """The input of an export: one tree at one zxid. A `View` of `zkstore.offline.inspection` implements it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Protocol
 

@@ -4,8 +4,6 @@ The data is built in a hidden subdirectory, read back, and then moved into place
 a server would start from. Existing files are never overwritten.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -7,8 +7,6 @@ backup cannot fit otherwise.
 Only intact backups of the same history count, or are ever deleted. Their zxids order them, because clocks can jump.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

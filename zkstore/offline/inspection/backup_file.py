@@ -5,8 +5,6 @@ Blocks are read and verified one at a time, so memory does not grow with the fil
 A *tree image* is a whole tree at one zxid.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from functools import lru_cache, partial

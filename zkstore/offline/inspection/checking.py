@@ -11,8 +11,6 @@ An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a
 tree's digest, and the log's CRC there.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import ExitStack

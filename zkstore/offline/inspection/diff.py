@@ -6,8 +6,6 @@ A record holds a znode's data, then its Stat, and then any *extras*, such as an 
 which the Stat ends.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum

@@ -6,8 +6,6 @@ amount. This module replays only the few txns between the two digests around tha
 finds the other znodes that those txns touch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Final, NamedTuple

@@ -8,8 +8,6 @@ that is not needed to prove the tree. `losses` are the errors that may have cost
 intact segments after a gap are *stranded*.
 """
 
-from __future__ import annotations
-
 import stat
 import time
 from collections.abc import Callable

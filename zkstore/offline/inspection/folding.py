@@ -3,8 +3,6 @@
 For example, /jobs/job-17 and /jobs/job-18 count for one pattern.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from functools import lru_cache

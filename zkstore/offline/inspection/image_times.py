@@ -1,7 +1,5 @@
 """The times of snapshots and checkpoints."""
 
-from __future__ import annotations
-
 from zkstore.offline.inspection.source import Source
 
 

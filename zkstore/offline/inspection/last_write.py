@@ -1,7 +1,5 @@
 """Finds the time of a tree's last write. It shows the age of a backup's data, which the file's time does not."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import NamedTuple
 

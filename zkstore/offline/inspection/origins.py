@@ -3,8 +3,6 @@
 An *origin note* is an entry in a segment that names the address and the identities of a session's client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

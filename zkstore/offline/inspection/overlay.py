@@ -9,8 +9,6 @@ An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a
 tree's digest, and the log's CRC there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
 from typing import Final

@@ -4,8 +4,6 @@
 placeholder for a one-byte value is just "(" (`AMBIGUOUS_PLACEHOLDER`), which cannot be told from real data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

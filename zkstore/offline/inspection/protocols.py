@@ -1,7 +1,5 @@
 """The interfaces through which data directories and backups are read: tree images, and the log that follows them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Protocol
 

@@ -4,8 +4,6 @@ A reader succeeds only if the report has no findings, except for the kinds that 
 ordinary crash or of a running server are not findings, but at most warnings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import StrEnum
 from pathlib import Path

@@ -9,8 +9,6 @@ make the digest match too.
 An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Set

@@ -4,8 +4,6 @@ An image is intact if its znodes match its digest. The log is intact while each 
 chain, and carries a digest that matches the tree. The source is never modified.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finding znodes by their paths or their data."""
 
-from __future__ import annotations
-
 import fnmatch
 import re
 from collections.abc import Callable, Iterator

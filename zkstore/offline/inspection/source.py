@@ -12,8 +12,6 @@ An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a
 log's changes up to some zxid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, suppress
 from functools import cache

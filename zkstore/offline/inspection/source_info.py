@@ -1,7 +1,5 @@
 """The summary of a source that is available without reading its znodes or txns."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Detects whether a path is a data directory, a tree image or a backup, and explains common mistakes."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from enum import Enum, auto

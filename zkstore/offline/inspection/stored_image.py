@@ -3,8 +3,6 @@
 An *image* is a whole tree at one zxid. Its *mark* holds that zxid, the tree's digest, and the log's CRC there.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from functools import cached_property

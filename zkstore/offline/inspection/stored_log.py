@@ -7,8 +7,6 @@ A server writes each segment to the journal first, and later flushes it to the L
 segment's row is split into chunks, whose keys all begin with its first zxid (`row_chunks`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Parses and formats points in time: a zxid, a date, a time of day, a relative time, or a program's timestamp."""
 
-from __future__ import annotations
-
 import re
 import time
 from contextlib import suppress

@@ -6,8 +6,6 @@ that are asked for. It turns to the `View` if they are many, and at any sign of 
 An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a backup.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress

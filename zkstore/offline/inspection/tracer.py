@@ -4,8 +4,6 @@ A znode is *opened* if the names of its children are wanted too. `with_children`
 Stat ends (`image_end`), the increases of cversion and of numChildren, and the new pzxid.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable

@@ -1,7 +1,5 @@
 """Finds, in one pass, the paths that take the most space, and the znodes that are near the default size limit."""
 
-from __future__ import annotations
-
 from collections import Counter
 from heapq import nlargest
 from typing import Final, NamedTuple

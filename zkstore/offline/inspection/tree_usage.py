@@ -1,7 +1,5 @@
 """Subtree sizes and rankings of znodes, each computed in one pass over a view and with little memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum

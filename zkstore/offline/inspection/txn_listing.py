@@ -1,7 +1,5 @@
 """Lists the txns that concern a path or a session, and extracts their fields for display."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

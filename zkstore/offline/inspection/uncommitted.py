@@ -1,7 +1,5 @@
 """Warns of txns that a member has logged, but that its ensemble may have dropped."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

@@ -3,8 +3,6 @@
 A report is printed after that folder has gone, so the names are kept until the process ends.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

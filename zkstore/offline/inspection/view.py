@@ -12,8 +12,6 @@ An *image* is a whole tree at one zxid: a checkpoint, a snapshot, or a tree in a
 callback that raises if memory runs low.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence

@@ -3,8 +3,6 @@
 A write is a txn, or one operation of a multi. Opening or closing a session counts too, as does a failed request.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import Final

@@ -4,8 +4,6 @@ The scan starts at the oldest readable tree, and skips segments whose bytes do n
 deleted and created again is a different znode, with a different czxid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from enum import Enum
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ use these identities. HTTP callers are authenticated by the `verify_*` functions
 everywhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ Such a read waits for the connection's earlier requests. Later ones are held unt
 queues behind it and no reply overtakes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from zkstore.model.acl import Identity

@@ -3,8 +3,6 @@
 A large subtree is read in slices. The result is still exact for the moment of the request (`model.frozen_tree`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from functools import cache, partial

@@ -5,8 +5,6 @@ the ACL in the request. All other errors are left to the leader. The check is sk
 writes, because these may grant the permission.
 """
 
-from __future__ import annotations
-
 from zkstore.errors import InvalidAclError, NoAuthError, RequestError, TruncatedRecordError
 from zkstore.model import acl as acls
 from zkstore.model import paths

@@ -6,8 +6,6 @@ znode changed. If the connection later authenticates as an identity that may rea
 So a client that restores its watches before it logs in loses nothing.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.model import acl as acls

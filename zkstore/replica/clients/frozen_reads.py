@@ -8,8 +8,6 @@ the read might set, `PostponedEvents` remembers the first event that would have 
 watch, the client gets the remembered event, in the right order among its other events.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator

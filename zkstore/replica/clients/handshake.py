@@ -3,8 +3,6 @@
 A request's frame has a 4-byte length, an xid of `connection.xid_bytes`, a 4-byte opcode, and then the body.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -10,8 +10,6 @@ A *record* is a znode as one bytes object. Its data and Stat end at `image_end`,
 are the znodes that announce Keeper's features; the server computes their data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from itertools import chain

@@ -10,8 +10,6 @@ A `FrozenRead` yields *steps*: a piece of the response (bytes), a number of znod
 to ask for a pause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 
 from zkstore import limits

@@ -9,8 +9,6 @@ Clients are also held while a server switches to another ensemble, because a ses
 have to be established again. `replica.held_for_switch` has those clients, and is None unless a switch is under way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 from zkstore.native import compiled, use_compiled

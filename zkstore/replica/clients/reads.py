@@ -9,8 +9,6 @@ the connection has no memory left is refused with SystemError.
 A *record* is a znode as one bytes object. Its data and Stat end at `image_end`, and an ACL may follow.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Generator
 from functools import partial

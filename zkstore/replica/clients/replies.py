@@ -9,8 +9,6 @@ much output is unsent, the remaining reads wait until the client has read it. Bu
 a sync follows it. Its reply is then *excused*: it does not count as output that the client fails to read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import Final

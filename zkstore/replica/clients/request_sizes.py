@@ -12,8 +12,6 @@ A request's frame has a 4-byte length, an xid of `connection.xid_bytes`, a 4-byt
 has read Keeper's feature flags, and so sends Keeper's form of multiRead.
 """
 
-from __future__ import annotations
-
 from zkstore import limits
 from zkstore.model.integers import pack_int32, unpack_int32
 from zkstore.protocol import jute

@@ -6,8 +6,6 @@ missed at the time of the request, then the reply, and then the events of later 
 A *record* is a znode as one bytes object. Its data and Stat end at `image_end`, and an ACL may follow.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.common.slicing import SLICE_ITEMS

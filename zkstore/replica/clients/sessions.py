@@ -4,8 +4,6 @@ Local sessions, which only this server knows, are handled here. A global session
 (`Role.open_session`, `Role.resume_session`), and `admit`, `readmit` or `refuse` is called with the outcome.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from struct import Struct
 from typing import Final

@@ -1,7 +1,5 @@
 """Holds clients' requests from the end of one role until the server is in sync with the next leader."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from zkstore.replica.connection import ClientConnection

@@ -5,8 +5,6 @@ server's loop: it serves new input, and then a fair queue of connections with mo
 `LIGHT_NS` of work, and *long* from `SLICE_NS` on. The package's docstring explains each reason for a `Hold`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore.errors import ClientLimitError

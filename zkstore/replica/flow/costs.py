@@ -8,8 +8,6 @@ nanoseconds of the compiled build.
 counts as long. A *record* is a znode as one bytes object: its data and Stat, followed by any ACL.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from zkstore import limits

@@ -3,8 +3,6 @@
 They are protocols, because the real class imports this package, and so cannot be imported here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Protocol
 

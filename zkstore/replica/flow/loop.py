@@ -8,8 +8,6 @@ The client port, the simulator, the fuzzer and the tests all run this loop.
 4. Serve the fair queue of heavy clients and jobs. Then propose their writes, and send their replies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import final
 

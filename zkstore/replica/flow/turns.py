@@ -12,8 +12,6 @@ request stays in flight, as a write does, at least its estimated cost (`costs`) 
 room for writes in flight (`window`) is shared fairly too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
 from typing import Final, final

@@ -15,8 +15,6 @@ limit on work grows with the base latency: the latency of a write with no queue 
 a rise of the base latency cannot be measured. So the limit also grows, more slowly, with the actual latency.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from zkstore import limits

@@ -10,8 +10,6 @@ Observers are ignored. Losing one affects only its own clients, and a small read
 the ensemble can store.
 """
 
-from __future__ import annotations
-
 from zkstore.consensus.membership import Membership
 from zkstore.replica.leading.reserve import Reserve
 from zkstore.replica.role import OtherServers

@@ -5,8 +5,6 @@ clients when they write. A record stays valid until a newer one replaces it. But
 records are repeated after every `limits.ORIGINS_REPEAT_BYTES` of log.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Final, final
 

@@ -1,7 +1,5 @@
 """Deletes containers that have lost their last child and expired TTL znodes, like ZooKeeper's ContainerManager."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -11,8 +11,6 @@ part with persistent znodes, which outlive their sessions. So ephemerals get a l
 can still take a lock.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple

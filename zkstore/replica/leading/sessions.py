@@ -14,8 +14,6 @@ first announces the client in a Touch, and sends the Revalidate only if the clie
 So the announcements arrive in the order of the client's attempts, and a move cancels the attempts announced before it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -23,8 +23,6 @@ For example, a tick is 2 s, a session's timeout is 12 s, and server 1 leads serv
     17 s    The leader keeps asking. Just afterwards, server 2 replies that its grant has ended. The session expires.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import count

@@ -3,8 +3,6 @@
 They are protocols, because the real classes import this package, and so cannot be imported here.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from zkstore.consensus.state import PeerState

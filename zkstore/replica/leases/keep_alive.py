@@ -5,8 +5,6 @@ A lease is a time for which a quorum has agreed not to expire a session (see the
 `QuorumContact` chooses the implementation. All other code calls `ReplicaState.keep_alive`, whichever that is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TypeAlias, final
 

@@ -28,8 +28,6 @@ A ticket is a message's serial number, which its reply repeats. Messages travel 
 servers, or on links, which connect the leader with its learners.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ connection that ends is read at once. Paths are estimated from samples of the re
 A `Usage` is a tuple of work in ms, requests, bytes, events and watch-seconds (`tables.COLUMNS`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from heapq import nlargest

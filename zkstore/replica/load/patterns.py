@@ -4,8 +4,6 @@ Numbers, UUIDs, hashes and addresses become `*` at once. Other names become `*` 
 many children.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,8 +5,6 @@ path needs only one comparison, and heavy requests are rarely missed. A sample s
 chance of being sampled. Under light load there is no distance between the marks, and all counts are exact.
 """
 
-from __future__ import annotations
-
 from math import ceil, expm1, log
 from typing import Final, NamedTuple, final
 

@@ -9,8 +9,6 @@ A quick request leaves no trace. Only the spans in which the disk or the whole s
 slow request is compared with those afterwards. The reads that wait behind a slow write are not listed themselves.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, NamedTuple, final
 

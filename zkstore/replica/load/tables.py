@@ -4,8 +4,6 @@ A full table keeps the rows with the highest values in each column. It merges th
 session into its address, so no load is lost from the totals.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from operator import add

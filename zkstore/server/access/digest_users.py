@@ -4,8 +4,6 @@ Finding out means reading every ACL, which is too slow for each request. So a th
 user, and later requests check only that znode. A user whom no ACL names any more is thus unknown at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

@@ -10,8 +10,6 @@ accepts unambiguous input that Java rejects: `#` comments, single quotes and a m
 give the line number but never the line's text, which may contain a password.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple

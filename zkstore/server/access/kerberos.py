@@ -8,8 +8,6 @@ As with passwords, the authorization id is ignored: a client acts as the princip
 ZooKeeper, SASL does not protect the traffic that follows; use TLS for that.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from pathlib import Path

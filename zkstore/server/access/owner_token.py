@@ -6,8 +6,6 @@
 Both files are in the data directory. Each start generates a new token, so neither file has to survive a crash.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import secrets

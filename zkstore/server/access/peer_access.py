@@ -1,7 +1,5 @@
 """Decides which servers may connect to the peer port, and warns at startup if unknown peers could join."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from ipaddress import ip_address

@@ -13,8 +13,6 @@ A section may enable Kerberos instead, or in addition, by naming the server's ke
 Error messages never contain a password.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterator, Mapping

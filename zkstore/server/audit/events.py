@@ -5,8 +5,6 @@ multi gets one line per change, and a failed multi a single line. The conditiona
 as the creates and deletes that they cause, so a write that changes nothing gets no line.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import itemgetter

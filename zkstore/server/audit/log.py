@@ -5,8 +5,6 @@ the lines, so that a slow disk does not delay clients. No line may be dropped, s
 batches are queued. If the file's disk hangs or fails, further lines go to the server's log instead.
 """
 
-from __future__ import annotations
-
 import getpass
 import logging
 import os

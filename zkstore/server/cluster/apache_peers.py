@@ -8,8 +8,6 @@ module calls the *interpreter*. It translates between Apache's packets and zksto
 The ensemble is not changed: this server has no vote, and is not in its configuration.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import random

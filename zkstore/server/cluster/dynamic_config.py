@@ -8,8 +8,6 @@ The files have ZooKeeper's layout, and are written only if reconfig is enabled. 
 operator wrote it. The log also stores the membership, so failing to write a file does not stop the server.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Iterable
 from pathlib import Path

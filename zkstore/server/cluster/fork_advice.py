@@ -9,8 +9,6 @@ advises `zkstore reset` only if no write can be lost by that: the server cannot 
 of that server's writes. In any other case, the warning tells the operator how to compare the sides and choose one.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta

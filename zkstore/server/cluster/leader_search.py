@@ -4,8 +4,6 @@ If there is no leader, the log says what is listening at each address instead. Z
 that it does not understand, so `_identify` tries the protocols of its other ports.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import ssl

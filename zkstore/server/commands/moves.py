@@ -5,8 +5,6 @@ server that has to act. The order's result has the key `trouble` if that server 
 it declines.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import Final

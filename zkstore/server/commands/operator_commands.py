@@ -1,7 +1,5 @@
 """Shared code of the operator's HTTP commands: checks rights, parses the JSON body, and writes the audit line."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The admin commands `scrub`, `compact` and `scrub_status`. They concern one server's files, and need no leader."""
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import asdict
 from typing import Final

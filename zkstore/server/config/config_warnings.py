@@ -1,7 +1,5 @@
 """Warnings about combinations of settings that have no effect, or that protect less than they seem to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 A value may come from a shell script. The character `UNKNOWN` then marks each part that only a shell could compute.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads the log level from Java's logging configuration: the root logger's, or a higher console threshold."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

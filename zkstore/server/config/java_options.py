@@ -7,8 +7,6 @@ and never run (see `scripts`). A value is *sure* if it holds whatever a script's
 and `COMPUTED` mark the parts of a value that only a shell could work out.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

@@ -5,8 +5,6 @@ always tell which options a script sets. It therefore also searches the scripts'
 A *passage* is a piece of that text. In a value, `UNKNOWN` marks a part that only a shell could compute.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path

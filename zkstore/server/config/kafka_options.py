@@ -4,8 +4,6 @@ KAFKA_OPTS may belong to a broker on the same machine, so its options cannot sim
 been copied from the unit that started ZooKeeper, so they must not vanish in silence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ variables or a server.N line, each port listens on every interface, as in ZooKee
 that protect its ensemble, so only a host that is stated for it opens it, and not one that it finds beside a voter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Fills in the `ensemble` of a member's `Config`. A standalone server never imports this module."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The file `myid` in the data directory, which holds the id of the server that the directory belongs to."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -4,8 +4,6 @@ The voters' ids are optional; without them, the voters are numbered in order. A 
 lines belongs to the successor, the ensemble that will take over.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import socket

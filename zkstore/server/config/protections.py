@@ -5,8 +5,6 @@ either applied, or overridden by a higher-ranking source, or the server refuses 
 start if it cannot read a file of settings.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple

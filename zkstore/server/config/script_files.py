@@ -3,8 +3,6 @@
 Shell scripts name these files. In a name, `UNKNOWN` and `COMPUTED` mark the parts that only a shell could work out.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

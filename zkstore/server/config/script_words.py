@@ -1,7 +1,5 @@
 """Splits a script into commands and words. `shlex` cannot do that: it splits `"$(cat "$FILE")"` at the inner quotes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple

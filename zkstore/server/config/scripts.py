@@ -9,8 +9,6 @@ Many functions take two flags. A file `is_taken` if its assignments are evaluate
 could not be expanded, and `COMPUTED` replaces a part that only a shell could work out.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path

@@ -7,8 +7,6 @@ sources, since that would mix two different ensembles. The client part of a serv
 `consensus.membership` has the grammar.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The index of all settings that zkstore supports, derived from the fields of `Config` and `EnsembleSettings`."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 Java would treat all of these as part of the value, which is never the intention. Callers leave passwords as they are.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

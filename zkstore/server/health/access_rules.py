@@ -6,8 +6,6 @@ Members send each other fingerprints of their rules. A fingerprint could confirm
 only which servers differ.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 

@@ -4,8 +4,6 @@ A backup writes its time into the data directory of one server (`storage.backup_
 copies the time to a znode, so that the other servers do not warn of a missing backup.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 import threading

@@ -1,7 +1,5 @@
 """Watches the free space on a server's disks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial

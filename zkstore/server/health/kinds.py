@@ -1,7 +1,5 @@
 """The kinds of warning and of fault. `zkstore status` needs them without the rest of the server."""
 
-from __future__ import annotations
-
 from enum import Enum, StrEnum
 
 

@@ -4,8 +4,6 @@ A scan walks the changing tree in short slices, so writes need no extra work. Th
 sizes are read from the current tree, so a znode that has shrunk is dropped at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import compress, repeat
 from typing import Final

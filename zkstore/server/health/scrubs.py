@@ -3,8 +3,6 @@
 A scrub reads the server's files in the background to find damage. `host.scrubber` runs it, and updates this status.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final

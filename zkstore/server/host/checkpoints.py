@@ -21,8 +21,6 @@ Copies are throttled, unless the event `machine.urgency` is set. That event also
 unfinished work is abandoned.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable

@@ -6,8 +6,6 @@ marks it as closing.
 Without the wait, a stopped server's data could have a session that has lost only some of its ephemerals.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Runs a compaction (`storage.compaction`) in a serving server, after the scrub that was requested with it."""
 
-from __future__ import annotations
-
 import logging
 
 import trio

@@ -9,8 +9,6 @@ A restart does not touch the dumps. Only the first three are kept: they are the 
 crash loop must not fill the disk.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import shutil

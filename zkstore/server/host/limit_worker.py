@@ -1,7 +1,5 @@
 """Runs the `LimitEnforcer` on its own timer. With the server's coarse tick, delayed clients would run in bursts."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from typing import Final

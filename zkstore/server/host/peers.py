@@ -1,7 +1,5 @@
 """The interface through which a member reaches the other servers. The service chooses its implementation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 

@@ -1,7 +1,5 @@
 """Metrics on a member's elections and roles, for the four-letter words and `/metrics`. No decision depends on them."""
 
-from __future__ import annotations
-
 from typing import final
 
 from zkstore.common.summary import Summary

@@ -13,8 +13,6 @@ The timer's work is extra. It purges no log, and `Checkpoints` schedules its own
 there were no timer. `storage.retention` says which timed snapshots stay.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Awaitable, Callable

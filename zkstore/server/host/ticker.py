@@ -5,8 +5,6 @@ the event loop itself, as a trio instrument. The instrument is installed only wh
 busy server nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import trio

@@ -4,8 +4,6 @@ A report has `trouble` instead of figures if its server did not answer. A path's
 differ from it only in ids. The client of the kind "others" sums up the sessions that have no row of their own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Final
 

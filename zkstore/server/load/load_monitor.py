@@ -1,7 +1,5 @@
 """Drives a replica's accounting of load (`replica.load`) from the server's clock, and logs slow requests."""
 
-from __future__ import annotations
-
 import logging
 import time
 from typing import Final

@@ -8,8 +8,6 @@ Clients are counted exactly, and paths by sampling (`replica.load`). A period's 
 has sent which operation to which path.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from functools import reduce

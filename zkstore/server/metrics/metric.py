@@ -1,7 +1,5 @@
 """`Metric`, one row of the metrics table, and `Scrape`, from which a row reads its value."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from itertools import islice

@@ -3,8 +3,6 @@
 This code runs in the server's event loop, so it must be fast. The text for Prometheus is rendered later, in a thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from math import isnan
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the cgroups of a process, such as a container's or a systemd unit's, and reads their limit on CPU time."""
 
-from __future__ import annotations
-
 import math
 import os
 import re

@@ -4,8 +4,6 @@ If connections used the last descriptor, the server could write no checkpoint or
 write stops. Without a reserve, too many clients would take it down for everyone.
 """
 
-from __future__ import annotations
-
 import resource
 from typing import Final, NamedTuple
 

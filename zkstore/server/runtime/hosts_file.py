@@ -7,8 +7,6 @@ it. A line is used only if that local address is still the same, because a copy 
 not dial the original's peers.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import socket

@@ -6,8 +6,6 @@ descriptors that `descriptors` reserves. zkstore itself is also imported from th
 or without its sources.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import sys

@@ -6,8 +6,6 @@ parse text. Put structured values into `extra` as well as into the message:
     logger.info("serving %s clients", n, extra={"address": "127.0.0.1:2181"})
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -7,8 +7,6 @@ Normally these are the addresses that the host resolves to. The port listens on 
     a loopback address  Debian maps the machine's own name to loopback; this does not apply if all servers are local
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import Collection, Iterable

@@ -5,8 +5,6 @@ them, and flushes them at exit. Setting O_NONBLOCK would not work: regular files
 affect the other processes that share the stream.
 """
 
-from __future__ import annotations
-
 import atexit
 import io
 import os

@@ -4,8 +4,6 @@ Threads share the GIL, so several threads would be no faster than one. They woul
 system call, the event loop may have to wait for every one of those threads before it gets the GIL back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, TypeVar, TypeVarTuple
 

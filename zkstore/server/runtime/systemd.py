@@ -5,8 +5,6 @@ NOTIFY_SOCKET. An address that starts with "@" is in Linux's abstract namespace.
 service that does not ping it often enough.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import resource

@@ -1,7 +1,5 @@
 """Asks Apache's servers for their epochs, without joining them. This needs no session and no four-letter word."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable, Callable, Iterable
 from struct import Struct

@@ -1,7 +1,5 @@
 """The settings that clients depend on, and the rules for comparing a new server's values with an old server's."""
 
-from __future__ import annotations
-
 import hashlib
 import operator
 from collections.abc import Callable, Mapping

@@ -20,8 +20,6 @@ The command may die at any point, and the new servers then decide for themselves
 executes `actions`, and reports their results.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from enum import Enum
 from typing import NamedTuple, TypeAlias

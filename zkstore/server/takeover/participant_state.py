@@ -31,8 +31,6 @@ may not know yet that it has lost its quorum.
 This module is pure: the caller reports events, with their times on a monotonic clock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum
 from typing import Any, Final, NamedTuple

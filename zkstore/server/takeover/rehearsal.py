@@ -4,8 +4,6 @@ The server opens its real quorum port, and shakes hands with the other new serve
 certificates as later. No vote is sent. It also asks the old voters for their epochs, as `old_ensemble` will.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 from typing import Final, TypedDict

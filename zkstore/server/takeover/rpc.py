@@ -7,8 +7,6 @@
 A call needs no session, so it works while there is no leader. Every verb except `STATUS` needs authentication.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import Mapping

@@ -11,8 +11,6 @@ commit 8, and silently lose the last one. But the free list of "commit 1" ends w
 number.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

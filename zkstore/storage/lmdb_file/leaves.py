@@ -4,8 +4,6 @@ Such a leaf is decoded by a single `Struct.unpack_from` instead of a loop over i
 reads tens of thousands of leaves. `page_file` describes the page format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache, lru_cache
 from struct import Struct

@@ -18,8 +18,6 @@ the roots of two B+trees: the free list, and the list of named tables. Sizes are
               the value size of the first root holds the page size
 """
 
-from __future__ import annotations
-
 import os
 from bisect import bisect_right
 from collections.abc import Callable

@@ -4,8 +4,6 @@
 write: a key in the wrong place, or a page whose header does not match its nodes.
 """
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

@@ -9,8 +9,6 @@ A starting server needs all rows anyway, so it collects them during the check (`
 little longer than the check alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import astuple, dataclass

@@ -7,8 +7,6 @@ together. MovedOnError means that the slice must be read again.
 Reused pages may look damaged, so the same check precedes raising a DamageError.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import islice

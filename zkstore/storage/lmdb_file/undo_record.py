@@ -11,8 +11,6 @@ pages.
 After such a power cut, a release that does not know this file finds a corrupt checkpoint, and recovers from a snapshot.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 A disk is unfit if a server cannot work on it: for example, it is read-only, lacks locks, has I/O errors or hangs.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

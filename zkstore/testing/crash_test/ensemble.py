@@ -4,8 +4,6 @@ The test runs in rounds. Each round begins with all members in sync, crashes som
 second task watches for a failing disk, a server that ends by itself, and a step that never ends.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import random

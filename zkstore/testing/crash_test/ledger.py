@@ -4,8 +4,6 @@ Write number N of a writer is a multi. It raises the version of the writer's zno
 and deletes an old child. So N determines the writer's whole subtree, and the tree stays small however long a test runs.
 """
 
-from __future__ import annotations
-
 import hashlib
 import time
 import uuid

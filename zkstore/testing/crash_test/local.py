@@ -4,8 +4,6 @@ A failpoint is a named place in the server's code where it can be told to crash.
 which writes were acknowledged.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

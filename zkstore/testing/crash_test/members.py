@@ -1,7 +1,5 @@
 """The three server processes of a crash test: starts and kills them, and reads their metrics."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Sequence
 from contextlib import suppress

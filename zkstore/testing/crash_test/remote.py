@@ -3,8 +3,6 @@
 The ledger writes the load, and records which writes were acknowledged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """An ensemble of test servers in this process, with a network that can be partitioned."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """What to tell a user who guesses a method that `Server` or `Ensemble` lacks."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _WAYS: Final = {

@@ -1,7 +1,5 @@
 """Fills the data directories of test servers from a snapshot, a backup or any other source."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Sequence

@@ -7,8 +7,6 @@ Idle faults strike after the client has got its reply. Lasting faults, such as a
 timeout. Program faults kill or pause the client's process.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 A service is a program that does not exit by itself. Its check is the user's shell command that tells whether it works.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

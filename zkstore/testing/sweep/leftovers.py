@@ -3,8 +3,6 @@
 These are the two commonest results of a lost reply. A sweep warns of them, so a test need not check for them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 

@@ -9,8 +9,6 @@ A shared fixture may check something at its teardown, but it has seen none of th
 fixtures runs once more in this process. That run must not affect later tests.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import multiprocessing

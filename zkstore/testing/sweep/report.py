@@ -4,8 +4,6 @@ A sweep runs a program once without a fault, and then once for each case. A case
 the program. It is "not reached" if the program did not send that request. `Results.left` has the cases that never ran.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import textwrap

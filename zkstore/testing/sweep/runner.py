@@ -4,8 +4,6 @@ A case is the list of faults for one run, each at a certain request; see `cases`
 fault, such as an outage, takes at least a session timeout.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import gc
 import math

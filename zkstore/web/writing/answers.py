@@ -1,7 +1,5 @@
 """Reads what the user has chosen in a preview from a request's parameters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -7,8 +7,6 @@ if it has not changed since it was copied. If a copy or a move is interrupted, r
 `memory.borrow` reserves memory until the response is sent, or refuses the request.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
 from contextlib import aclosing

@@ -9,8 +9,6 @@ If the user asks for the file's ACLs, they apply exactly, to existing znodes too
 `own_acl` returns a znode's ACL without the temporary entry that an unfinished write of many znodes may have added.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import cache
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 Call these functions in a thread, because plans can be large.
 """
 
-from __future__ import annotations
-
 import hashlib
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence

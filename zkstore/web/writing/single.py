@@ -4,8 +4,6 @@
 write raises RequestTooLargeError before it is sent.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from zkstore import errors

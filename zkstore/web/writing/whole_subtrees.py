@@ -3,8 +3,6 @@
 `memory.borrow` reserves memory until the response is sent, or refuses the request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final

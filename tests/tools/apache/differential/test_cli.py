@@ -1,7 +1,5 @@
 """The differential tester with real servers: Apache ZooKeeper against zkstore, and zkstore against itself."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

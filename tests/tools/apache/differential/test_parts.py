@@ -1,7 +1,5 @@
 """The differential tester without servers: script generation, normalisation, masking and shrinking."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The observer test: its checks detect differences, and a real run passes."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The takeover test: its checks detect losses, and a real takeover passes."""
 
-from __future__ import annotations
-
 import pytest
 import trio
 

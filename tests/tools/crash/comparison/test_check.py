@@ -1,7 +1,5 @@
 """Which cells get a mark, and what the last line and the exit code say. The runs are imitated."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a client has suffered, according to its log."""
 
-from __future__ import annotations
-
 import math
 
 from tools.crash.comparison.clients import everybody, late_writes, longest_absence_s, longest_wait_s, overlap_s

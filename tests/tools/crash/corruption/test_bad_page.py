@@ -1,7 +1,5 @@
 """A file with an unreadable page, accessed by system calls and through a memory map."""
 
-from __future__ import annotations
-
 import errno
 import faulthandler
 import mmap

@@ -1,7 +1,5 @@
 """The damage sweep's command line and report."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from pathlib import Path

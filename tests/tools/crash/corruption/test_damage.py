@@ -1,7 +1,5 @@
 """The enumeration of corruptions is complete."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

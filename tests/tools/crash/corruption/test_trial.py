@@ -1,7 +1,5 @@
 """Startup and `verify` detect corruption, the repair commands work, and the trial would notice if they did not."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

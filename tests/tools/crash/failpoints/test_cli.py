@@ -1,7 +1,5 @@
 """The failpoint sweep's command line and report."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The changes that loads make to a stopped server's files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The failpoint sweep: every failpoint has trials, and they pass on real servers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Sample records of runs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """Saving and loading nemesis cases."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Power cuts, slow syncs and corruption on real file systems, where this user has the privileges."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Which faults are injected and which are skipped, with fake processes that record what is done to them."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from typing import Any

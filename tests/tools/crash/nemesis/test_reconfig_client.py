@@ -1,7 +1,5 @@
 """The reconfig client requests one change at a time, until the membership matches its target."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

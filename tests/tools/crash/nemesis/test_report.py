@@ -1,7 +1,5 @@
 """The crash test's reports: statistics, text and picture."""
 
-from __future__ import annotations
-
 from typing import Any
 from xml.etree import ElementTree
 

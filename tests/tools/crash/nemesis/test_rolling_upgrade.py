@@ -1,7 +1,5 @@
 """The check of stalls during an upgrade. `tests/released/test_upgrade.py` runs the load."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.crash.nemesis.case import NemesisOutcome

@@ -1,7 +1,5 @@
 """Which kinds of faults are available on a machine, and the errors for the others."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

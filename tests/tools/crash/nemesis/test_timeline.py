@@ -1,7 +1,5 @@
 """Recovery times, outages and throughput, computed from hand-written histories."""
 
-from __future__ import annotations
-
 from tools.crash.nemesis.timeline import SLICE_US, InjectedFault, from_history
 from tools.harness.checkers.history import RecordedConnection, RunHistory
 from tools.harness.checkers.outages import Outage

@@ -1,7 +1,5 @@
 """Keeps disk images in memory where possible. On a disk, nearly all the time would go to syncs."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Power cuts during every load: no acknowledged write is lost, and no discarded write comes back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The power cut tool's command line: reports and replay."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Generator, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The disk model: synced data is always there, unsynced data may or may not be, and nothing else appears."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Mutation tests of the power cut checker: it must find each bug that is patched into the real storage."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Callable, Iterator

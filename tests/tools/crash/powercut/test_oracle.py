@@ -1,7 +1,5 @@
 """The oracle's verdict on recovered states that are correct, too old, too new or inconsistent."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tools.crash.powercut.events import Event, Marker, Recording

@@ -1,7 +1,5 @@
 """The recorder sees every write below a directory, whichever library makes it."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Batches of power cuts: child processes, queries of real servers, and saved cases."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """An actor stalls at exactly the line where a fault asks it to."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -1,7 +1,5 @@
 """The journal that all workers share."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Short torture runs: the client's recipes pass, and kazoo's lock does not."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The lock checks, on scenarios that each keep or violate one guarantee."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The membership checks, on logs that each keep or violate one guarantee."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

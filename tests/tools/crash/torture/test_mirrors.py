@@ -1,7 +1,5 @@
 """The mirror checks find each kind of violation."""
 
-from __future__ import annotations
-
 from typing import Any
 from zlib import crc32
 

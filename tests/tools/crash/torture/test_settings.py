@@ -1,7 +1,5 @@
 """The setting checks, on scenarios that each keep or violate one guarantee."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """An ensemble of three, and the periods in which the checkers of sessions see it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """Handwritten histories, each with one defect that breaks a rule of the checkers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgpack

@@ -1,7 +1,5 @@
 """The checkers accept a correct history, and detect a violation of each rule."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.tools.harness.checkers.stories import CREATE_A, DELETE_A, STORIES, Tell

@@ -1,7 +1,5 @@
 """Each rule for sessions and kept connections fails on a history that breaks it, and only there."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.tools.harness.checkers.periods import CASE, CONFIG, CUT_OFF, NO_QUORUM, WELL

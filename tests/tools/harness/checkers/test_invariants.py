@@ -1,7 +1,5 @@
 """The invariant checker detects a violation of each invariant, and accepts a correct run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 

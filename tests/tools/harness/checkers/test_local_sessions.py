@@ -1,7 +1,5 @@
 """What the checkers allow and forbid for local sessions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

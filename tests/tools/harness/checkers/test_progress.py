@@ -1,7 +1,5 @@
 """Each rule for progress under slowness fails on a history that breaks it, and only there."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The check of rolling restarts detects a long outage, and nothing else."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.harness.checkers.history import RunHistory

@@ -1,7 +1,5 @@
 """The model of watches agrees with the server's optimized implementation."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

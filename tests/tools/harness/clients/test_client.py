@@ -1,7 +1,5 @@
 """A simulated client against a server that the test scripts by hand."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """The reconfig recipe changes the members, and the checkers detect a result that differs from the request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random

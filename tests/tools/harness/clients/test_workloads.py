@@ -1,7 +1,5 @@
 """Whole runs against one standalone replica: they break no rule, and exercise every rule."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """A leader whose files the checks can read."""
 
-from __future__ import annotations
-
 from tests.storage.histories import SESSION, open_session
 from tests.storage.histories import History as Leader
 from zkstore.model.txns import CREATE, CreateTxn, Txn

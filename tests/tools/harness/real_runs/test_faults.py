@@ -1,7 +1,5 @@
 """Fault plans for real servers: what a seed determines, and what a plan may contain."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

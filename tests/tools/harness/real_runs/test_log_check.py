@@ -1,7 +1,5 @@
 """Checks of on-disk logs against the clients' history, with small intact and defective data directories."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

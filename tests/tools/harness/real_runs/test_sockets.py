@@ -1,7 +1,5 @@
 """Real time and real connections for the simulator's clients."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The Apache ensemble for tests starts, takes signals, and leaves no process behind."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

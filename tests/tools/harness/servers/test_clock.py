@@ -1,7 +1,5 @@
 """A process's wall clock can be stepped without affecting its monotonic clock."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """The fork server's children: what they run, where their output goes, and how their exit is reported."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """How the servers under test are configured and monitored."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from pathlib import Path

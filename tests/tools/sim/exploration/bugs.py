@@ -1,7 +1,5 @@
 """Bugs for three servers, each with the scenario in which the model checker must find it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

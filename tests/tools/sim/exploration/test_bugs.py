@@ -1,7 +1,5 @@
 """The model checker finds a violation for each bug that is patched in."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """No interleaving of three servers violates an invariant."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.tools.sim.exploration.bugs import ESTABLISHED, explored

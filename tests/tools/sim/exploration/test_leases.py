@@ -1,7 +1,5 @@
 """The search over leases finds no fault in the real code, and finds each planted one."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

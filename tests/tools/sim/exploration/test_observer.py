@@ -1,7 +1,5 @@
 """The model checker's observer names each violated invariant, and records valid steps."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulator finds every known bug, and the same seeds pass without it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import cache
 

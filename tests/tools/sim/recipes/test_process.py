@@ -1,7 +1,5 @@
 """A simulated process runs real trio code on simulated time, and can be paused."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

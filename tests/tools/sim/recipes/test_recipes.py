@@ -1,7 +1,5 @@
 """The real recipes keep their guarantees in the simulator, and each client mutant is found."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Takeover executions that once went wrong, replayed step by step."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """No interleaving of a takeover is unsafe, and the model checker finds weakened rules."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import count
 from random import Random

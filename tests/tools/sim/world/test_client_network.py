@@ -1,7 +1,5 @@
 """The client network delivers in order until a connection breaks."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

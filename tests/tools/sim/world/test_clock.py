@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from tools.sim.world.clock import EPOCH_MS, Clock, Scheduler
 
 

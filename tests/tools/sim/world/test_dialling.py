@@ -1,7 +1,5 @@
 """The servers write while name servers, proxies or firewalls fail."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """What the simulated disk keeps and what it may lose."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any

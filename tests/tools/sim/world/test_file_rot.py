@@ -1,7 +1,5 @@
 """Files that rot under simulated servers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

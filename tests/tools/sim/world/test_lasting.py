@@ -1,7 +1,5 @@
 """While one server stays half broken, the others write, and nobody serves an old tree."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from random import Random

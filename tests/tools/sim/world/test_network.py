@@ -1,7 +1,5 @@
 """What the simulated network does to messages and connections."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

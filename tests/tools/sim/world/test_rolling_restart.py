@@ -1,7 +1,5 @@
 """A simulated ensemble goes on through rolling restarts, and past the last sequence number."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

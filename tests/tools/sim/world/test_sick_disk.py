@@ -1,7 +1,5 @@
 """Simulated clients go on writing while one of three disks stands still."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

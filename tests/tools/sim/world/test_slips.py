@@ -1,7 +1,5 @@
 """Each of the operator's mistakes is simulated, and harms only the server that it concerns."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

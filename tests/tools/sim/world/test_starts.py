@@ -1,7 +1,5 @@
 """An operator's random steps reach each thing that a start can do, and ordinary seeds draw them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 from tools.sim.world.trace import Trace, show
 from zkstore.consensus.effects import Append, Look
 from zkstore.model.txns import SET_DATA, SetDataTxn

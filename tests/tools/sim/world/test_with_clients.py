@@ -1,7 +1,5 @@
 """A production ensemble with clients violates no rule, and bugs that are patched into it are found."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
