@@ -199,7 +199,7 @@ def test_a_queue_hands_out_each_entry_once_in_order(client: MakeClient) -> None:
 
         return work
 
-    in_parallel(*map(consume, consumers, taken))
+    in_parallel(*map(consume, consumers, taken, strict=True))
     assert sorted(taken[0] + taken[1]) == sorted([b"urgent", *(b"%d" % number for number in range(20))])
     for mine in taken:
         numbers = [int(entry) for entry in mine if entry != b"urgent"]

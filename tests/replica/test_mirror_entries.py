@@ -15,4 +15,6 @@ def test_a_closed_ancestor_at_any_depth_hides_exactly_what_is_below_it(closed: i
     tree, secret = Tree.new(), (Acl(31, "digest", "other:x"),)
     grow(tree, *(created(path, acl=secret) if path == CHAIN[closed] else created(path) for path in CHAIN))
     builders = (EntryBuilder(b"/d", tree.acl, OPEN_ACL.__eq__, None, tree.parent_of) for _ in CHAIN)
-    assert list(map(EntryBuilder.is_visible, builders, CHAIN)) == [at < closed for at in range(len(CHAIN))]
+    assert list(map(EntryBuilder.is_visible, builders, CHAIN, strict=False)) == [
+        at < closed for at in range(len(CHAIN))
+    ]

@@ -174,7 +174,7 @@ def _write(directory: Path, count: int, first_port: int, claims: ExitStack) -> N
         config_lines = [f"dataDir={_escaped(own)}", my_id, "4lw.commands.whitelist=*", admin, metrics, secret, *lines]
         config = "".join(f"{line}\n" for line in config_lines)
         replace_file(_config_path(directory, number), config.encode(), is_private=False)
-    choices = ", ".join(map(_describe_ports, _PURPOSES, preferred_ranges, runs))
+    choices = ", ".join(map(_describe_ports, _PURPOSES, preferred_ranges, runs, strict=False))
     logger.info("ports: %s. Later starts use the same ones, from %s", choices, directory / "*.cfg")
 
 

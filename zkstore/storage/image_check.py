@@ -33,7 +33,7 @@ def check(
             digest = sum(session_digest(*session) for session in tree_image.decode_sessions(sessions).items())
             for paths, records in scan.columns(b"znodes"):
                 # This is `crc32(record, crc32(path))` for each znode, without a Python loop.
-                digest += sum(map(crc32, records, map(crc32, paths)))
+                digest += sum(map(crc32, records, map(crc32, paths), strict=False))
             for key, value in scan.rows(b"long"):
                 long_path, record = tree_image.long_item(value)
                 if key != tree_image.long_key(long_path):

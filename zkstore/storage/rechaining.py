@@ -97,7 +97,7 @@ class Rechainer:
             return segment
         txns = segments_.txns(segment)
         left = [self._versions.forget(zxid, txn) for zxid, txn in enumerate(txns, segment.first_zxid)]
-        if all(map(operator.is_, txns, left)):
+        if all(map(operator.is_, txns, left, strict=False)):
             return segment
         return with_content(segment, left, segments_.notes(segment))
 

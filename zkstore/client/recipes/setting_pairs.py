@@ -31,7 +31,7 @@ def has_other_keys(raw: Any, dump: Any) -> bool:
     if isinstance(raw, dict) and isinstance(dump, dict):
         return any(key not in dump or has_other_keys(part, dump[key]) for key, part in raw.items())
     if isinstance(raw, list) and isinstance(dump, list) and len(raw) == len(dump):
-        return any(map(has_other_keys, raw, dump))
+        return any(map(has_other_keys, raw, dump, strict=False))
     return bool(objects_of(raw))
 
 
@@ -113,7 +113,12 @@ def _agrees(raw: Any, dump: Any) -> bool:
         return True
     if isinstance(raw, dict) and isinstance(dump, Dump):
         return all(_agrees(raw.get(key_in(raw, key, dump), part), part) for key, part in dump.items())
-    return isinstance(raw, list) and isinstance(dump, list) and len(raw) == len(dump) and all(map(_agrees, raw, dump))
+    return (
+        isinstance(raw, list)
+        and isinstance(dump, list)
+        and len(raw) == len(dump)
+        and all(map(_agrees, raw, dump, strict=False))
+    )
 
 
 def _normalised(model: Any, raw: Any) -> Any:

@@ -256,7 +256,7 @@ class ConvertedImage:
             data_bytes -= len(record) - records_.image_end(record)
             if owner := records_.stat_of(record).ephemeral_owner:
                 self.owners[path] = owner
-        digest += sum(map(session_digest, self._sessions, self._sessions.values()))
+        digest += sum(map(session_digest, self._sessions, self._sessions.values(), strict=True))
         self.mark = ImageMark(past.zxid, digest & DIGEST_MASK, crc=0)
         self.counts = TreeCounts(len(self._paths), data_bytes, len(self.owners))
 

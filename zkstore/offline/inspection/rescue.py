@@ -92,8 +92,8 @@ def rescue(source: Source) -> Rescued | None:
     if not records:
         return None
 
-    digest = sum(map(records_.digest_of, records, records.values()))
-    digest += sum(map(session_digest, sessions, sessions.values()))
+    digest = sum(map(records_.digest_of, records, records.values(), strict=True))
+    digest += sum(map(session_digest, sessions, sessions.values(), strict=True))
     # The digest is a sum. `shortfall` is the stored digest minus the computed digest, so 0 means that they match.
     shortfall = (newest.digest - digest) & DIGEST_MASK
     corrected = _correct(source, records, shortfall) if shortfall else []

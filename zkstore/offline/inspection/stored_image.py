@@ -70,7 +70,9 @@ class StoredImage:
     def sessions(self) -> dict[int, SessionRecord]:
         try:
             sessions = tree_image.decode_sessions(self._meta_rows.get(b"sessions"))
-            sum(map(session_digest, sessions, sessions.values()))  # This fails if a field has the wrong type.
+            sum(
+                map(session_digest, sessions, sessions.values(), strict=True)
+            )  # This fails if a field has the wrong type.
             return sessions
         except (ValueError, TypeError, AttributeError, StructError) as error:
             raise self._file.damage(f"the sessions cannot be read ({error})") from error

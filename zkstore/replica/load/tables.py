@@ -72,7 +72,7 @@ def identity_text(connection: ClientConnection) -> str:
 
 def plus(first: Usage, second: Usage) -> Usage:
     """Add two usages."""
-    return tuple(map(add, first, second))
+    return tuple(map(add, first, second, strict=True))
 
 
 class Table(Generic[K]):

@@ -170,7 +170,7 @@ def quotas_in_use(tree: Tree) -> dict[str, QuotaStats]:
             bytes_max=limit.data_bytes if limit.data_bytes_hard < 0 else limit.data_bytes_hard,
         )
         earlier = by_name.get(name, QuotaStats(znodes=-1, znodes_max=-1, bytes=-1, bytes_max=-1))
-        by_name[name] = QuotaStats(*map(_add_quotas, stats, earlier))
+        by_name[name] = QuotaStats(*map(_add_quotas, stats, earlier, strict=True))
     return by_name
 
 

@@ -237,7 +237,7 @@ class Scan(StructureCheck):
             self.pause()
 
         is_within = leaf.low <= all_keys[0] and (leaf.high is None or all_keys[-1] < leaf.high)
-        is_ascending = all(map(lt, all_keys, all_keys[1:]))
+        is_ascending = all(map(lt, all_keys, all_keys[1:], strict=False))
         if not is_within or not is_ascending:
             raise self._file.page_damage(leaf.number, "its keys are out of order, or do not fit its parent's")
         self._counts.leaf_pages += 1
@@ -264,7 +264,7 @@ class Scan(StructureCheck):
         keys, numbers = self._file.branches(page)
         bounds = _comparable(keys[1:], what)  # A branch's first key stands for minus infinity.
         self.pause()
-        for child in map(_Child, numbers, (top.low, *bounds), (*bounds, top.high)):
+        for child in map(_Child, numbers, (top.low, *bounds), (*bounds, top.high), strict=False):
             yield from self._leaves(child, depth - 1, what)
 
     def _enter(self, number: int, what: str, *, is_leaf: bool) -> TreePage:

@@ -267,7 +267,7 @@ class _Walk:
         """Return a leaf's rows from `first` on. If large values cut that short, remember where to resume."""
         rows = self._file.rows(page, first, flags_known=self._flags_known)
         keys = [key for key, _ in rows]
-        if any(map(ge, keys, keys[1:])):
+        if any(map(ge, keys, keys[1:], strict=False)):
             raise self._file.page_damage(page.number, "its keys are out of order")
         first += len(rows)
         self._resume_at = (page, first) if first < len(page.offsets) else None
