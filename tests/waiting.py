@@ -3,11 +3,9 @@
 import inspect
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
-
-T = TypeVar("T")
 
 DEADLINE_S: Final = 120.0
 """Only a test that fails waits this long, so it can be generous enough for the busiest machine."""
@@ -26,7 +24,7 @@ def _pause_s(waited_s: float, condition: Callable[[], object], complaint: str | 
     return min(max(_POLL_S, waited_s / 20), _POLL_MAX_S)
 
 
-def wait_until(condition: Callable[[], T], complaint: str | Callable[[], object] = "") -> T:
+def wait_until[T](condition: Callable[[], T], complaint: str | Callable[[], object] = "") -> T:
     """Return the first true value of `condition`. A failure says `complaint`, or what that returns."""
     began_s = time.monotonic()
     while not (value := condition()):

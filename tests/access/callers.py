@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -20,8 +20,6 @@ from zkstore.client.client import Client, connect
 from zkstore.client.session.connection import dial_tcp, dial_tls
 from zkstore.errors import NodeExistsError
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl, digest_id
-
-T = TypeVar("T")
 
 PASSWORDS: Final = {"guest": "any:thing", "user": "alice:secret", "admin": "root:toor", "super": "super:most"}
 WHO: Final = ("stranger", *PASSWORDS, "local", "owner")
@@ -63,7 +61,7 @@ class Target:
         self.tls = authority.client_context(authority.client("somebody"))
         self.past_zxid = self.arrange(_fill)
 
-    def arrange(self, work: Callable[[Client], Awaitable[T]]) -> T:
+    def arrange[T](self, work: Callable[[Client], Awaitable[T]]) -> T:
         """Run it with all rights. Apache's leader does not know our super user, so log in as the ACLs' users too."""
         return in_session(self.port, work, list(PASSWORDS.values()))
 
@@ -86,7 +84,7 @@ async def _fill(client: Client) -> int:
     return zxid
 
 
-def in_session(port: int, work: Callable[[Client], Awaitable[T]], passwords: Sequence[str], tls: Any = None) -> T:
+def in_session[T](port: int, work: Callable[[Client], Awaitable[T]], passwords: Sequence[str], tls: Any = None) -> T:
     """Run `work` in a new session, and return its result."""
 
     async def run() -> T:

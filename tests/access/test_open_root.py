@@ -5,7 +5,7 @@ import json
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
@@ -20,8 +20,6 @@ from zkstore.client.restoring import executor
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl, digest_id
 from zkstore.testing.servers import Server
 
-T = TypeVar("T")
-
 ALICE = (Acl(ALL, "digest", digest_id(b"alice:secret")),)
 GUEST, SUPER = "digest made:up", "digest super:most"
 
@@ -33,7 +31,7 @@ class OpenServer:
         self.server = server
         self.http_port = urlsplit((data_dir / "owner-link").read_text()).port
 
-    def arrange(self, work: Callable[[Client], Awaitable[T]]) -> T:
+    def arrange[T](self, work: Callable[[Client], Awaitable[T]]) -> T:
         return in_session(int(self.server.address.rpartition(":")[2]), work, ["super:most"])
 
     def ask(

@@ -1,7 +1,6 @@
 """Drives one role on a `Core` event by event, and records its effects for assertions."""
 
 from collections import deque
-from typing import TypeVar
 
 from tests.consensus.harness import DISK, Disk, make_chain, make_segment, members
 from zkstore.consensus import effects as fx
@@ -36,7 +35,6 @@ from zkstore.protocol.messages import (
 )
 from zkstore.protocol.segment import Segment
 
-AnEffect = TypeVar("AnEffect")
 ENSEMBLE = b"e" * 16
 LINK = -1
 
@@ -94,7 +92,7 @@ class Script:
         """Return the messages sent on a link since the last call."""
         return [effect.message for effect in self.take() if isinstance(effect, fx.Send) and effect.link == link]
 
-    def all(self, kind: type[AnEffect]) -> list[AnEffect]:
+    def all[AnEffect](self, kind: type[AnEffect]) -> list[AnEffect]:
         """Return all effects of a kind so far."""
         self.take()
         return [effect for effect in self.taken if isinstance(effect, kind)]

@@ -3,7 +3,6 @@
 import signal
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import trio
@@ -24,10 +23,8 @@ SUPER = b"super:who may all"
 SECRET = b"correct horse battery staple"
 AUTH = ("--auth", f"digest:{SUPER.decode()}")
 
-T = TypeVar("T")
 
-
-def ask(address: str, use: Callable[[Client], Awaitable[T]]) -> T:
+def ask[T](address: str, use: Callable[[Client], Awaitable[T]]) -> T:
     async def run() -> T:
         async with connect(address, auth=[("digest", SUPER)]) as client:
             return await use(client)

@@ -7,7 +7,6 @@ import subprocess
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import trio
@@ -31,7 +30,6 @@ from zkstore.protocol.history import HISTORY, HistoryRequest, Kind
 
 pytestmark = pytest.mark.thorough
 
-T = TypeVar("T")
 SUPER = f"super:{secrets.token_hex(8)}"
 FLAGS = ("--tick-ms", "500", "--history-enabled", "true", "--super-digest", digest_id(SUPER.encode()))
 
@@ -41,7 +39,7 @@ def server(start_server: StartServer) -> ServerProcess:
     return start_server(*FLAGS)
 
 
-def asked(server: ServerProcess, use: Callable[[Client], Awaitable[T]], *, is_super: bool = False) -> T:
+def asked[T](server: ServerProcess, use: Callable[[Client], Awaitable[T]], *, is_super: bool = False) -> T:
     """Run `use` with a connected client, and return its result."""
 
     async def main() -> T:

@@ -8,13 +8,11 @@ In a gate, a test that is skipped has failed, unless no installation could make 
 
 import re
 from collections.abc import Collection, Generator
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import Final, Literal, NamedTuple
 
 import pytest
 
 from tests.trials import NEEDS_ALL
-
-Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
 
 class Part(NamedTuple):
@@ -142,7 +140,7 @@ def _matches(pattern: str, test_id: str) -> bool:
     return re.match(pattern, test_id.removeprefix("tests/")) is not None
 
 
-def _fail_if_skipped(report: Report) -> Report:
+def _fail_if_skipped[Report: (pytest.TestReport, pytest.CollectReport)](report: Report) -> Report:
     if NEEDS_ALL and report.skipped and isinstance(report.longrepr, tuple):  # An expected failure has no tuple.
         reason = report.longrepr[2].removeprefix("Skipped: ")
         if not any(each in reason for each in _UNAVOIDABLE_SKIPS):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from tools.harness.turns import take_output
 from zkstore.model.acl import OPEN_ACL
@@ -45,8 +45,6 @@ from zkstore.replica.clients.authentication import FAILURE_DELAY_MS
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.waiting import ConnectionState
 lazy from tests.replica.world import World
-
-T = TypeVar("T")
 
 SESSION_TIMEOUT_MS = 30_000
 
@@ -107,7 +105,7 @@ class WatchEvent(NamedTuple):
     zxid: int
 
 
-class Verbs(Generic[T]):
+class Verbs[T]:
     """A method for each request. The subclass decides what they return, `T`."""
 
     def _do(self, opcode: int, body: bytes) -> T:

@@ -6,7 +6,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import pytest
 from hypothesis import given, settings
@@ -22,8 +22,6 @@ from zkstore.storage.log import Log
 from zkstore.storage.log_metadata import Epochs
 from zkstore.storage.segment_chain import SegmentEnd
 
-T = TypeVar("T")
-
 EPOCH = 1 << 32
 VALUE_BYTES = st.sampled_from([10, 400, 1_500, 3_000, 9_000])
 
@@ -31,7 +29,7 @@ VALUE_BYTES = st.sampled_from([10, 400, 1_500, 3_000, 9_000])
 class Draw(Protocol):
     """The type of Hypothesis's `draw`."""
 
-    def __call__(self, strategy: st.SearchStrategy[T]) -> T: ...
+    def __call__[T](self, strategy: st.SearchStrategy[T]) -> T: ...
 
 
 class PowerCutError(StorageError):

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import count
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 Reporter = Callable[[str], None]
 
@@ -17,9 +17,6 @@ Reporter = Callable[[str], None]
 class _HasProblems(Protocol):
     @property
     def problems(self) -> Sequence[str]: ...
-
-
-_Outcome = TypeVar("_Outcome", bound=_HasProblems)
 
 
 def subset_parser(measures: Collection[str]) -> Callable[[str], tuple[str, ...]]:
@@ -43,7 +40,9 @@ def seeds(first: int, until_s: float, stride: int = 1) -> Iterator[int]:
             return
 
 
-def in_new_directory(name: str, parent: Path | None, play: Callable[[Path], _Outcome]) -> tuple[_Outcome, Path]:
+def in_new_directory[Outcome: _HasProblems](
+    name: str, parent: Path | None, play: Callable[[Path], Outcome]
+) -> tuple[Outcome, Path]:
     """Call `play` with a new directory, which is kept if the run has problems or raises, and removed otherwise."""
     if parent is not None:
         parent.mkdir(parents=True, exist_ok=True)

@@ -2,11 +2,11 @@
 
 import ast
 from collections import Counter
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 from tools.mutation import scope
 
-Kind: TypeAlias = Literal["sync", "guard", "other"]
+type Kind = Literal["sync", "guard", "other"]
 
 SWITCH: Final = "_mutant_switch"
 _SIGNS: Final = {ast.Lt: ("<", "<="), ast.LtE: ("<=", "<"), ast.Gt: (">", ">="), ast.GtE: (">=", ">")}

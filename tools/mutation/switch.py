@@ -8,9 +8,7 @@ import operator
 import os
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
-
-_Value = TypeVar("_Value")
+from typing import Any, Final
 
 ACTIVE_VARIABLE: Final = "TESTS_MUTANT"
 REACHED_VARIABLE: Final = "TESTS_MUTANTS_REACHED"
@@ -42,7 +40,7 @@ def keeps(number: int) -> bool:
     return active != number
 
 
-def operand(number: int, neutral: bool, value: _Value) -> _Value:
+def operand[Value](number: int, neutral: bool, value: Value) -> Value:
     """Return the value of an operand, which this mutant replaces with `neutral`."""
     if bool(value) is not neutral:
         reached[number] = 1

@@ -14,7 +14,7 @@ from __future__ import annotations
 import struct
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from zkstore.admin import java_format, server_info
 from zkstore.model.escaping import escape_line
@@ -23,8 +23,6 @@ from zkstore.server.stats import ConnectionStats, EnsembleStats, ExpiryBucket
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 lazy from zkstore.server.metrics.reading import for_mntr
-
-T = TypeVar("T")
 
 _TRACE_MASK_STRUCT: Final = struct.Struct(">q")
 _PIECE_BYTES: Final = 32 << 10  # Producing a piece of this size takes about one time slice (`flow.turns`).
@@ -248,7 +246,9 @@ def _session_sets(title: str, buckets: Iterable[ExpiryBucket]) -> Iterator[str]:
     return _expiry_sets(title, [(bucket.expires_ms, bucket.session_ids) for bucket in buckets], _session_line)
 
 
-def _expiry_sets(title: str, buckets: Sequence[tuple[int, Collection[T]]], line: Callable[[T], str]) -> Iterator[str]:
+def _expiry_sets[T](
+    title: str, buckets: Sequence[tuple[int, Collection[T]]], line: Callable[[T], str]
+) -> Iterator[str]:
     """Format "(buckets)/(entries)", followed by each bucket's time and entries."""
     yield f"{title} Sets ({len(buckets)})/({sum(len(entries) for _, entries in buckets)}):\n"
     for at_ms, entries in buckets:

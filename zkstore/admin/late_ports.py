@@ -6,7 +6,7 @@ Clients do not need these ports, so the server does not exit, and no service man
 import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -18,8 +18,6 @@ logger = logging.getLogger(__name__)
 
 _RETRY_S: Final = 5.0
 
-_Server = TypeVar("_Server")
-
 
 def is_here(host: str) -> bool:
     """Return whether a port can listen at `host` now. A name's first look-up blocks."""
@@ -27,15 +25,15 @@ def is_here(host: str) -> bool:
 
 
 @asynccontextmanager
-async def opened(
-    key: str, host: str, open_port: Callable[[], AbstractAsyncContextManager[Callable[[_Server], None]]]
-) -> AsyncIterator[Callable[[_Server], None]]:
+async def opened[Server](
+    key: str, host: str, open_port: Callable[[], AbstractAsyncContextManager[Callable[[Server], None]]]
+) -> AsyncIterator[Callable[[Server], None]]:
     """Enter `open_port()` once this machine has `host`, the value of the setting `key`.
 
     Like that context, this one yields a callback, to be called with the server once it has recovered.
     """
 
-    async def open_when_possible(server: _Server) -> None:
+    async def open_when_possible(server: Server) -> None:
         while not await trio.to_thread.run_sync(is_here, host, abandon_on_cancel=True):
             await trio.sleep(_RETRY_S)
         try:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from enum import Enum
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkstore.client.connect_string import Address
 from zkstore.errors import BadArgumentsError, ConfigError
@@ -16,8 +16,6 @@ from zkstore.model.acl import EXPLICIT_OPEN_ACL, OPEN_ACL, Acl
 lazy from zkstore.model.record import TTL_MS_MAX
 
 _INT32_MAX: Final = 0x7FFFFFFF
-
-E = TypeVar("E", bound=Enum)
 
 
 def data_of(given: object) -> bytes | None:
@@ -70,7 +68,7 @@ def check_ttl_ms(given: object, path: str) -> None:
         raise BadArgumentsError(path, reason=f"ttl_ms is 1 to {TTL_MS_MAX}")
 
 
-def member_of(kind: type[E], given: Any) -> E:
+def member_of[E: Enum](kind: type[E], given: Any) -> E:
     """Return the enum member for `given`, which is a member or its value. Raises TypeError otherwise."""
     try:
         return kind(given)

@@ -2,10 +2,7 @@
 
 import functools
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import TYPE_CHECKING, Any, Final
 
 _KAZOO_NAMES: Final = {
     "get_children": "children",
@@ -49,7 +46,7 @@ def missing_attribute(client: object, name: str) -> Any:
     return object.__getattribute__(client, name)
 
 
-def explains_timeout(method: Callable[P, T]) -> Callable[P, T]:
+def explains_timeout[**P, T](method: Callable[P, T]) -> Callable[P, T]:
     """Make a function that takes `timeout_ms` raise a helpful TypeError if it is given kazoo's `timeout` argument."""
 
     @functools.wraps(method)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from zkstore.client import arguments, keeper_requests
 from zkstore.client.chroot import Chroot, child_of
@@ -57,8 +57,6 @@ from zkstore.protocol.responses import (
     WhoAmIResponse,
 )
 lazy from zkstore.client.history import History
-
-T = TypeVar("T")
 
 _MAKE_PARENTS_TRIES_MAX: Final = 50
 _READS_IN_FLIGHT_MAX: Final = 100
@@ -126,7 +124,7 @@ class Operations:
         response = await (self._with_parents(send, op, acl) if makepath else send())
         return self._chroot.to_user(response.path or b"")
 
-    async def _with_parents(self, create: Callable[[], Awaitable[T]], op: Op, acl: tuple[Acl, ...]) -> T:
+    async def _with_parents[T](self, create: Callable[[], Awaitable[T]], op: Op, acl: tuple[Acl, ...]) -> T:
         """Call `create`, which sends `op`. While it fails with NoNode, create the parents and call it again."""
         without_chroot = Operations(self._sender, Chroot(""), self._watches)  # The chroot may be missing, too.
         for _ in range(_MAKE_PARENTS_TRIES_MAX):  # Another client may delete the parents again.
@@ -371,7 +369,7 @@ class Operations:
         """Like `get_acl` for many znodes, with pipelined requests. Missing znodes are left out."""
         return await self._read_each(Opcode.GET_ACL, paths, PathRequest, _decode_acl)
 
-    async def _read_each(
+    async def _read_each[T](
         self,
         opcode: Opcode,
         paths: Sequence[str],
@@ -504,7 +502,7 @@ class Operations:
 
     # --- sending requests -------------------------------------------------------------------------
 
-    def _read(
+    def _read[T](
         self, opcode: Opcode, path: str, watch: EventReceiver | None, kind: PathWatch, decode: Callable[[Reader], T]
     ) -> Awaitable[T]:
         server_path = self._chroot.to_server(path)
@@ -516,7 +514,7 @@ class Operations:
             register_watch = self._watch_existence(server_path, watch)
         return self._request(opcode, PathWatchRequest(server_path, True).encode(), path, decode, register_watch)
 
-    async def _request(
+    async def _request[T](
         self,
         opcode: int,
         body: bytes,

@@ -3,14 +3,12 @@
 import threading
 import time
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 _GAUGE_WAIT_S: Final = 0.25
 
 
-class BackgroundCall(Generic[T]):
+class BackgroundCall[T]:
     """One call of `function` in a thread of its own, which does not keep the process from ending.
 
     Attributes:
@@ -44,7 +42,7 @@ class BackgroundCall(Generic[T]):
         return self._result
 
 
-class DiskGauge(Generic[T]):
+class DiskGauge[T]:
     """A value that `measure` reads from the disk. While the disk is slow, the last value or `initial` is used."""
 
     def __init__(self, measure: Callable[[], T], initial: T) -> None:

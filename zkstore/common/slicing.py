@@ -6,9 +6,7 @@ A call into C, such as a sort, keeps the GIL until it returns. So even a worker 
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from itertools import islice
-from typing import Any, Final, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final
 
 SLICE_ITEMS: Final = 512
 """The number of items in one step. At a microsecond or two per item, a step takes about a millisecond."""
@@ -23,14 +21,14 @@ def let_threads_run() -> None:
     """
 
 
-def batches(items: Iterable[T], size: int = SLICE_ITEMS) -> Iterator[list[T]]:
+def batches[T](items: Iterable[T], size: int = SLICE_ITEMS) -> Iterator[list[T]]:
     """Yield the items in lists of up to `size`."""
     rest = iter(items)
     while batch := list(islice(rest, size)):
         yield batch
 
 
-def sorted_in_steps(items: Iterable[T], key: Callable[[T], Any] | None = None) -> list[T]:
+def sorted_in_steps[T](items: Iterable[T], key: Callable[[T], Any] | None = None) -> list[T]:
     """Like `sorted`, but other threads get to run meanwhile."""
     runs: list[list[Any]] = []
     for run in batches(items, _RUN_SIZE):

@@ -9,7 +9,6 @@ For example, let 4:7 be the seventh txn of epoch 4. The entry "epoch 6 starts af
 """
 
 from collections.abc import Iterable
-from typing import TypeAlias
 
 from zkstore import limits
 from zkstore.consensus import membership
@@ -22,7 +21,7 @@ from zkstore.protocol import segment as segments
 from zkstore.protocol.messages import EpochStart, Lineage
 from zkstore.protocol.segment import Segment
 
-EpochStarts: TypeAlias = tuple[EpochStart, ...]
+type EpochStarts = tuple[EpochStart, ...]
 """The known starts of a log's epochs, oldest first."""
 
 

@@ -17,12 +17,11 @@ In this module, `named` is the membership that the local lines name, and `agreed
 """
 
 from collections.abc import Set
-from typing import TypeAlias
 
 from zkstore.consensus.membership import WILDCARDS, Membership, ServerLine
 from zkstore.consensus.wildcard_hosts import lacks_routable_address, with_addresses
 
-Addresses: TypeAlias = dict[int, list[tuple[str, int]]]
+type Addresses = dict[int, list[tuple[str, int]]]
 """The (host, port) pairs to dial for each server id, in the order in which they are tried."""
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from zkstore.errors import StorageError
 from zkstore.history.access import HistoryAccess
@@ -26,7 +26,7 @@ from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
 lazy from zkstore.history.trees import TreeHistory
 
-Event: TypeAlias = tuple[int, int, int, bytes]
+type Event = tuple[int, int, int, bytes]
 """(zxid, time in ms, event type, path)"""
 
 EVENT_TYPES: Final[dict[type[txns.Txn], EventType]] = {

@@ -11,12 +11,10 @@ Get it from the tree again.
 
 from collections.abc import ItemsView, Iterator, KeysView, Mapping, ValuesView
 from itertools import chain
-from typing import Any, Final, TypeAlias, TypeVar, final
+from typing import Any, Final, final
 
 from zkstore import limits
 from zkstore.native import compiled, i64, use_compiled
-
-V = TypeVar("V")
 
 _SHARDS: Final = 64
 _HASH_MASK: Final = 0x3FFFFFFF  # makes a hash small and non-negative
@@ -24,14 +22,14 @@ _SHRUNK_DIVISOR: Final = 8  # A table at this fraction of its limit becomes a pl
 _SPARSE_BYTES_PER_PATH: Final = 200  # A dict above this is sparse. One that has just grown takes up to 120.
 _FEW: Final = 64  # A dict may have this many paths' worth of extra room, so that small ones are not rebuilt.
 
-Table: TypeAlias = "dict[bytes, V] | LargeTable[V]"
-PathList: TypeAlias = "Table[None]"
+type Table[V] = dict[bytes, V] | LargeTable[V]
+type PathList = Table[None]
 """Paths in order of insertion."""
 
 
 @compiled
 @final
-class LargeTable(Mapping[bytes, V]):
+class LargeTable[V](Mapping[bytes, V]):
     """Values by path, in many dicts.
 
     An ordered table fills one dict after another, and a look-up tries them all. An unordered one spreads its new paths
@@ -172,14 +170,14 @@ class LargeTable(Mapping[bytes, V]):
     __hash__ = Mapping.__hash__
 
 
-class _Values(ValuesView[V]):
+class _Values[V](ValuesView[V]):
     _mapping: LargeTable[V]
 
     def __iter__(self) -> Iterator[V]:
         return chain.from_iterable(map(dict.values, self._mapping.parts))
 
 
-class _Items(ItemsView[bytes, V]):
+class _Items[V](ItemsView[bytes, V]):
     _mapping: LargeTable[V]
 
     def __iter__(self) -> Iterator[tuple[bytes, V]]:
@@ -187,7 +185,7 @@ class _Items(ItemsView[bytes, V]):
 
 
 @compiled
-def fitted(table: Table[V], *, is_ordered: bool) -> Table[V]:
+def fitted[V](table: Table[V], *, is_ordered: bool) -> Table[V]:
     """Return the table, or a replacement of the kind that suits its size."""
     most: i64 = limits.ORDERED_DICT_PATHS_MAX if is_ordered else limits.DICT_PATHS_MAX
     if isinstance(table, dict):
@@ -196,7 +194,7 @@ def fitted(table: Table[V], *, is_ordered: bool) -> Table[V]:
 
 
 @compiled
-def is_sparse(table: dict[bytes, V]) -> bool:
+def is_sparse[V](table: dict[bytes, V]) -> bool:
     """Return whether a dict has shrunk enough to be rebuilt. It is measured only if its length is a power of two.
 
     A dict keeps a gap for each deleted key until it next grows, and iteration is slow because it visits every gap.
@@ -209,7 +207,7 @@ def is_sparse(table: dict[bytes, V]) -> bool:
 
 
 @compiled
-def parts_of(table: Table[V]) -> list[dict[bytes, V]]:
+def parts_of[V](table: Table[V]) -> list[dict[bytes, V]]:
     """Return the plain dicts that a table consists of."""
     return [table] if isinstance(table, dict) else table.parts
 

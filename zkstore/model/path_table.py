@@ -5,11 +5,9 @@ many dicts, each of which grows on its own. Only a table that was never split ke
 """
 
 from collections.abc import Iterator
-from typing import Final, Generic, TypeVar, final
+from typing import Final, final
 
 from zkstore.native import compiled, i64, use_compiled
-
-V = TypeVar("V")
 
 _UNSPLIT_MAX: Final = 20_000  # Splitting this many entries takes a few milliseconds.
 _SHARDS: Final = 128
@@ -18,7 +16,7 @@ _HASH_SHIFT: Final = 24  # The shard must not depend on the low bits, by which a
 
 @compiled
 @final
-class PathTable(Generic[V]):
+class PathTable[V]:
     """Values by path, in one dict or in many. Callers read and modify the dict that `shard` returns."""
 
     __slots__ = ("shards",)

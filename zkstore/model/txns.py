@@ -11,7 +11,7 @@ which follows from its position in a segment. Every txn starts with the same fou
 Txns are NamedTuples, because msgpack writes those as arrays without conversion.
 """
 
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from zkstore.model.paths import CONFIG
 
@@ -30,7 +30,7 @@ CREATE_OVERFLOWING: Final = 10
 `protocol.versions` defines when this kind may be written.
 """
 
-AclEntries: TypeAlias = tuple[tuple[int, str, str], ...]
+type AclEntries = tuple[tuple[int, str, str], ...]
 
 
 class CreateSessionTxn(NamedTuple):
@@ -141,8 +141,8 @@ class ReconfigTxn(NamedTuple):
     data: bytes
 
 
-Change: TypeAlias = CreateTxn | DeleteTxn | SetDataTxn | SetAclTxn
-Txn: TypeAlias = CreateSessionTxn | CloseSessionTxn | Change | MultiTxn | ErrorTxn | ReconfigTxn
+type Change = CreateTxn | DeleteTxn | SetDataTxn | SetAclTxn
+type Txn = CreateSessionTxn | CloseSessionTxn | Change | MultiTxn | ErrorTxn | ReconfigTxn
 
 RECORDS: Final[dict[int, type[Txn]]] = {
     CREATE_SESSION: CreateSessionTxn,

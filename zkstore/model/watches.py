@@ -16,7 +16,7 @@ a *crowd*, which a notification refers to instead of listing its members.
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterator
 from enum import IntEnum
-from typing import Final, Generic, NamedTuple, TypeVar, final
+from typing import Final, NamedTuple, final
 
 from zkstore import limits
 from zkstore.errors import MarshallingError
@@ -24,8 +24,6 @@ from zkstore.model.acl import Acl
 from zkstore.model.path_table import PathTable
 from zkstore.model.path_trie import PathTrie
 from zkstore.native import compiled, i64, use_compiled
-
-W = TypeVar("W", bound=Hashable)
 
 
 class EventType(IntEnum):
@@ -56,7 +54,7 @@ class WatchKind(IntEnum):
     PERSISTENT_RECURSIVE = 5
 
 
-class Notification(NamedTuple, Generic[W]):
+class Notification[W: Hashable](NamedTuple):
     """An event and its watchers.
 
     Attributes:
@@ -104,7 +102,7 @@ _MODES_OF_KIND: Final[dict[int, tuple[int, int]]] = {
 
 @compiled
 @final
-class _Table(Generic[W]):
+class _Table[W: Hashable]:
     """One watch table, indexed by path (`at`) and by watcher (`of`). Only the second index holds the modes."""
 
     __slots__ = (
@@ -324,7 +322,7 @@ class _Table(Generic[W]):
 
 @compiled
 @final
-class Watches(Generic[W]):
+class Watches[W: Hashable]:
     """All watches on one server, like ZooKeeper's WatchManager. Adding is idempotent, and modes coexist on a path.
 
     Attributes:
@@ -508,7 +506,7 @@ class Watches(Generic[W]):
 
 
 @compiled
-def _united(first: list[W], more: list[W]) -> list[W]:
+def _united[W: Hashable](first: list[W], more: list[W]) -> list[W]:
     """Join two lists of distinct watchers, in order and without duplicates."""
     if first and more:
         return list(dict.fromkeys(first + more))

@@ -39,11 +39,9 @@ from importlib import import_module
 from importlib.machinery import ExtensionFileLoader, ModuleSpec
 from importlib.util import module_from_spec
 from types import MemberDescriptorType, ModuleType
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
-_Marked = TypeVar("_Marked")
-
-i64: TypeAlias = int
+type i64 = int
 """An int that always fits into a signed 64-bit word. Compiled code does not check its arithmetic for overflow."""
 
 EXTENSION: Final = f"{__name__}._extension"
@@ -158,7 +156,7 @@ def is_switched_off() -> bool:
     return load().state is ExtensionState.SWITCHED_OFF
 
 
-def compiled(marked: _Marked) -> _Marked:
+def compiled[Marked](marked: Marked) -> Marked:
     """Mark a function, method or class for compilation. `translation` has the rules."""
     return marked
 

@@ -2,9 +2,9 @@
 
 import ast
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
-Fault: TypeAlias = tuple[int, str]
+type Fault = tuple[int, str]
 """A line number, and a description of the construct there that cannot be compiled."""
 
 _UNSUPPORTED: Final = {
@@ -36,7 +36,7 @@ _NEED_A_FRAME: Final = {
 }
 _MUTABLE: Final = (ast.List, ast.Dict, ast.Set, ast.Call)
 _DATACLASSES: Final = [f"dataclass(slots=True{more})" for more in ("", ", eq=False", ", unsafe_hash=True")]
-_BASES: Final = ("Generic", "Mapping")
+_BASES: Final = ("Mapping",)
 """The allowed base classes. They only serve the type checker: a compiled class inherits nothing from them."""
 
 

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import trio
 
@@ -21,7 +21,7 @@ from zkstore.consensus.dialling.hosts import HostCache
 
 logger = logging.getLogger(__name__)
 
-SocketAddress: TypeAlias = tuple[int, tuple[Any, ...]]
+type SocketAddress = tuple[int, tuple[Any, ...]]
 """An address family, and a socket address in that family's format."""
 
 _BLOCKING_WAIT_S: Final = 0.1

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from zkstore import limits
 from zkstore.native import compiled, use_compiled
@@ -21,7 +21,7 @@ _CACHED_ROWS_MAX: Final = 8
 _CACHED_BYTES_MAX: Final = 1024
 # The clients' identities that have passed validation. The three limits above bound this cache.
 _right_identities: set[tuple[Any, ...]] = set()
-Check: TypeAlias = Callable[[Any], bool]
+type Check = Callable[[Any], bool]
 
 
 def integer(least: int, most: int) -> Check:

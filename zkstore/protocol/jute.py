@@ -9,15 +9,13 @@ is allocated on the strength of a count alone. The functions at the end encode s
 
 import struct
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple, TypeVar, final
+from typing import Final, NamedTuple, final
 
 from zkstore.errors import TruncatedRecordError
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.integers import INT32, pack_int32
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import has_at, int64_at
-
-T = TypeVar("T")
 
 INT64: Final = struct.Struct(">q")
 
@@ -113,7 +111,7 @@ class Reader:
         raw = self.buffer()
         return None if raw is None else raw.decode("utf-8", "replace")
 
-    def vector(self, element: Callable[[Reader], T]) -> tuple[T, ...] | None:
+    def vector[T](self, element: Callable[[Reader], T]) -> tuple[T, ...] | None:
         """Read a vector, calling `element` for each item. Return None for null. A count below -1 reads as empty."""
         count = self.count()
         return None if count == -1 else tuple([element(self) for _ in range(count)])

@@ -32,7 +32,7 @@ A `ticket` is the number that a sender gives to its request, and that the reply 
 
 # `from __future__ import annotations` is omitted: every NamedTuple would compile its annotations at each start.
 
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 (VOTE, JOIN, NEW_EPOCH, EPOCH_ACK, TRUNCATE, POSITION) = range(1, 7)
 (SNAPSHOT_BEGIN, SNAPSHOT_ROWS, SNAPSHOT_END) = range(7, 10)
@@ -483,10 +483,10 @@ class ExpiryReply(NamedTuple):
     left_ms: tuple[int, ...]
 
 
-LeaseMessage: TypeAlias = Touch | Touched | ExpiryCheck | ExpiryReply
+LeaseMessage = Touch | Touched | ExpiryCheck | ExpiryReply
 """The messages of `replica.leases`."""
 
-LinkMessage: TypeAlias = (
+LinkMessage = (
     Join
     | NewEpoch
     | EpochAck
@@ -516,4 +516,4 @@ LinkMessage: TypeAlias = (
     | Touch
     | Touched
 )
-Message: TypeAlias = Vote | Query | QueryReply | LeaseMessage | LinkMessage
+Message = Vote | Query | QueryReply | LeaseMessage | LinkMessage

@@ -12,7 +12,7 @@ import zlib
 from collections.abc import Iterator, Mapping
 from importlib import metadata
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 import packaging
 from packaging.version import Version
@@ -23,7 +23,7 @@ from zkstore.provisioning.changes import Changes
 from zkstore.provisioning.unpack import Wheel
 from zkstore.version import VERSION
 
-Wheels: TypeAlias = Mapping[str, bytes]
+type Wheels = Mapping[str, bytes]
 """The content of each wheel, by its file name."""
 
 WHEELS: Final = "wheels"

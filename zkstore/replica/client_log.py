@@ -10,7 +10,7 @@ logs the expiry too, because that server may be dead.
 from collections.abc import Collection
 from contextlib import suppress
 from itertools import islice
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from zkstore import errors, limits
 from zkstore.common.log_throttle import LogThrottle
@@ -46,7 +46,7 @@ CAUSES: Final[dict[int, str]] = {
 }
 """The errors that an operator can cure. Others, such as NoNode, are part of a program's normal work."""
 
-Departure: TypeAlias = tuple[tuple[str, int], int, int, int]
+type Departure = tuple[tuple[str, int], int, int, int]
 """A client's host and port, its timeout, when it was last answered, and when its connection ended."""
 
 _EXPIRY_WINDOW_MS: Final = 10_000

@@ -13,7 +13,7 @@ from collections.abc import Callable, Container, Generator, Iterable, Iterator, 
 from functools import lru_cache
 from hashlib import blake2b
 from itertools import filterfalse, repeat
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 import msgpack
@@ -26,12 +26,12 @@ from zkstore.model.record import acl_of, image_end, is_stored_only, stat_of
 from zkstore.model.tree import Tree
 from zkstore.protocol import mirror
 
-Step: TypeAlias = tuple[int, Sequence[Any]]
+type Step = tuple[int, Sequence[Any]]
 """A zxid, and the fields of a txn that changes one znode."""
-Entry: TypeAlias = tuple[Any, ...]
-MayRead: TypeAlias = Callable[[tuple[Acl, ...]], bool]
+type Entry = tuple[Any, ...]
+type MayRead = Callable[[tuple[Acl, ...]], bool]
 # The paths, each znode's data and Stat, and the number of bytes that these rows count towards `_ROWS_BYTES`.
-_Rows: TypeAlias = tuple[list[bytes], list[bytes], int]
+type _Rows = tuple[list[bytes], list[bytes], int]
 
 # A txn that is replayed from the log is a plain sequence. These are the positions of its fields (`model.txns`).
 _KIND: Final = 0
@@ -255,7 +255,7 @@ class ChildList:
         self.readers = 0
 
 
-ChildLists: TypeAlias = "WeakValueDictionary[bytes, ChildList]"
+type ChildLists = WeakValueDictionary[bytes, ChildList]
 """The newest long list of each parent's children. A list is kept only while a walk is reading it."""
 
 

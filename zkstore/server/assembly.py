@@ -15,7 +15,7 @@ import sys
 import time
 from collections.abc import AsyncIterator
 from functools import cache, partial
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -48,8 +48,6 @@ _SWITCH_INTERVAL_S: Final = 0.0005
 # wait while it scans the rest, so the two young generations stay small enough to scan in a few milliseconds. The last
 # threshold makes full collections rare.
 _GC_THRESHOLDS: Final = (10_000, 1, 3_500)
-
-_Reader = TypeVar("_Reader", bound="HistoryService | MirrorCatchUp")
 
 
 @contextlib.asynccontextmanager
@@ -135,7 +133,7 @@ def _attach_history(service: Service, config: Config, store: Store) -> None:
     def mirrors() -> MirrorCatchUp:
         return started(MirrorCatchUp(*parts))
 
-    def started(reader: _Reader) -> _Reader:
+    def started[Reader: HistoryService | MirrorCatchUp](reader: Reader) -> Reader:
         service.forget_worker.readers.append(reader.invalidate)
         service.start_soon(reader.run)
         return reader

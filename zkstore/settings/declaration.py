@@ -4,12 +4,10 @@ from contextlib import suppress
 from dataclasses import field, fields
 from enum import Enum
 from inspect import get_annotations
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from zkstore.common import durations
 from zkstore.settings.plain import ValueParser
-
-_T = TypeVar("_T")
 
 
 class Setting(NamedTuple):
@@ -57,7 +55,9 @@ class Setting(NamedTuple):
                 return str(value.value if isinstance(value, Enum) else value)
 
 
-def setting(default: _T, key: str, parse: ValueParser, text: str, *, secret: bool = False, several: bool = False) -> _T:
+def setting[T](
+    default: T, key: str, parse: ValueParser, text: str, *, secret: bool = False, several: bool = False
+) -> T:
     """Return a dataclass field that is a setting. Like `dataclasses.field`, it has the type of its default."""
     declared = {"key": key, "parse": parse, "help": text, "secret": secret, "several": several}
     return field(default=default, repr=not secret, metadata=declared)

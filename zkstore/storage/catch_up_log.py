@@ -1,7 +1,7 @@
 """The view of the log from which a leader reads segments for learners that are catching up."""
 
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from zkstore.common import failpoints
 from zkstore.common.background import BackgroundCall
@@ -13,10 +13,10 @@ from zkstore.storage.segment_chain import RewrittenRange, SegmentEnd
 _WAIT_S: Final = 0.02  # Enough for a read from a healthy disk. A slower one is picked up at the leader's next tick.
 _FETCHES_KEPT: Final = 8
 
-Uncommitted: TypeAlias = Callable[[], Iterable[tuple[Segment, object]]]
+type Uncommitted = Callable[[], Iterable[tuple[Segment, object]]]
 """Returns a replica's `pending`: the segments that it holds until their commit."""
 
-_Key: TypeAlias = tuple[int, int, RewrittenRange | None]
+type _Key = tuple[int, int, RewrittenRange | None]
 
 
 class _Fetched(NamedTuple):

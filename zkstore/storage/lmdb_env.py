@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from threading import Lock, Thread
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import lmdb
 
@@ -54,8 +54,6 @@ _DAMAGE: Final = (
     lmdb.PageNotFoundError,
     lmdb.VersionMismatchError,
 )
-
-T = TypeVar("T")
 
 
 class Environment:
@@ -158,7 +156,7 @@ class Environment:
             os.close(self.descriptor)
             self.descriptor = -1
 
-    def write(self, change: Callable[[Any], T]) -> T:
+    def write[T](self, change: Callable[[Any], T]) -> T:
         """Run `change` in one atomic write batch, which is durable when this returns.
 
         `change` may run more than once. Raises DiskFullError, StorageError and whatever `change` raises.

@@ -26,7 +26,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from shlex import quote
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from zkstore.common import failpoints
 from zkstore.errors import DamageError, MisplacedError, StorageError
@@ -45,7 +45,7 @@ from zkstore.storage.snapshots import Snapshot, Snapshots
 from zkstore.storage.tree_image import ImageMark
 lazy from zkstore.storage import quarantine
 
-Loaded: TypeAlias = tuple[Tree, ImageMark]
+type Loaded = tuple[Tree, ImageMark]
 
 
 @dataclass(slots=True)

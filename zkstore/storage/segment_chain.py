@@ -5,7 +5,7 @@ zxid.
 """
 
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from zkstore.consensus.log_reader import LogPosition
 from zkstore.errors import DamageError
@@ -20,7 +20,7 @@ MEMBER_ADVICE: Final = (
 """The only safe way to repair one member. A restored or repaired directory would fork from its ensemble's history."""
 
 
-SegmentEnd: TypeAlias = LogPosition
+SegmentEnd = LogPosition
 """A position in the chain: a segment's last zxid and its CRC. Both are 0 before the first segment."""
 
 

@@ -11,7 +11,7 @@ transaction.
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgpack
 
@@ -27,8 +27,6 @@ SLICE_BYTES: Final = 4 << 20
 """The most that is read in one view. It bounds how long a reader blocks map growth and holds up the event loop."""
 
 _SLICE_SEGMENTS: Final = 256
-
-T = TypeVar("T")
 
 
 class SegmentTable:
@@ -218,7 +216,7 @@ class SegmentTable:
         failpoints.hit("log.restart.after_sync")
         self.end = start
 
-    def _write(self, change: Callable[[Any], T]) -> T:
+    def _write[T](self, change: Callable[[Any], T]) -> T:
         """Run a write batch, and record the table's size. `used_bytes` then never has to read a damaged file."""
 
         def measured(batch: Any) -> tuple[int, T, int]:

@@ -3,12 +3,9 @@
 import time
 from collections import Counter
 from collections.abc import Mapping
-from typing import TypeVar
-
-_Number = TypeVar("_Number", int, float)
 
 
-def percentile(counts: Mapping[_Number, int], fraction: float) -> _Number:
+def percentile[Number: (int, float)](counts: Mapping[Number, int], fraction: float) -> Number:
     """Return a histogram's percentile, such as the median for a `fraction` of 0.5, or 0 if the histogram is empty."""
     rank = fraction * sum(counts.values())
     seen = 0

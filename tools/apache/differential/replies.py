@@ -5,7 +5,7 @@ set. Unordered lists of names are sorted. Everything else is kept exactly, and f
 """
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from zkstore.errors import ZkStoreError
 from zkstore.model.stat import Stat
@@ -103,7 +103,7 @@ CLOSED = ConnectionEnd("closed")
 SILENT = ConnectionEnd("silent")
 NOT_OPEN = ConnectionEnd("not open")
 
-Seen: TypeAlias = Connected | SeenReply | SeenEvent | Fence | Bytes | ConnectionEnd
+type Seen = Connected | SeenReply | SeenEvent | Fence | Bytes | ConnectionEnd
 
 FENCE_XID = 0x7FFF0001
 """The xid of fences. The xids of scripts count from 1."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from tools.apache.differential.known_differences import masked
 from tools.apache.differential.lockstep import Log, ServerDriver
@@ -17,8 +17,6 @@ from tools.apache.differential.script import Connect, Frame, SendRequest, Step, 
 from tools.harness.servers import under_test
 from tools.harness.servers.under_test import SUPER_CREDENTIAL, RunningServer, ServerUnderTest
 from zkstore.protocol.opcodes import Opcode
-
-T = TypeVar("T")
 
 Address = tuple[str, int]
 
@@ -107,7 +105,7 @@ def bursts(script: Sequence[Step]) -> Iterator[tuple[int, list[Step]]]:
             burst = []
 
 
-def shrink(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> list[T]:
+def shrink[T](items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> list[T]:
     """Return a subsequence of `items` for which `fails` still holds, and from which no single item can be removed."""
     kept = list(items)
     size = len(kept) // 2

@@ -4,12 +4,12 @@ Steps use labels, so that a script means the same on every server and in every r
 znode, `a` is a connection, `s1` is a session, and zxids count from the start of the run.
 """
 
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from zkstore.protocol.multi import MultiRequest
 from zkstore.protocol.opcodes import Opcode
 
-Body: TypeAlias = Any
+type Body = Any
 """A request record from `zkstore.protocol`, or raw bytes."""
 
 
@@ -61,7 +61,7 @@ class CloseLink(NamedTuple):
     link: str
 
 
-Step: TypeAlias = Connect | SendRequest | Frame | CloseLink
+type Step = Connect | SendRequest | Frame | CloseLink
 
 
 def rooted(value: Any, root: bytes, base_zxid: int) -> Any:

@@ -6,7 +6,7 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from tools.harness import load
 from tools.harness.load_requests import Nodes
@@ -24,7 +24,6 @@ WARM_UP_CONNECTIONS = 30
 FIRST_WARM_UP_FACTOR = 3
 """The first load's warm-up is longer, because Java then compiles the code that all requests share."""
 
-T = TypeVar("T")
 
 Subject = RunningServer | EnsembleUnderTest
 Rows = Sequence[LoadRow | ValueRow]
@@ -57,7 +56,7 @@ class MeasurePlan(ServerPair):
         return self.programs() if self.theirs_is_release else [self.ours]
 
 
-def alternating(subjects: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
+def alternating[T](subjects: Sequence[T], rounds: int) -> Iterator[tuple[int, T]]:
     """Yield (index, subject) once per round. The order alternates, because going first biases a result."""
     numbered = list(enumerate(subjects))
     for number in range(rounds):

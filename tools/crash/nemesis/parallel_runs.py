@@ -5,19 +5,17 @@ import signal
 from collections.abc import Callable, Generator, Iterable
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
-from typing import Any, TypeVar
+from typing import Any
 
 from tools.harness.command_line import clean_up_on_sigterm
 from zkstore.errors import ConfigError
-
-_Result = TypeVar("_Result")
 
 
 class ParallelRunsError(Exception):
     """A process of the test itself has failed."""
 
 
-def in_parallel(jobs: Iterable[Callable[[], _Result]], lanes: int) -> Generator[tuple[int, _Result]]:
+def in_parallel[Result](jobs: Iterable[Callable[[], Result]], lanes: int) -> Generator[tuple[int, Result]]:
     """Yield each job's lane, from 1, and its result, as it finishes. A job is taken only once a lane is free.
 
     A job's ConfigError is raised here. Closing the iterator ends the running jobs, which stop their own servers.

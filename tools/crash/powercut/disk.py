@@ -17,14 +17,14 @@ The model guarantees less than any common file system, so code that survives her
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from random import Random
-from typing import Final, TypeAlias
+from typing import Final
 
 from tools.crash.powercut.events import ROOT, Create, Event, Mapped, Recording, Remove, Rename, Resize, Sync, Write
 
 SECTOR_BYTES: Final = 512
 
-DirectoryChange: TypeAlias = Create | Rename | Remove
-Image: TypeAlias = dict[str, bytes | None]
+type DirectoryChange = Create | Rename | Remove
+type Image = dict[str, bytes | None]
 """The content at each path. None stands for a directory."""
 
 

@@ -5,7 +5,7 @@ Files and directories are identified by `node` numbers, which survive a rename. 
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import msgpack
 
@@ -72,7 +72,7 @@ class Marker(NamedTuple):
     value: Any
 
 
-Event: TypeAlias = Write | Resize | Sync | Create | Rename | Remove | Mapped | Marker
+type Event = Write | Resize | Sync | Create | Rename | Remove | Mapped | Marker
 
 _KINDS: Final[tuple[type[Any], ...]] = (Write, Resize, Sync, Create, Rename, Remove, Mapped, Marker)
 

@@ -1,7 +1,7 @@
 """Replays a txn log into a plain dictionary, and keeps each change. So the laws see every moment, however short."""
 
 from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from tools.harness.in_use.users import Acls
 from zkstore.model import txns
@@ -20,7 +20,7 @@ class Znode(NamedTuple):
     mzxid: int = 0
 
 
-Tree: TypeAlias = Mapping[str, Znode]
+type Tree = Mapping[str, Znode]
 
 _FIRST_TREE: Final[Tree] = dict.fromkeys(("/", SYSTEM, f"{SYSTEM}/quota", f"{SYSTEM}/config"), Znode())
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 from kazoo.client import KazooClient
 from kazoo.retry import KazooRetry
@@ -11,8 +11,7 @@ from kazoo.security import ACL, Id, make_digest_acl_credential
 from tools.harness.raw_client import TIMEOUT_S
 from zkstore.model.acl import ADMIN, ALL, OPEN_ACL, Acl
 
-T = TypeVar("T")
-Acls: TypeAlias = tuple[Acl, ...]
+type Acls = tuple[Acl, ...]
 
 QUICK_RECONNECTS: Final = {"max_tries": -1, "max_delay": 0.5}
 """By default kazoo doubles its pause without a limit, and so sleeps long after an outage."""
@@ -66,7 +65,7 @@ def for_kazoo(acl: Acls) -> list[ACL]:
     return [ACL(entry.perms, Id(entry.scheme, entry.id)) for entry in acl]
 
 
-def patiently(request: Callable[..., T], *arguments: object) -> T:
+def patiently[T](request: Callable[..., T], *arguments: object) -> T:
     """Repeat a kazoo request whose connection is lost. A command may move a client to another server."""
     reply: T = KazooRetry(max_tries=-1, deadline=TIMEOUT_S)(request, *arguments)
     return reply

@@ -6,12 +6,10 @@ What remains is mostly what the failure needs.
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from tools.harness.plans.case import Case
 from tools.harness.plans.faults import Fault
-
-Part = TypeVar("Part")
 
 _TIMES: Final = (0.25, 0.5, 0.75, 0.9)
 _WAIT_MS_MIN: Final = 50
@@ -42,7 +40,7 @@ def shrunk(case: Case, fails: Callable[[Case], bool], *, runs_max: int) -> Case:
     return case
 
 
-def minimize(parts: Sequence[Part], fails: Callable[[list[Part]], bool]) -> list[Part]:
+def minimize[Part](parts: Sequence[Part], fails: Callable[[list[Part]], bool]) -> list[Part]:
     """Remove ever smaller chunks of `parts` as long as `fails` holds, and return the rest."""
     kept = list(parts)
     size = len(kept)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM, Signals
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias, get_args
+from typing import Any, Final, NamedTuple, Protocol, get_args
 
 import trio
 
@@ -207,7 +207,7 @@ class ClientFault(NamedTuple):
     seed: int
 
 
-ServerFault: TypeAlias = (
+ServerFault = (
     Kill
     | KillAll
     | Power
@@ -228,7 +228,7 @@ ServerFault: TypeAlias = (
     | Leave
     | Visit
 )
-Fault: TypeAlias = ServerFault | ClientFault
+Fault = ServerFault | ClientFault
 
 _TYPES: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(Fault)}
 

@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import pairwise
 from random import Random
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -20,8 +20,6 @@ from tools.harness.load_requests import EPHEMERAL, connect_request, create_reque
 from tools.harness.real_runs.tree_comparison import USER
 from zkstore.client import OPEN_ACL, Acl, Client, Watch, connect
 from zkstore.errors import BadVersionError, ClientError, ConnectionLossError, RequestError, ZkStoreError
-
-T = TypeVar("T")
 
 ROOT: Final = "/load"
 COUNTER: Final = f"{ROOT}/counter"
@@ -87,7 +85,7 @@ class AcknowledgedWrites:
     holds: list[LockHold] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
 
-    async def write(self, path: str, value: bytes | None, request: Awaitable[T]) -> T:
+    async def write[T](self, path: str, value: bytes | None, request: Awaitable[T]) -> T:
         """Await and record a write to a znode that has one writer. Until the reply, the old value is possible too."""
         values = self.possible_values.setdefault(path, {None})
         values.add(value)

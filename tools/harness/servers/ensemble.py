@@ -3,7 +3,7 @@
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, Generic, NamedTuple, Protocol, Self, TypeVar
+from typing import Final, NamedTuple, Protocol, Self
 
 from tools.harness.servers import clock
 from tools.harness.servers.clock import ClockOffset
@@ -62,10 +62,7 @@ class _Server(Protocol):
     def kill(self) -> None: ...
 
 
-_S = TypeVar("_S", bound=_Server)
-
-
-class ProcessEnsemble(Generic[_S]):
+class ProcessEnsemble[S: _Server]:
     """Server processes by id. As a context manager, it starts them and kills them at the end.
 
     A single voter runs standalone, and the ids above `voters` are observers. Subclasses say what kind of server runs,
@@ -73,11 +70,11 @@ class ProcessEnsemble(Generic[_S]):
     """
 
     def __init__(
-        self, voters: int, make: Callable[[int, str], _S], network: ServerNetwork | None = None, ids: Sequence[int] = ()
+        self, voters: int, make: Callable[[int, str], S], network: ServerNetwork | None = None, ids: Sequence[int] = ()
     ) -> None:
         self.voters = range(1, voters + 1)
         self.network = network = network or ServerNetwork(ids or self.voters)
-        self.servers: dict[int, _S] = {}
+        self.servers: dict[int, S] = {}
         lines = "".join(f"{network.line(voter)}\n" for voter in self.voters) if voters > 1 else ""
         for server_id in ids or self.voters:
             own_line = "" if server_id in self.voters else f"{network.line(server_id)}:observer\n"

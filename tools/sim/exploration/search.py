@@ -2,10 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable
-from typing import Any, Protocol, TypeVar
-
-S = TypeVar("S", bound=Hashable)
-A = TypeVar("A")
+from typing import Any, Protocol
 
 
 class SearchReport(Protocol):
@@ -19,7 +16,7 @@ class SearchReport(Protocol):
     trace: list[Any]
 
 
-def breadth_first(
+def breadth_first[S: Hashable, A](
     report: SearchReport,
     start: S,
     actions: Callable[[S], Iterable[A]],
@@ -54,7 +51,7 @@ def breadth_first(
     report.is_complete = not frontier and report.violation is None
 
 
-def _trace_to(origin: dict[S, tuple[S, A] | None], state: S) -> list[A]:
+def _trace_to[S: Hashable, A](origin: dict[S, tuple[S, A] | None], state: S) -> list[A]:
     trace = []
     while (step := origin[state]) is not None:
         state, action = step

@@ -9,7 +9,7 @@ then applies txns and joins leaders ahead of its disk. Slow or not, a disk may f
 
 from collections import deque
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from tools.sim.exploration.disk import SIZE_MAX, ModelDisk, new_config, new_segment
 from tools.sim.exploration.observer import DiskView
@@ -98,7 +98,7 @@ class Observation(NamedTuple):
     arguments: tuple[Any, ...]
 
 
-Output: TypeAlias = Sent | DialledLink | Observation
+type Output = Sent | DialledLink | Observation
 
 
 class ServerSummary(NamedTuple):

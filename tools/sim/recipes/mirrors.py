@@ -3,7 +3,7 @@
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 import trio
 
@@ -17,7 +17,7 @@ from zkstore.model.paths import is_at_or_below
 from zkstore.model.txns import Txn, paths_of
 from zkstore.protocol.mirror import DETECTION_PATH
 
-Versions: TypeAlias = dict[str, tuple[bytes | None, int, int]]
+type Versions = dict[str, tuple[bytes | None, int, int]]
 """The data, czxid and mzxid of each znode, which is what a mirror's changes report."""
 
 _TOP: Final = "/services"

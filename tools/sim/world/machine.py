@@ -7,7 +7,7 @@ from pathlib import Path
 from random import Random
 from threading import Lock
 from types import coroutine
-from typing import Any, Final, Protocol, TypeVar, TypeVarTuple
+from typing import Any, Final, Protocol
 
 from tools.harness.plans.faults import AFTER, BEFORE
 from tools.sim.world.clock import Clock
@@ -25,8 +25,6 @@ _WORK_US_MAX: Final = 4_000
 _POLL_US: Final = 20_000
 _DISK_BYTES: Final = 1 << 40
 
-_Result = TypeVar("_Result")
-_Arguments = TypeVarTuple("_Arguments")
 _Coroutine = Coroutine[Any, Any, object]
 
 
@@ -121,7 +119,9 @@ class SimulatedMachine:
     async def sleep(self, seconds: float) -> None:
         await self._wait(int(seconds * 1e6))
 
-    async def in_thread(self, work: Callable[[*_Arguments], _Result], /, *arguments: *_Arguments) -> _Result:
+    async def in_thread[*Arguments, Result](
+        self, work: Callable[[*Arguments], Result], /, *arguments: *Arguments
+    ) -> Result:
         """Let other events come first, half of the time."""
         if (delay_us := self._random.randrange(-_WORK_US_MAX, _WORK_US_MAX)) > 0:
             await self._wait(delay_us * self.store.condition.factor // 4)

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from zkstore.admin import java_format, server_info
 from zkstore.admin.commands import ensemble
@@ -14,7 +14,7 @@ from zkstore.server.stats import ConnectionStats, SessionStats
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 
-Fields: TypeAlias = "Mapping[str, object]"
+type Fields = Mapping[str, object]
 
 _DIGEST_VERSION: Final = 0
 """Version 0 marks zkstore's own digest algorithm. Apache's versions start at 1."""

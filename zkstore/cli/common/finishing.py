@@ -6,7 +6,7 @@ import signal
 import threading
 from collections.abc import Awaitable, Callable, Collection
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import trio
 
@@ -19,8 +19,6 @@ from zkstore.client.restoring.planner import Plan
 from zkstore.client.session.state import SessionState
 from zkstore.common.progress import Progress
 from zkstore.errors import StorageError
-
-T = TypeVar("T")
 
 _WARN_AFTER_S: Final = 30.0  # This outlasts an election or a restart.
 
@@ -51,7 +49,7 @@ class Writes:
         self._options = options
         self._advice = ""
 
-    def run(self, work: Callable[[Client], Awaitable[T]]) -> T:
+    def run[T](self, work: Callable[[Client], Awaitable[T]]) -> T:
         """Connect, and call `work`. Raises StorageError after Ctrl-C, SIGTERM or SIGHUP.
 
         A signal stops only `work`, and leaves the connection open, so that temporary ACLs can be taken back.
@@ -79,7 +77,7 @@ class Writes:
             explain=explain,
         )
 
-    async def _run(self, work: Callable[[Client], Awaitable[T]]) -> T:
+    async def _run[T](self, work: Callable[[Client], Awaitable[T]]) -> T:
         failure: BaseException
         async with client_of(self._options.server, self._options) as client, trio.open_nursery() as nursery:
             nursery.start_soon(_cancel_on_signal, nursery.cancel_scope)

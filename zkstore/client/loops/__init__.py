@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Generator
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 lazy import socket
 lazy import ssl
 
@@ -19,8 +19,6 @@ import anyio.lowlevel
 from zkstore.common.system import clock_s as clock_s
 lazy from zkstore.client.loops.asyncio_loop import AsyncioLoop
 lazy from zkstore.client.loops.trio_loop import TrioLoop
-
-T = TypeVar("T")
 
 
 class Latch(Protocol):
@@ -159,7 +157,7 @@ def end_of_channel() -> type[Exception]:
     return sys.modules["trio"].EndOfChannel if wants_trio() else anyio.EndOfStream
 
 
-class Mailbox(Generic[T]):
+class Mailbox[T]:
     """An unbounded channel for asyncio and trio. You can create it before the event loop starts."""
 
     def __init__(self) -> None:

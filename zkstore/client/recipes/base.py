@@ -5,7 +5,7 @@ import uuid
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 from weakref import WeakKeyDictionary
 
 import anyio
@@ -30,8 +30,6 @@ from zkstore.errors import (
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
 from zkstore.model.watches import WatchKind
-
-T = TypeVar("T")
 
 _CLEAN_UP_S_MAX: Final = 1.0
 SENDS_MAX: Final = 20
@@ -68,7 +66,7 @@ class RecipeBase:
         else:
             await retry(partial(make_within, ops, self.path, path, self._acl))
 
-    async def _write_once(self, parent: str, write: Callable[[CommitMarker], Awaitable[T]]) -> T:
+    async def _write_once[T](self, parent: str, write: Callable[[CommitMarker], Awaitable[T]]) -> T:
         """Call `write` with a commit marker below `parent`.
 
         If the session is lost and `write` has certainly written nothing, try again in the next session.
@@ -262,7 +260,7 @@ class WatchGroup:
         """Read and watch the znode. If it is missing, return None and watch nothing."""
         return await self._read(self._ops.get, path, WatchKind.DATA)
 
-    async def _read(self, read: Callable[..., Awaitable[T]], path: str, kind: WatchKind) -> T | None:
+    async def _read[T](self, read: Callable[..., Awaitable[T]], path: str, kind: WatchKind) -> T | None:
         watch = self._one_shots.get((path, kind))
         if watch is None or watch.closed:
             watch = self._one_shots[path, kind] = OneShotWatch(self.wake)

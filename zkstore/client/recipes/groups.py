@@ -8,7 +8,7 @@ import uuid
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final, Generic, NamedTuple, Self, TypeVar
+from typing import Any, Final, NamedTuple, Self
 
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of, parent_of
@@ -29,8 +29,6 @@ from zkstore.errors import ClientError, ConfigError
 from zkstore.model.acl import Acl
 lazy from zkstore.client.recipes.mirror import Changes, Mirror
 
-T = TypeVar("T")
-
 _STATUSES: Final = ("STARTING", "ALIVE", "WARNING", "STOPPING", "STOPPED", "DEAD")
 _NO_CLASS: Final = (
     "the metadata for %s is announced as a Java Map, and Curator's readers that expect another class fail for the whole"
@@ -40,7 +38,7 @@ _NO_CLASS: Final = (
 _log = logging.getLogger("zkstore.client.services")
 
 
-class MemberChange(NamedTuple, Generic[T]):
+class MemberChange[T](NamedTuple):
     """A member joined (CREATED), changed its data (CHANGED) or left (DELETED).
 
     Attributes:
@@ -59,7 +57,7 @@ class MemberChange(NamedTuple, Generic[T]):
     is_initial: bool
 
 
-class Members(AsyncOnly, LiveMapping[T]):
+class Members[T](AsyncOnly, LiveMapping[T]):
     """The base of `Group` and `LiveService`: a live mapping of one znode's children, by name."""
 
     def __init__(self, mirror: Mirror) -> None:
@@ -158,7 +156,7 @@ class Members(AsyncOnly, LiveMapping[T]):
         await self._mirror.__aexit__()
 
 
-class MemberChanges(Generic[T]):
+class MemberChanges[T]:
     """An iterator over the changes of a group or a service."""
 
     def __init__(self, members: Members[T], changes: Changes) -> None:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Hasha
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from functools import partial, wraps
 from types import TracebackType
-from typing import Any, Final, Literal, NamedTuple, ParamSpec, TypeVar, cast, get_args, overload
+from typing import Any, Final, Literal, NamedTuple, cast, get_args, overload
 from weakref import WeakKeyDictionary
 
 import anyio
@@ -22,10 +22,6 @@ from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, why_gone
 from zkstore.errors import ConfigError, ConnectionLossError, LockLostError, LockTimeoutError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
-
-T = TypeVar("T")
-P = ParamSpec("P")
-
 
 _NAME_BYTES_MAX: Final = 65_536
 _LEASES_MAX: Final = 10**100 - 1
@@ -153,7 +149,7 @@ class Lock(AsyncOnly, RecipeBase):
         """
         await self._pop_turn(self._acquired).__aexit__(None, None, None)
 
-    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+    def __call__[**P, T](self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
         """As a decorator: hold the lock during each call of an async function."""
         if not inspect.iscoroutinefunction(function):
             raise TypeError(f"this lock decorates async functions, not {function!r}; for others use connect_blocking()")
@@ -387,7 +383,7 @@ class Election(Lock):
         """
         return next(iter(await self.contenders()), None)
 
-    async def run(self, function: Callable[[Held], Awaitable[T]]) -> T:
+    async def run[T](self, function: Callable[[Held], Awaitable[T]]) -> T:
         """Call `function(held)` each time you become the leader, until it returns or raises. Returns its result.
 
         If you lose the leadership, the call is cancelled and you rejoin the election.

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import anyio
 
@@ -31,8 +31,6 @@ from zkstore.errors import (
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
 from zkstore.model.watches import EventType
-
-T = TypeVar("T")
 
 SERVER_IS_FULL: Final = "the server may be out of memory or disk space, which its log would show"
 _PAUSE_S: Final = 0.1
@@ -65,7 +63,7 @@ class RecipeClient(Protocol):
     def in_background(self, function: Callable[[], Awaitable[object]]) -> None: ...
 
 
-async def retry(request: Callable[[], Awaitable[T]], *, waits_for_room: bool = True) -> T:
+async def retry[T](request: Callable[[], Awaitable[T]], *, waits_for_room: bool = True) -> T:
     """Repeat `request` until it succeeds or fails with a permanent error. It must be safe to send twice.
 
     Without `waits_for_room`, the SystemFailureError of a server that is out of memory or disk space is raised at once.
@@ -86,7 +84,7 @@ async def retry(request: Callable[[], Awaitable[T]], *, waits_for_room: bool = T
             await anyio.sleep(_PAUSE_S)
 
 
-async def in_any_session(
+async def in_any_session[T](
     client: RecipeClient, read: Callable[[Operations], Awaitable[T]], *, is_patient: bool = False
 ) -> T:
     """Run `read`, and repeat it in the next session if its session ends. Raises SessionLostError if none follows."""

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from enum import Enum
 from functools import lru_cache
-from typing import Final, TypeAlias
+from typing import Final
 
 from zkstore import errors
 from zkstore.client.client import Client
@@ -23,7 +23,7 @@ from zkstore.model.record import data_of
 UNREADABLE: Final = (interim_acls.NOBODY_ENTRY,)
 """Stands for an ACL that the user may not read. Such an ACL is closed."""
 
-ParentAcls: TypeAlias = Mapping[bytes, tuple[Acl, ...]]
+type ParentAcls = Mapping[bytes, tuple[Acl, ...]]
 """The parents that were public in the source, each with its ACL in the target."""
 
 

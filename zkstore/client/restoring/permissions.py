@@ -6,7 +6,7 @@ rights. A client knows less, such as nothing of skipACL, so `ask_server` tests e
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import anyio.to_thread
 
@@ -34,7 +34,7 @@ _NEEDED: Final = {
     StepVerb.SET_ACL: acls.ADMIN,
 }
 
-Examples: TypeAlias = Mapping[tuple[str, int], SubtreeWrite]
+type Examples = Mapping[tuple[str, int], SubtreeWrite]
 """For a znode and a permission, one step that stands for all that need the permission there."""
 
 

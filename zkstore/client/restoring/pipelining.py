@@ -2,18 +2,16 @@
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 
 from zkstore.errors import ZkStoreError
 
-T = TypeVar("T")
-
 _IN_FLIGHT_MAX: Final = 64
 
 
-async def pipelined(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> AsyncGenerator[tuple[str, T]]:
+async def pipelined[T](paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) -> AsyncGenerator[tuple[str, T]]:
     """Yield each path, in order, with the result of `ask`. Raises the error of the first path that fails."""
     for first in range(0, len(paths), _IN_FLIGHT_MAX):
         part = paths[first : first + _IN_FLIGHT_MAX]
@@ -28,7 +26,7 @@ async def pipelined(paths: Sequence[str], ask: Callable[[str], Awaitable[T]]) ->
             yield path, reply
 
 
-async def subtrees(
+async def subtrees[T](
     tops: list[str], ask: Callable[[str], Awaitable[tuple[T, list[str]] | None]], is_wanted: Callable[[str], bool]
 ) -> AsyncGenerator[tuple[str, T]]:
     """Walk some znodes and their wanted descendants, level by level.
@@ -47,7 +45,7 @@ async def subtrees(
         level = list(filter(is_wanted, below))
 
 
-async def _ask_one(ask: Callable[[str], Awaitable[T]], path: str, results: dict[str, T | ZkStoreError]) -> None:
+async def _ask_one[T](ask: Callable[[str], Awaitable[T]], path: str, results: dict[str, T | ZkStoreError]) -> None:
     try:
         results[path] = await ask(path)
     except ZkStoreError as error:

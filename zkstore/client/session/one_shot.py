@@ -12,7 +12,7 @@ from contextlib import suppress
 from itertools import product
 from threading import Thread
 from time import monotonic
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkstore.client.connect_string import Address
 from zkstore.client.session import sasl_login
@@ -39,13 +39,12 @@ from zkstore.protocol.records import AuthPacket, ConnectRequest, ReplyHeader, Re
 OPEN_S_MAX: Final = 1.0
 """If opening takes longer, the caller falls back to `connect`, which shows the user what is being tried."""
 
-T = TypeVar("T")
 
 _Endpoint = tuple[socket.AddressFamily, tuple[Any, ...]]
 """A server's address, in the form that the socket calls take."""
 
 
-def finish(coroutine: Coroutine[Any, Any, T]) -> T:
+def finish[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends."""
     try:
         coroutine.send(None)

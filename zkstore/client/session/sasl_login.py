@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 lazy import secrets
 
 lazy import anyio.to_thread
@@ -19,8 +19,6 @@ from zkstore.protocol.records import ReplyHeader, RequestHeader, SaslPacket
 lazy from zkstore.client import loops
 lazy from zkstore.common import gssapi
 lazy from zkstore.protocol import digest_md5
-
-_Result = TypeVar("_Result")
 
 SCHEME: Final = "sasl"
 
@@ -81,7 +79,7 @@ async def _log_in_gssapi(server: str, exchange: TokenExchange) -> None:
         raise TicketError(f"no login by Kerberos at {server}: {error}") from None
 
 
-async def _run_in_thread(work: Callable[[], _Result]) -> _Result:
+async def _run_in_thread[Result](work: Callable[[], Result]) -> Result:
     """Run `work` in a thread, because it may wait for the KDC. Without an event loop, call it directly."""
     if "anyio" not in sys.modules:
         return work()

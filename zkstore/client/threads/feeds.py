@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import AsyncIterable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, Generic, Self, TypeVar
+from typing import Final, Self
 
 from zkstore.client.loops import Mailbox
 from zkstore.client.threads.callbacks import CallbackQueue, call_back, check_callback
@@ -22,12 +22,11 @@ _ENDED: Final = "no more items will arrive"
 _AHEAD_MAX: Final = 64
 """`on_each` queues at most this many calls of its callback, so that a slow callback slows the source of the items."""
 
-T = TypeVar("T")
 
 log = logging.getLogger("zkstore.client")
 
 
-class BlockingFeed(ABC, Generic[T]):
+class BlockingFeed[T](ABC):
     """A blocking stream of items: use `for item in feed`, or `feed.receive()`. A `with` block closes it."""
 
     @abstractmethod
@@ -140,7 +139,7 @@ class BlockingWatch(BlockingFeed[WatchEvent]):
                 log.log(level, "the callback %r gets no more events: %s", self._callback, error)
 
 
-class BlockingIterator(BlockingFeed[T]):
+class BlockingIterator[T](BlockingFeed[T]):
     """A blocking wrapper for an async iterator, such as `client.states()` or `mirror.changes()`."""
 
     def __init__(self, loop: LoopThread, items: AsyncIterable[T]) -> None:

@@ -12,7 +12,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import Context
 from functools import partial
 from types import TracebackType
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import anyio
 
@@ -39,7 +39,6 @@ _GRACE_S: Final = 0.1
 
 _CLOSED: Final = "the client is closed"
 
-T = TypeVar("T")
 
 log = logging.getLogger("zkstore.client")
 
@@ -63,7 +62,7 @@ class ParentsLockError(LockLostError, RuntimeError):
         super().__init__(message or "this lock was taken before a fork, so the parent process holds it, not this one")
 
 
-class LoopJob(Generic[T]):
+class LoopJob[T]:
     """An async function that runs as a task of the loop, and its result."""
 
     __slots__ = ("_error", "_function", "_latches", "_traceback", "_value", "done", "task")
@@ -241,11 +240,11 @@ class LoopThread:
 
     # --- work -------------------------------------------------------------------------------------
 
-    def call(self, function: Callable[[], Awaitable[T]]) -> T:
+    def call[T](self, function: Callable[[], Awaitable[T]]) -> T:
         """Run an async function in the loop and wait for it. Ctrl-C and a time limit cancel it."""
         return self._run_job(LoopJob(function), deadline_in(None)).result()  # the caller's `time_limit`, if any
 
-    def call_and_join(self, function: Callable[[], Awaitable[T]], clean_up_s: float) -> T:
+    def call_and_join[T](self, function: Callable[[], Awaitable[T]], clean_up_s: float) -> T:
         """Like `call`, but wait up to `clean_up_s` for a cancelled function to end. Another Ctrl-C ends that wait."""
         self.check_caller()
         job = LoopJob(function)
@@ -254,7 +253,7 @@ class LoopThread:
         finally:
             job.done.wait(clock_s() + clean_up_s)
 
-    def run_sync(self, function: Callable[[], T]) -> T:
+    def run_sync[T](self, function: Callable[[], T]) -> T:
         """Run a non-blocking function between two steps of the loop, or in this thread if the loop is not running."""
 
         async def in_loop() -> T:
@@ -274,7 +273,7 @@ class LoopThread:
             error_for_threads(error)
             raise
 
-    def _run_job(self, job: LoopJob[T], deadline: float | None) -> LoopJob[T]:
+    def _run_job[T](self, job: LoopJob[T], deadline: float | None) -> LoopJob[T]:
         try:
             self.start(job)
             if not job.done.wait(deadline):
@@ -353,7 +352,7 @@ class LoopThread:
         self._jobs.discard(job)
 
 
-class OpenBlock(Generic[T]):
+class OpenBlock[T]:
     """An `async with` block that a task holds open on behalf of a thread.
 
     Entering and exiting cannot be separate jobs, because a cancel scope must be exited by the task that entered it.

@@ -10,12 +10,10 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from zkstore.client.threads import green
 from zkstore.common.system import clock_s
-
-T = TypeVar("T")
 
 
 class _PollSelector(selectors.SelectSelector):
@@ -86,7 +84,7 @@ class PrivateLoop(asyncio.SelectorEventLoop):
             if f"{name}.".startswith("zkstore.client."):
                 logging.getLogger(name).addFilter(_log_in_hub)
 
-    def run_in_executor(self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
+    def run_in_executor[T](self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
         """Run `func`, such as a name look-up, in a daemon thread instead of asyncio's pool.
 
         Python waits for that pool at exit, and shuts it down when the main thread ends, although other threads may

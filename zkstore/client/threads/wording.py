@@ -1,11 +1,9 @@
 """Rewords the async client's docstrings for threads, and chooses the error messages for them."""
 
 import re
-from typing import Final, TypeVar
+from typing import Final
 
 from zkstore.client.mistakes import NotOpenError
-
-E = TypeVar("E", bound=BaseException)
 
 _FOR_THREADS: Final = tuple(
     (re.compile(pattern), replacement)
@@ -44,7 +42,7 @@ def doc_for_threads(doc: str | None) -> str | None:
     return doc
 
 
-def error_for_threads(error: E) -> E:
+def error_for_threads[E: BaseException](error: E) -> E:
     """Give `error` its message for threads, if it has one, and return it."""
     if isinstance(error, NotOpenError):
         error.args = (error.for_threads,)

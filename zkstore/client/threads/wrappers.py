@@ -26,7 +26,7 @@ import threading
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from types import FrameType
-from typing import Any, ClassVar, Concatenate, Final, Generic, NamedTuple, ParamSpec, Self, TypeVar, cast, get_args
+from typing import Any, ClassVar, Concatenate, Final, NamedTuple, Self, cast, get_args
 
 from zkstore.client.session.session import FIRST_CONNECTION_S
 from zkstore.client.threads.feeds import BlockingIterator, BlockingWatch
@@ -36,14 +36,10 @@ from zkstore.client.threads.wording import doc_for_threads, error_for_threads
 from zkstore.common.system import clock_s
 from zkstore.errors import SessionLostError
 
-A = TypeVar("A")
-T = TypeVar("T")
-P = ParamSpec("P")
-
 _POLL_INTERVAL_S: Final = 0.05
 
 
-class BlockingWrapper(Generic[A]):
+class BlockingWrapper[A]:
     """Wraps an async object for use from threads. Only the loop's thread changes the object itself."""
 
     _survives_fork: ClassVar[bool] = True
@@ -92,19 +88,16 @@ class BlockingWrapper(Generic[A]):
         """Return the object whose attributes `Forwarded` reads."""
         return self._inner
 
-    def _call(self, function: Callable[[], Awaitable[T]]) -> T:
+    def _call[T](self, function: Callable[[], Awaitable[T]]) -> T:
         return self._loop.call(function)
 
-    def _feed(self, function: Callable[[], AsyncIterable[T]]) -> BlockingIterator[T]:
+    def _feed[T](self, function: Callable[[], AsyncIterable[T]]) -> BlockingIterator[T]:
         return BlockingIterator(self._loop, self._loop.run_sync(function))
 
-    def _wrap(self, wrapper: type[W], function: Callable[[], Any]) -> W:
+    def _wrap[W: BlockingWrapper[Any]](self, wrapper: type[W], function: Callable[[], Any]) -> W:
         given = wrapper(self._loop, self._loop.run_sync(function))
         given._make = functools.partial(self._wrap, wrapper, function)
         return given
-
-
-W = TypeVar("W", bound=BlockingWrapper[Any])
 
 
 class _Entry(NamedTuple):
@@ -115,7 +108,7 @@ class _Entry(NamedTuple):
     thread: int
 
 
-class ContextWrapper(BlockingWrapper[A]):
+class ContextWrapper[A](BlockingWrapper[A]):
     """Wraps an async context manager. A subclass's `__enter__` calls `_enter`, and chooses the value for `as`."""
 
     def __init__(self, loop: LoopThread, inner: A) -> None:
@@ -127,7 +120,9 @@ class ContextWrapper(BlockingWrapper[A]):
         wrapper._entries = self._entries  # The child may reach the end of a block that the parent has entered.
         return wrapper
 
-    def _enter(self, manager: AbstractAsyncContextManager[T], wrap: Callable[[T, OpenBlock[T]], W]) -> W:
+    def _enter[T, W: BlockingWrapper[Any]](
+        self, manager: AbstractAsyncContextManager[T], wrap: Callable[[T, OpenBlock[T]], W]
+    ) -> W:
         self._loop.check_caller()
         block = OpenBlock(self._loop, manager)
         entry = _Entry(block, sys._getframe(2), threading.get_ident())  # the frame that called `__enter__`
@@ -164,7 +159,7 @@ class ContextWrapper(BlockingWrapper[A]):
             raise
 
 
-class OpenableWrapper(BlockingWrapper[A]):
+class OpenableWrapper[A](BlockingWrapper[A]):
     """Wraps an async context manager that returns itself on entry, and that ends silently with its client.
 
     With `wait=False`, and after a fork, the wrapper may be open while the async object still waits for a server.
@@ -267,7 +262,7 @@ class OpenableWrapper(BlockingWrapper[A]):
         block = self._block
         return None if block is None or block.is_entered else block
 
-    def _call(self, function: Callable[[], Awaitable[T]]) -> T:
+    def _call[T](self, function: Callable[[], Awaitable[T]]) -> T:
         if (block := self._waiting_block()) is None:
             return super()._call(function)
 
@@ -279,7 +274,7 @@ class OpenableWrapper(BlockingWrapper[A]):
 
         return super()._call(once_entered)
 
-    def _feed(self, function: Callable[[], AsyncIterable[T]]) -> BlockingIterator[T]:
+    def _feed[T](self, function: Callable[[], AsyncIterable[T]]) -> BlockingIterator[T]:
         if (block := self._waiting_block()) is None:
             return super()._feed(function)
 
@@ -291,7 +286,7 @@ class OpenableWrapper(BlockingWrapper[A]):
         return BlockingIterator(self._loop_thread, once_entered())
 
 
-class LiveWrapper(OpenableWrapper[A]):
+class LiveWrapper[A](OpenableWrapper[A]):
     """Wraps a live local copy of znodes, such as a mirror. If it was open at a fork, it reopens in the child.
 
     Attributes:
@@ -335,7 +330,7 @@ class LiveWrapper(OpenableWrapper[A]):
         return not block.is_entered
 
 
-class Forwarded(Generic[T]):
+class Forwarded[T]:
     """Forwards to the async object's attribute of the same name. A property must be safe to read from any thread."""
 
     def __set_name__(self, owner: type, name: str) -> None:
@@ -358,7 +353,7 @@ class Forwarded(Generic[T]):
         raise AttributeError(f"{self._name} cannot be set")
 
 
-def blocking_method(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
+def blocking_method[**P, T](method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
     """Wrap an async method, so that the calling thread blocks until it has the result."""
 
     def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -369,7 +364,7 @@ def blocking_method(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Call
     return documented_as(method)(call)
 
 
-def plain_method(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
+def plain_method[**P, T](method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
     """Wrap a synchronous method whose result needs no wrapper."""
 
     def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -378,7 +373,9 @@ def plain_method(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatena
     return documented_as(method)(call)
 
 
-def factory_method(method: Callable[Concatenate[Any, P], Any], wrapper: type[W]) -> Callable[Concatenate[Any, P], W]:
+def factory_method[**P, W: BlockingWrapper[Any]](
+    method: Callable[Concatenate[Any, P], Any], wrapper: type[W]
+) -> Callable[Concatenate[Any, P], W]:
     """Wrap a synchronous method whose result needs a wrapper too."""
 
     def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> W:
@@ -387,7 +384,9 @@ def factory_method(method: Callable[Concatenate[Any, P], Any], wrapper: type[W])
     return documented_as(method, wrapper.__name__)(call)
 
 
-def chaining_method(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[W, P], W]:
+def chaining_method[**P, W: BlockingWrapper[Any]](
+    method: Callable[Concatenate[Any, P], Any],
+) -> Callable[Concatenate[W, P], W]:
     """Wrap a synchronous method that returns `self`."""
 
     def call(self: W, /, *args: P.args, **kwargs: P.kwargs) -> W:
@@ -397,7 +396,7 @@ def chaining_method(method: Callable[Concatenate[Any, P], Any]) -> Callable[Conc
     return documented_as(method, "Self")(call)
 
 
-def iterator_method(
+def iterator_method[**P, T](
     method: Callable[Concatenate[Any, P], AsyncIterable[T]],
 ) -> Callable[Concatenate[Any, P], BlockingIterator[T]]:
     """Wrap a method that returns an async iterator."""
@@ -412,7 +411,7 @@ def _bound(wrapper: BlockingWrapper[Any], method: Callable[..., Any], args: Any,
     return lambda: getattr(wrapper._inner, method.__name__)(*args, **kwargs)
 
 
-def documented_as(method: Callable[..., Any], result: str | None = None) -> Callable[[T], T]:
+def documented_as[T](method: Callable[..., Any], result: str | None = None) -> Callable[[T], T]:
     """Return a decorator that copies the name, signature and docstring of `method`, reworded for threads."""
 
     def describe(function: Any) -> Any:

@@ -6,12 +6,12 @@ The delays are those of RFC 8305.
 """
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from zkstore.consensus.dialling.hosts import HostCache
 from zkstore.consensus.wildcard_hosts import is_routable
 
-Address: TypeAlias = tuple[str, int]
+type Address = tuple[str, int]
 """A host name or IP address, and a port."""
 
 DIAL_TIMEOUT_S: Final = 2.0

@@ -5,7 +5,7 @@
 
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import trio
 
@@ -15,7 +15,7 @@ from zkstore.consensus.dialling.race import Address, Destination, Race, Target
 from zkstore.consensus.membership import ClientAddress
 from zkstore.net.resolver import RESOLVER, SocketAddress, reason, socket_address
 
-Connect: TypeAlias = Callable[[SocketAddress], Awaitable[socket.socket]]
+type Connect = Callable[[SocketAddress], Awaitable[socket.socket]]
 """Opens a connection. Raises OSError."""
 
 

@@ -6,7 +6,7 @@ A lease is a time for which a quorum has agreed not to expire a session (see the
 """
 
 from collections.abc import Callable
-from typing import TypeAlias, final
+from typing import final
 
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.protocol.jute import Reader
@@ -84,6 +84,6 @@ class NoLeases:
         return 0
 
 
-KeepAlive: TypeAlias = Leases | NoLeases
+type KeepAlive = Leases | NoLeases
 
 use_compiled(__name__)

@@ -7,13 +7,11 @@ session into its address, so no load is lost from the totals.
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from operator import add
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from zkstore.model import identity_names
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.load.patterns import wider
-
-K = TypeVar("K", bound=Hashable)
 
 COLUMNS: Final = ("work_ms", "requests", "bytes", "events", "watches")
 Usage = tuple[float, ...]
@@ -75,7 +73,7 @@ def plus(first: Usage, second: Usage) -> Usage:
     return tuple(map(add, first, second, strict=True))
 
 
-class Table(Generic[K]):
+class Table[K: Hashable]:
     """Usage by key. Each of `steps` makes a key coarser, and the last one gives the same key for all."""
 
     __slots__ = ("_steps", "rows")

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from zkstore.consensus import membership, wildcard_hosts
 from zkstore.consensus.membership import Membership, ServerLine
@@ -181,7 +181,7 @@ class EnsemblePosition(NamedTuple):
     followed: Sequence[ObservedVoter] = ()
 
 
-IsSurvivor: TypeAlias = Callable[[Path, Path | None, ServerLine], bool]
+type IsSurvivor = Callable[[Path, Path | None, ServerLine], bool]
 """Takes dataDir, dataLogDir and the only server line. Returns whether that server is what is left of an ensemble."""
 
 

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkstore.errors import InvariantError, StorageError
 from zkstore.model.tree import Tree
@@ -34,7 +34,6 @@ logger = logging.getLogger(__name__)
 BUG_EXCEPTIONS: Final = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
 """The exceptions that indicate a bug in zkstore if nothing catches them."""
 
-_E = TypeVar("_E", bound=Exception)
 
 _PROGRAM: Final = "this program"  # It stands for an invariant's name, as in "this program is broken at zxid ...".
 _KEPT_MAX: Final = 3
@@ -65,7 +64,7 @@ def save(broken: BaseExceptionGroup[InvariantError], store: Store, recovered: Tr
         error.evidence = where
 
 
-def _leaves(group: BaseExceptionGroup[_E]) -> Iterator[_E]:
+def _leaves[E: Exception](group: BaseExceptionGroup[E]) -> Iterator[E]:
     for error in group.exceptions:
         if isinstance(error, BaseExceptionGroup):
             yield from _leaves(error)

@@ -11,7 +11,7 @@ has sent which operation to which path.
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from functools import reduce
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkstore.consensus.membership import host_and_port
 from zkstore.model.integers import hex_text
@@ -24,7 +24,6 @@ from zkstore.server.http_rights import HttpRights
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
 
-K = TypeVar("K")
 Fields = dict[str, Any]
 
 REPORT: Final = "load"
@@ -248,9 +247,9 @@ def _score(usage: Usage) -> float:
     return work_ms + (events + watches) * 1e-9
 
 
-def _largest(scores: Mapping[K, float]) -> K:
+def _largest[K](scores: Mapping[K, float]) -> K:
     return max(scores, key=scores.__getitem__)
 
 
-def _ranked(rows: dict[K, Usage]) -> list[tuple[K, Usage]]:
+def _ranked[K](rows: dict[K, Usage]) -> list[tuple[K, Usage]]:
     return sorted(rows.copy().items(), key=lambda row: -_score(row[1]))

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from itertools import islice
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from zkstore.common.summary import Summary
 from zkstore.model import quotas
@@ -88,8 +88,8 @@ class Scrape:
         return [path.name for path in self.config.data_dir.glob(f"{BROKEN_PREFIX}*")]
 
 
-Value: TypeAlias = "int | float | Summary"
-Source: TypeAlias = "Callable[[Scrape], Value | Mapping[str, Value] | None]"
+type Value = int | float | Summary
+type Source = Callable[[Scrape], Value | Mapping[str, Value] | None]
 """Reads a metric's value, or returns None if it does not apply now. A labelled metric returns a value per label."""
 
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import trio
 
@@ -28,8 +28,8 @@ SESSIONS_REPORT: Final = "sessions"
 _IS_STRANGER: Final = "is_stranger"
 """A parameter of every query. Only the server that the caller has connected to can tell."""
 
-Fields: TypeAlias = dict[str, Any]
-Reporter: TypeAlias = Callable[[ServerView, HttpRights, Mapping[str, str]], Awaitable[Fields]]
+type Fields = dict[str, Any]
+type Reporter = Callable[[ServerView, HttpRights, Mapping[str, str]], Awaitable[Fields]]
 """Returns one server's report for a caller, given the request's parameters."""
 
 

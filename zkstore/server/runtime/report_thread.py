@@ -5,17 +5,14 @@ system call, the event loop may have to wait for every one of those threads befo
 """
 
 from collections.abc import Callable
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final
 
 import trio
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
 _LIMITER: Final = trio.lowlevel.RunVar[trio.CapacityLimiter]("report thread")
 
 
-async def run(work: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+async def run[*Arguments, T](work: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
     """Call `work` in a thread, after all earlier calls have ended. It must not wait for the disk or the network."""
     # The first call in a run of trio creates the limiter, and later calls share it.
     limiter = _LIMITER.get(trio.CapacityLimiter(1))

@@ -4,13 +4,13 @@ import hashlib
 import operator
 from collections.abc import Callable, Mapping
 from enum import Enum
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from zkstore.server.access.authentication import Authentication
 from zkstore.server.config.config import Config
 from zkstore.server.config.settings import BY_NAME
 
-Values: TypeAlias = dict[str, Any]
+type Values = dict[str, Any]
 """One server's settings, in a form that JSON can hold. The keys are those of `AGREES`."""
 
 USERS: Final = "java.security.auth.login.config"

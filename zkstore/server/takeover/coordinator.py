@@ -22,7 +22,7 @@ executes `actions`, and reports their results.
 
 from collections.abc import Iterable, Sequence
 from enum import Enum
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from zkstore.server.takeover.participant_state import TakeoverRequest, TakeoverStage, are_quorum
 
@@ -100,7 +100,7 @@ class ReleaseVoter(NamedTuple):
     voter: int
 
 
-Action: TypeAlias = CallServer | StopVoter | KillVoter | ReleaseVoter
+type Action = CallServer | StopVoter | KillVoter | ReleaseVoter
 
 _AWAITED = {
     Step.PREPARING: TakeoverStage.PREPARED,

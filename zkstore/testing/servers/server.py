@@ -15,7 +15,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import outcome
 import trio
@@ -43,7 +43,6 @@ lazy from zkstore.testing.servers import restoring
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 START_S_MAX: Final = 30.0
 HOST: Final = "127.0.0.1"
@@ -62,7 +61,7 @@ def refuse_unknown(settings: Mapping[str, object]) -> None:
         raise TypeError(f"a server has no setting {', '.join(unknown)}; `zkstore serve --help-all` lists what it has")
 
 
-def wait_for(poll: Callable[[], T | None], timeout_s: float, message: str) -> T:
+def wait_for[T](poll: Callable[[], T | None], timeout_s: float, message: str) -> T:
     """Return the first true result of `poll`. Raises ServerFailedError."""
     deadline_s = clock_s() + timeout_s
     while not (reply := poll()):
@@ -318,7 +317,7 @@ class Server:
         if self.is_running:
             self.run(partial(_shun, server_ids=self._shunned))
 
-    def run(self, question: Callable[[Service], T]) -> T:
+    def run[T](self, question: Callable[[Service], T]) -> T:
         """Call `question` in the server's thread, and return its result.
 
         Its argument is the server's internal `Service` object, which `zkstore/server/service.py` documents.
@@ -448,7 +447,7 @@ class _ServerThread:
                 raise self._timeout_error("serve clients")
             time.sleep(_POLL_S)
 
-    def run(self, function: Callable[[Service], T]) -> T:
+    def run[T](self, function: Callable[[Service], T]) -> T:
         """Run a function in the server's thread. `trio.from_thread` would fail if the caller also runs trio."""
         future: Future[outcome.Outcome[T]] = Future()
         if self._token is None:
