@@ -359,7 +359,11 @@ def printed_by(program: str) -> str:
 
 
 def test_the_client_imports_nothing_that_only_the_build_needs() -> None:
-    imported = set(printed_by("import sys, zkstore.client; print(*sys.modules)").split())
+    imported = set(
+        printed_by(
+            "import sys; from zkstore.client import Stat, Transaction, read_profile; print(*sys.modules)"
+        ).split()
+    )
     assert "zkstore.native" in imported
     assert not imported & {"Cython", "cython", build.__name__, translation.__name__, "subprocess", "sysconfig"}
 

@@ -17,7 +17,6 @@ from zkstore.control import local_servers
 from zkstore.control.status import survey
 from zkstore.errors import AuthFailedError
 from zkstore.model.acl import digest_id
-from zkstore.net import local_sockets
 from zkstore.testing.servers import Server
 
 pytestmark = pytest.mark.thorough
@@ -42,7 +41,7 @@ def server(tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
         monkeypatch.setattr(server_options, "_LOCAL_TLS", (f"localhost:{port}",))
         monkeypatch.setattr(survey, "DEFAULT_TLS_ADDRESS", survey.DEFAULT_TLS_ADDRESS._replace(port=port))
         monkeypatch.setattr(survey, "DEFAULT_PORT", int(url_of(running).rpartition(":")[2]))
-        monkeypatch.setattr(local_sockets, "listens_on_loopback", lambda asked: asked == port)
+        monkeypatch.setattr(server_options, "listens_on_loopback", lambda asked: asked == port)
         yield running
 
 

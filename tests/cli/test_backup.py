@@ -238,7 +238,7 @@ def test_an_own_server_that_does_not_answer_is_waited_for_only_once(
     def time_out(*_: object, **__: object) -> None:
         raise ConnectionLossError("no answer")
 
-    monkeypatch.setattr("zkstore.client.connect_blocking", time_out)
+    monkeypatch.setattr(program, "connect_blocking", time_out)
     with Server() as server:
         assert program.main([server.address, str(tmp_path / "now.zkb")]) == 1
         assert f"{server.address}: no answer" in capsys.readouterr().err

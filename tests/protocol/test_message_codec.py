@@ -96,7 +96,7 @@ anything = st.one_of(
     forwards,
     st.builds(m.Forwards, st.just(m.FORWARDS), st.lists(forwards, max_size=3).map(tuple)),
     st.builds(m.Revalidate, st.just(m.REVALIDATE), counts, longs, ints, blobs, identities, ports),
-    st.builds(m.Revalidated, st.just(m.REVALIDATED), counts, ints),
+    st.builds(m.Revalidated, st.just(m.REVALIDATED), counts, ints, st.none() | zxids),
     st.builds(m.Touched, st.just(m.TOUCHED), counts, epochs, st.none() | counts),
     st.builds(m.SyncRequest, st.just(m.SYNC_REQUEST), counts),
     st.builds(m.Synced, st.just(m.SYNCED), counts, zxids),

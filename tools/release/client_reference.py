@@ -4,6 +4,7 @@ import ast
 import inspect
 import re
 import textwrap
+from annotationlib import Format
 from collections.abc import Iterator, Mapping
 from enum import Enum
 from typing import Any, Final
@@ -117,7 +118,7 @@ def _default(value: object) -> object:
 
 
 def _signature(name: str, function: Any) -> str:
-    signature = inspect.signature(function)
+    signature = inspect.signature(function, annotation_format=Format.STRING)
     parameters = [
         each.replace(annotation=_as_written(each.annotation), default=_default(each.default))
         for each in signature.parameters.values()

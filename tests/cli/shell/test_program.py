@@ -1,6 +1,7 @@
 """A single shell command behaves the same with and without an event loop."""
 
 import logging
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 
 import pytest
@@ -104,5 +105,8 @@ def test_a_command_that_continues_after_its_reply_needs_an_event_loop(command: s
 
 
 def test_only_commands_that_say_so_need_a_live_shell() -> None:
-    takes = {command.run.__annotations__["shell"]: command.needs_live_shell for command in COMMANDS.values()}
+    takes = {
+        get_annotations(command.run, format=Format.STRING)["shell"]: command.needs_live_shell
+        for command in COMMANDS.values()
+    }
     assert takes == {"Shell": False, "LiveShell": True}

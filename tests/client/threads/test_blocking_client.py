@@ -8,6 +8,7 @@ import subprocess
 import sys
 import textwrap
 import threading
+from annotationlib import Format
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -107,7 +108,10 @@ def test_every_public_member_of_an_async_class_has_a_blocking_wrapper(wrapper: A
 
 
 def test_connect_blocking_takes_what_connect_takes() -> None:
-    ours, theirs = (dict(inspect.signature(each).parameters) for each in (connect_blocking, connect))
+    ours, theirs = (
+        dict(inspect.signature(each, annotation_format=Format.STRING).parameters)
+        for each in (connect_blocking, connect)
+    )
     assert ours.pop("renew_session").default is True
     del theirs["renew_session"], theirs["ping_thread"]  # It always pings from a thread.
     assert ours == theirs
