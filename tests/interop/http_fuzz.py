@@ -16,7 +16,7 @@ from zkstore.web import factory
 DEEP_PATH: Final = "/deep" + "/a" * 1_500
 DEEP_JSON: Final = "[" * 20_000 + "]" * 20_000
 
-_LEFT_OUT: Final = object()
+_LEFT_OUT: Final = sentinel("_LEFT_OUT")
 _HEAD: Final = '{"format": "zkstore tree", "version": 1, "zxid": "0x1"}\n'
 _OPEN: Final = [{"scheme": "world", "id": "anyone", "may": ["create", "delete", "read", "write", "admin"]}]
 _PATHS: Final = ("/f", "/f/a", "/f/a/b", "/f/b", "/f/lock-", "/f/é")

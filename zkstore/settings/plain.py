@@ -35,7 +35,7 @@ _DIGEST_ALGORITHMS: Final = {
     "SHA3-512": "sha3_512",
 }
 
-UNSET: Final = object()
+UNSET: Final = sentinel("UNSET")
 """As the value of an `Adjusted`, it means that the setting is treated as absent."""
 
 EMPTY: Final = "the value is empty, so the default applies"

@@ -22,7 +22,7 @@ from tools.sim import simulation
 from tools.sim.known_bugs.biased_plans import Bias
 
 _STOPS: Final = re.compile(r"stops itself: (\w+):")
-_ABSENT: Final = object()
+_ABSENT: Final = sentinel("_ABSENT")
 
 
 class Patches:

@@ -75,7 +75,7 @@ def _dumps(value: Any, indent: int | None, *, is_ascii: bool = True) -> str:
 
 def _deep_json(value: Any, encode: Callable[[Any], str]) -> Iterator[str]:
     """Yield a value's JSON in pieces, without recursion or indentation. Keys must be strings."""
-    nothing = object()
+    nothing = sentinel("nothing")
     stack: list[tuple[str, Any]] = [("", value)]  # literal text, and the value after it or `nothing`
     while stack:
         text, each = stack.pop()
