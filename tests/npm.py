@@ -9,11 +9,15 @@ from tests.trials import NEEDS_ALL, missing, require
 
 _ANSWER_S = 60 if NEEDS_ALL else 8
 _INSTALL_S = 120
+_NODE_MIN = 26
 
 
 def install(config: pytest.Config, package: str) -> Path:
     """Return a node_modules folder with `package` (NAME@VERSION). pytest's cache keeps it between runs."""
     require("node", "npm")
+    version = subprocess.check_output(["node", "--version"], text=True).strip()  # such as v26.1.0
+    if int(version.removeprefix("v").partition(".")[0]) < _NODE_MIN:
+        missing(f"this needs Node.js {_NODE_MIN} or later, not {version}")
     home = config.cache.mkdir(package.replace("@", "-"))
     modules = home / "node_modules"
     if not (modules / ".package-lock.json").exists():  # npm writes this file last.

@@ -16,7 +16,7 @@ from tests import npm
 from zkstore.net.http.messages import Request, Response
 from zkstore.web import assets
 
-COMPILER = "typescript@5"
+COMPILER = "typescript@7.1.2"
 MODULES = Path(zkstore.web.__file__).with_name("static")
 FLAGS = (
     "--allowJs --checkJs --noEmit --strict --skipLibCheck --target esnext --module esnext --moduleResolution bundler"

@@ -388,12 +388,12 @@ function access(body, znode, place) {
     h(
       "table",
       { class: "access" },
-      h("thead", {}, h("tr", {}, h("th", {}, "Who"), all.map((right) => h("th", { title: explained[/** @type {keyof explained} */ (right)] }, right)))),
+      h("thead", {}, h("tr", {}, h("th", {}, "Who"), all.map((right) => h("th", { title: explained[/** @type {keyof typeof explained} */ (right)] }, right)))),
       h("tbody", {}, znode.acl.map((entry) =>
         h("tr", {}, h("th", { scope: "row" }, said(entry)), all.map((right) =>
           h("td", { class: entry.may.includes(right) ? "yes" : "quiet" }, entry.may.includes(right) ? "yes" : "–"))))),
     ),
-    h("p", {}, about.may_write ? "You may " : "The ACL lets you ", sentence(znode.may.map((right) => (right === "delete" ? "delete it" : explained[/** @type {keyof explained} */ (right)]))), about.may_write ? "." : ", but this view is read-only."),
+    h("p", {}, about.may_write ? "You may " : "The ACL lets you ", sentence(znode.may.map((right) => (right === "delete" ? "delete it" : explained[/** @type {keyof typeof explained} */ (right)]))), about.may_write ? "." : ", but this view is read-only."),
     h("p", { class: "quiet" }, "The parent's ACL decides who may delete a znode. Rights are not inherited. A super user may do everything."),
     about.may_write && !place.at && znode.may.includes("admin") ? button({ icon: "edit", text: "Change", onclick: () => editAcl(znode) }) : null,
   );
