@@ -13,7 +13,6 @@ import sysconfig
 from importlib import metadata, util
 from pathlib import Path
 
-import lmdb
 import pytest
 
 from tests.builds import compile_one_module_only, needs_extension
@@ -144,8 +143,6 @@ def test_each_advised_installation_ends_its_complaint(tmp_path: Path, index: Pat
         binary.unlink()
         said = user.serve(code=1)
         assert "its C module cannot be loaded" in said
-        if not lmdb.__version__.startswith("3."):
-            pytest.skip("this build of lmdb has no LMDB 1.0")
         user.follow(said)
         user.serve()
 

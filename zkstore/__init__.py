@@ -7,10 +7,10 @@ import sys
 
 # pip imports this package's build backend before it checks `requires-python`. So even Python 3.6 must be able to run
 # this file as far as the message below.
-if sys.hexversion < 0x030B0000:
+if sys.hexversion < 0x030F0000:
     raise SystemExit(
-        f"zkstore needs Python 3.11 or later, not {sys.version.split()[0]}: install one (RHEL: dnf install"
-        " python3.11-pip; Ubuntu 22.04: apt install python3.11-venv), and make a new virtual environment with it."
+        f"zkstore needs Python 3.15 or later, not {sys.version.split()[0]}: install one, as"
+        " zkstore/manual/install.md shows, and make a new virtual environment with it."
     )
 
 from zkstore.version import VERSION

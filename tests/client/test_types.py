@@ -48,7 +48,7 @@ def test_a_type_checker_accepts_what_the_manual_shows(tmp_path: Path, checker: s
             if "zkstore.client" in code or "from coordination" in code:
                 stem = name if name in ("coordination", "shop") else f"{topic.replace('-', '_')}_{number}"
                 (tmp_path / f"{stem}.py").write_text(code)
-    config = {"typeCheckingMode": "standard", "extraPaths": [str(CHECKOUT)], "pythonVersion": "3.11"}
+    config = {"typeCheckingMode": "standard", "extraPaths": [str(CHECKOUT)], "pythonVersion": "3.15"}
     (tmp_path / "pyrightconfig.json").write_text(json.dumps(config))
     flags = {
         "mypy": ["--check-untyped-defs", "--ignore-missing-imports", "--follow-imports=silent", "."],

@@ -82,7 +82,7 @@ PARTS: Final = {
         ["light"],
         [
             "(admin|cli|common|native|net|offline|plugins|testing)/",
-            "test_(installation|regular_expressions).py",
+            "test_installation.py",
             "client/(threads/|test_loops.py|test_types.py)",
             "in_use/test_large_writes.py::test_if_nothing_disturbs_it",
             "interop/(?!test_(crash|restarts|process).py)",
@@ -104,11 +104,9 @@ _UNAVOIDABLE_SKIPS: Final = (
     "it patches compiled code",
     "this process runs ",
     "the C extension is not built",
-    # These need another user, kernel, Python or build of LMDB than the gates run on.
+    # These need another user, kernel or file system than the gates run on.
     "root may write everywhere",
     "needs Linux 6.15",
-    "this Python can always limit them",
-    "this build of lmdb has no LMDB 1.0",
     "this file system has no direct writes",
 )
 

@@ -20,5 +20,5 @@ every_release = pytest.mark.parametrize(
 def unpacked(release: Path, name: str, home: Path) -> tuple[Path, dict[str, Any]]:
     """Return an unpacked data directory, and what clients saw in it."""
     with tarfile.open(release / f"{name}.tar.gz") as archive:
-        old_releases.unpack(archive, home)
+        archive.extractall(home)
     return home / name, json.loads((release / f"{name}.json").read_text())

@@ -3,7 +3,7 @@
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from struct import pack
 from typing import Any
@@ -24,21 +24,6 @@ from zkstore.storage.store import Store
 from zkstore.storage.tree_image import TreeCounts
 
 _NEWER: dict[str, Any] = {"lib_version": 1}
-
-
-@pytest.fixture
-def newer_engine() -> None:
-    try:
-        lmdb.version(**_NEWER)
-    except TypeError, lmdb.Error:
-        pytest.skip("this build of lmdb has no LMDB 1.0")
-
-
-@pytest.fixture
-def forgotten_choice() -> Iterator[None]:
-    lmdb_version._choice.cache_clear()
-    yield
-    lmdb_version._choice.cache_clear()
 
 
 def rewrite(file: Path) -> None:
@@ -73,7 +58,7 @@ def write_store(root: Path) -> History:
     return history
 
 
-def test_new_files_are_of_our_format_whatever_the_environment_prefers(tmp_path: Path, newer_engine: None) -> None:
+def test_new_files_are_of_our_format_whatever_the_environment_prefers(tmp_path: Path) -> None:
     code = (
         "import sys; from pathlib import Path; from zkstore.storage.lmdb_env import Environment;"
         "Environment(Path(sys.argv[1]), (b'rows',)).close()"
@@ -84,7 +69,7 @@ def test_new_files_are_of_our_format_whatever_the_environment_prefers(tmp_path: 
 
 
 def test_a_build_without_our_engine_is_refused_before_anything_is_written(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, forgotten_choice: None
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def version(*, lib_version: int = 1) -> tuple[int, int, int]:
         if lib_version != 1:
@@ -98,19 +83,7 @@ def test_a_build_without_our_engine_is_refused_before_anything_is_written(
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.parametrize("major", [0, 1])
-def test_a_py_lmdb_that_has_one_engine_is_asked_which(
-    monkeypatch: pytest.MonkeyPatch, forgotten_choice: None, major: int
-) -> None:
-    monkeypatch.setattr(lmdb, "version", lambda: (major, 9, 31))
-    if major:
-        with pytest.raises(StorageError, match="alone"):
-            lmdb_version.check_library()
-    else:
-        assert lmdb_version._choice() == {}
-
-
-def test_what_the_newer_lmdb_wrote_is_converted_by_a_start(tmp_path: Path, newer_engine: None) -> None:
+def test_what_the_newer_lmdb_wrote_is_converted_by_a_start(tmp_path: Path) -> None:
     history = write_store(tmp_path)
     files = sorted(tmp_path.rglob("data.mdb"))
     assert len(files) == 3
@@ -135,9 +108,7 @@ def test_what_the_newer_lmdb_wrote_is_converted_by_a_start(tmp_path: Path, newer
     assert verify(tmp_path).images == 2
 
 
-def test_where_it_cannot_be_converted_it_stays_as_it_is(
-    tmp_path: Path, newer_engine: None, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_where_it_cannot_be_converted_it_stays_as_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_store(tmp_path)
     file = tmp_path / "log" / "data.mdb"
     rewrite(file)
@@ -189,7 +160,6 @@ def test_a_directorys_name_need_not_be_text(tmp_path: Path) -> None:
     assert (directory / "data.mdb").exists()
 
 
-@pytest.mark.usefixtures("newer_engine")
 def test_a_power_cut_during_the_conversion_or_after_it_loses_no_write(tmp_path: Path) -> None:
     history = write_store(tmp_path / "data")
     for file in list(tmp_path.rglob("data.mdb")):
@@ -209,7 +179,6 @@ def test_a_power_cut_during_the_conversion_or_after_it_loses_no_write(tmp_path: 
             assert found.snapshots or not cut.is_done
 
 
-@pytest.mark.usefixtures("newer_engine")
 def test_a_conversion_that_fills_the_disk_keeps_the_old_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_store(tmp_path)
     file = tmp_path / "log" / "data.mdb"

@@ -108,11 +108,8 @@ def test_thread(is_hit):
     thread.join()
 
 def test_subtest(is_hit, request):
-    if pytest.version_tuple < (9,):
+    with request.getfixturevalue("subtests").test():
         assert not is_hit
-    else:
-        with request.getfixturevalue("subtests").test():
-            assert not is_hit
 
 class Old(unittest.TestCase):
     def test_unittest(self):

@@ -37,12 +37,6 @@ class NoHistoryError(LookupError):
     """The release cannot be read, because git or the repository's full history is missing."""
 
 
-def unpack(archive: tarfile.TarFile, directory: Path) -> None:
-    """Extract the whole archive. Debian 12's Python 3.11.2 has no `filter` argument, but later versions want one."""
-    archive.extraction_filter = getattr(tarfile, "data_filter", None)
-    archive.extractall(directory)
-
-
 def code_of(release: str, kept: Path) -> Path:
     """Return the directory with a release's package. It is cached in `kept`, so that processes share its bytecode.
 
@@ -58,7 +52,7 @@ def code_of(release: str, kept: Path) -> Path:
         raise NoHistoryError(f"release {release} is not in this repository's history: {git.stderr.decode().strip()}")
     draft = Path(tempfile.mkdtemp(dir=kept))
     with tarfile.open(fileobj=io.BytesIO(git.stdout)) as archive:
-        unpack(archive, draft)
+        archive.extractall(draft)
     try:
         draft.rename(home)
     except OSError:  # Another process unpacked it first.

@@ -23,7 +23,7 @@ from typing import Final
 from tools.harness.old_releases import ROOT
 
 _PLATFORM: Final = f"manylinux_2_28_{platform.machine()}"  # RHEL 8. auditwheel adds older tags if they fit too.
-_USUAL_PYTHONS: Final = (sys.executable, *(f"python3.{minor}" for minor in range(11, 30)))
+_USUAL_PYTHONS: Final = (sys.executable, *(f"python3.{minor}" for minor in range(15, 30)))
 _LOCAL_VARIABLES: Final = ("CFLAGS", "LDFLAGS", "PYTHONPATH", "ZKSTORE_")  # auditwheel would not see a -march=native.
 _PRINT_VERSION: Final = """
 import sys

@@ -25,7 +25,6 @@ from types import ModuleType
 from typing import Any, Final, cast
 from unittest.mock import patch
 
-from tools.harness import old_releases
 from zkstore.cli.inspect.program import COMMANDS as QUESTIONS
 from zkstore.cli.main import COMMANDS
 from zkstore.cli.main import main as zkstore
@@ -196,7 +195,7 @@ def fields(sample: Path) -> dict[str, list[str] | None]:
     """Return the fields of the --json output of `_EXAMPLES`, and the labels of mntr, srvr and conf."""
     found: dict[str, list[str] | None] = {}
     with tempfile.TemporaryDirectory() as home, tarfile.open(sample) as archive:
-        old_releases.unpack(archive, Path(home))
+        archive.extractall(home)
         data = next(path for path in Path(home).iterdir() if path.is_dir())
         with Server(four_letter_words="*") as server:
             places = {"DATA": str(data), "HOME": home, "SERVER": server.address}

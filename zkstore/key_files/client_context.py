@@ -10,7 +10,7 @@ def client_context(trust: KeyFile | None, certificate: KeyFile | None, key: KeyF
 
     `key` is needed only if the certificate's file lacks the private key.
     """
-    # Since Python 3.13, `ssl.create_default_context` rejects authorities that openssl makes by default.
+    # `ssl.create_default_context` rejects authorities that openssl makes by default.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # As in Java, any trusted certificate is a trust anchor, even if it is not a root.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

@@ -31,7 +31,7 @@ _FLAGS: Final = (
     "-Werror=incompatible-pointer-types", "-Werror=int-conversion", "-Werror=implicit-function-declaration",
     "-Werror=implicit-int", "-Werror=return-type",
     "-DCYTHON_USE_TYPE_SPECS=1",  # `use_compiled` can add methods only to heap types.
-    # From Python 3.14 on, this feature would skip an `__init__` that `use_compiled` adds.
+    # This feature would skip an `__init__` that `use_compiled` adds.
     "-DCYTHON_VECTORCALL_TPNEW=0",
     "-DCYTHON_CLINE_IN_TRACEBACK=0", "-DCYTHON_COMPRESS_STRINGS=0",
 )  # fmt: skip

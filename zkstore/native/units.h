@@ -12,13 +12,7 @@
 
 static __attribute__((noinline, unused)) void release(void *object) { Py_XDECREF(object); }
 
-/* A macro compiles faster than an inline function. Later Pythons have immortal objects, and keep their functions. */
-#if PY_VERSION_HEX < 0x030C0000 && !defined(Py_REF_DEBUG)
-#undef Py_INCREF
-#define Py_INCREF(object) ((void)((PyObject *)(object))->ob_refcnt++)
-#undef Py_DECREF
-#define Py_DECREF(object) ({ PyObject *held_ = (PyObject *)(object); if (!--held_->ob_refcnt) _Py_Dealloc(held_); })
-#endif
+/* A macro compiles faster than an inline function. */
 #undef Py_XDECREF
 #define Py_XDECREF(object) ({ PyObject *maybe_ = (PyObject *)(object); if (maybe_) Py_DECREF(maybe_); })
 #undef Py_TYPE

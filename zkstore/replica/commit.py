@@ -70,7 +70,6 @@ _CREATE: Final = int(Opcode.CREATE)
 _CHECK: Final = int(Opcode.CHECK)
 _RECONFIG: Final[i64] = int(Opcode.RECONFIG)
 _FIRST_OF_KEEPER: Final = int(min(KEEPER_WRITES))  # ClickHouse Keeper's writes have the highest opcodes.
-_CONNECTING: Final = ConnectionState.CONNECTING
 _NO_REPLY: Final = -1  # Stands for the opcode where no client of this server waits for the response.
 _CHANGES_PER_YIELD: Final[i64] = 32
 _EVENT_NS: Final[i64] = 4_000  # The estimated work of an event, besides `ITEM_NS` for each watcher.
@@ -491,7 +490,7 @@ class Committer:
         if self._replica.allows_leases:
             self._replica.expiry.on_created(txn.session_id, txn.timeout_ms)
 
-        if isinstance(connection, ClientConnection) and connection.state is _CONNECTING:
+        if isinstance(connection, ClientConnection) and connection.state is ConnectionState.CONNECTING:
             self._replica.keep_alive.begin(connection, txn.timeout_ms, proposal.started_ms)
             admit(self._replica, connection, txn.session_id, txn.timeout_ms, txn.password)
         elif not txn.timeout_ms:

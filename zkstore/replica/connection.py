@@ -38,10 +38,6 @@ REPLY_BYTES: Final = 16
 _REPLY_XID_64: Final = Struct(">iqqi")
 _EVENT_XID_64: Final = Struct(">ii")  # the frame length, and the upper half of a negative xid
 
-# Enum members are slow to look up in Python 3.11, and every reply needs this one.
-_HANDSHAKE: Final = ConnectionState.HANDSHAKE
-_ENDED: Final = ConnectionState.ENDED
-
 
 _QUEUED_REQUEST_BYTES: Final = 256  # The estimated memory of a queued request, excluding its body.
 _COPIED_BYTES_MAX: Final = 64 << 10  # A longer reply body is queued by reference instead of being copied.
@@ -297,7 +293,7 @@ class ClientConnection:
         self.wants_read_only_byte = True
         self.xid_bytes: i64 = 4
         self.peer = peer
-        self.state = _HANDSHAKE
+        self.state = ConnectionState.HANDSHAKE
         self.end_reason: str | None = None
         self.has_hit_limit: bool = False
         self.out: list[bytes] = []
@@ -413,7 +409,7 @@ class ClientConnection:
         self.send_frame(self._reply_start(xid, zxid, code, size))
         if self.postponed_frames is not None:
             self.postponed_frames += parts
-        elif self.state is not _ENDED:
+        elif self.state is not ConnectionState.ENDED:
             self.out += parts
             self.out_bytes += size
             self.account_memory()
@@ -432,7 +428,7 @@ class ClientConnection:
     @compiled
     def continue_long_reply(self, piece: bytes) -> None:
         """Queue the next piece of the body."""
-        if piece and self.state is not _ENDED:
+        if piece and self.state is not ConnectionState.ENDED:
             self._ready[self] = None
             self.out.append(piece)
             self.out_bytes += len(piece)
@@ -480,7 +476,7 @@ class ClientConnection:
     @compiled
     def send_frame(self, frame: bytes) -> None:
         """Queue one frame including its length prefix, or the output of a four-letter word."""
-        if self.state is _ENDED:
+        if self.state is ConnectionState.ENDED:
             return  # If it was aborted, part of a frame may have been sent, and another frame would corrupt the stream.
         self.stats.sent += 1
         if self.postponed_frames is not None:
@@ -501,8 +497,8 @@ class ClientConnection:
     @compiled
     def end(self, reason: str | None) -> None:
         """Stop accepting input, and have the socket closed once `out` is sent."""
-        if self.state is not _ENDED:
-            self.state = _ENDED
+        if self.state is not ConnectionState.ENDED:
+            self.state = ConnectionState.ENDED
             self.end_reason = reason
             self.inbox = b""
             self.withheld = {}
@@ -514,7 +510,7 @@ class ClientConnection:
 
     def end_at_limit(self, reason: str) -> None:
         """End the connection because its client has hit one of the server's limits."""
-        if self.state is not _ENDED:
+        if self.state is not ConnectionState.ENDED:
             self.has_hit_limit = True
             self.end(reason)
 

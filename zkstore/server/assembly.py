@@ -44,9 +44,9 @@ logger = logging.getLogger(__name__)
 # the write throughput.
 _SWITCH_INTERVAL_S: Final = 0.0005
 
-# Nearly all long-lived objects are bytes and dicts of bytes, which the garbage collector does not track. All clients
-# wait while it scans the rest, so the two young generations stay small enough to scan in a few milliseconds. The last
-# threshold makes full collections rare.
+# All clients wait while the garbage collector runs, so the two young generations stay small enough to scan in a few
+# milliseconds. A full collection walks the tree's dicts, which takes about 90 ms for a million znodes. The last
+# threshold makes that rare: about once in 90 million creates.
 _GC_THRESHOLDS: Final = (10_000, 1, 3_500)
 
 

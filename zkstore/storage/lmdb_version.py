@@ -1,7 +1,7 @@
 """Pins the file format to that of LMDB 0.9, whatever py-lmdb would choose for new files.
 
-LMDB 1.0 writes another format, and neither version reads the other's. Since 3.0, py-lmdb bundles both, and uses the
-older one unless the environment variable LMDB_DEFAULT_LIB_VERSION says otherwise. It may also be built against a system
+LMDB 1.0 writes another format, and neither version reads the other's. py-lmdb bundles both, and uses the older one
+unless the environment variable LMDB_DEFAULT_LIB_VERSION says otherwise. It may also be built against a system
 library, which has only one version. So zkstore requests the version explicitly.
 
 A file in another format is not corrupt, and `lmdb_conversion` converts it.
@@ -10,7 +10,6 @@ A file in another format is not corrupt, and `lmdb_conversion` converts it.
 from __future__ import annotations
 
 import os
-from functools import cache
 from pathlib import Path
 from struct import Struct
 from typing import Any, Final
@@ -39,13 +38,22 @@ _PAGE_SIZES: Final = tuple(1 << bits for bits in range(8, 17))  # 256 bytes to 6
 
 def open_environment(path: str, **settings: Any) -> Any:
     """Call `lmdb.open` with the LMDB version of zkstore's files. Raises lmdb.Error and StorageError."""
+    check_library()
     # Pass bytes, because py-lmdb encodes a str as UTF-8, and a directory's name may not be valid UTF-8.
-    return lmdb.open(os.fsencode(path), **settings, **_choice())
+    return lmdb.open(os.fsencode(path), **settings, lib_version=_MAJOR)
 
 
 def check_library() -> None:
     """Raise StorageError if the installed lmdb package cannot write zkstore's format."""
-    _choice()
+    try:
+        lmdb.version(lib_version=_MAJOR)
+    except lmdb.Error:
+        installed = ".".join(map(str, lmdb.version()))
+        raise StorageError(
+            f"the Python package lmdb {lmdb.__version__} was built here with LMDB {installed} alone, and zkstore's"
+            " files are those of LMDB 0.9",
+            advice=f"To install the package as it comes, run `{reinstall_command('--only-binary=lmdb', LMDB)}`",
+        ) from None
 
 
 def check_file_format(file: Path) -> None:
@@ -70,8 +78,8 @@ def check_file_format(file: Path) -> None:
                 f"this file is intact, but has LMDB's format {version}, written by {machine}; zkstore reads format"
                 f" {_FORMAT}, written by {_HEADS[_SUPPORTED]}",
                 where=file,
-                advice="Format 3 is converted by a server that starts on the directory (with the Python package lmdb"
-                " 3.0 or later); from another kind of machine, bring over the file that `zkstore backup` makes",
+                advice="Format 3 is converted by a server that starts on the directory;"
+                " from another kind of machine, bring over the file that `zkstore backup` makes",
             )
 
 
@@ -82,23 +90,3 @@ def _format_in(head: bytes, at: int, byte_order: str) -> int | None:
         return None
     magic, version = numbers.unpack_from(head, at)
     return int(version) if magic == _MAGIC else None
-
-
-@cache
-def _choice() -> dict[str, Any]:
-    """Return the arguments that select the version in `lmdb.open`. Before 3.0, py-lmdb has no such argument."""
-    try:
-        lmdb.version(lib_version=_MAJOR)
-    except TypeError:
-        if lmdb.version()[0] == _MAJOR:
-            return {}
-    except lmdb.Error:
-        pass
-    else:
-        return {"lib_version": _MAJOR}
-    installed = ".".join(map(str, lmdb.version()))
-    raise StorageError(
-        f"the Python package lmdb {lmdb.__version__} was built here with LMDB {installed} alone, and zkstore's files"
-        " are those of LMDB 0.9",
-        advice=f"To install the package as it comes, run `{reinstall_command('--only-binary=lmdb', LMDB)}`",
-    )

@@ -9,15 +9,12 @@ The marker `zk_sweep` "sweeps" a test: it runs the test once for each fault at e
 
 The server's code is imported only when a test uses a fixture, so other tests do not start more slowly. A `lazy import`
 would not do, because pytest reads each attribute of a plugin.
-pytest loads this module wherever zkstore is installed, so it must work with pytest 6.2 and pluggy 0.13. Only the sweep
-may need newer versions.
 """
 
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
 from contextlib import closing
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -28,7 +25,6 @@ if TYPE_CHECKING:
     from zkstore.testing.servers import Ensemble, Server
 
 _SWEEP = "zk_sweep"
-_CAN_SWEEP = getattr(pytest, "version_tuple", ()) >= (8,)
 _proxies: dict[pytest.Item, Proxy] = {}
 
 
@@ -104,27 +100,19 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if isinstance(item, pytest.Function) and (marker := item.get_closest_marker(_SWEEP)):
-        if not _CAN_SWEEP:
-            # Let the item's own setup fail. A failure in this hook would skip other plugins' setup, but not their
-            # teardown.
-            refusal = f"{_SWEEP} needs pytest 8 or later, not {pytest.__version__}."
-            vars(item).update(setup=partial(pytest.fail, refusal, pytrace=False), teardown=lambda: None)
-            return
         from zkstore.testing.sweep import pytest_item
 
         pytest_item.prepare(item, marker)
 
 
-if _CAN_SWEEP:
+@pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_runtest_call")
+def pytest_sweep_before_call(item: pytest.Item) -> Generator[None]:
+    """Sweep before other plugins wrap the call, because each run enters their wrappers itself."""
+    if isinstance(item, pytest.Function) and item.get_closest_marker(_SWEEP):
+        from zkstore.testing.sweep import pytest_item
 
-    @pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_runtest_call")
-    def pytest_sweep_before_call(item: pytest.Item) -> Generator[None]:
-        """Sweep before other plugins wrap the call, because each run enters their wrappers itself."""
-        if isinstance(item, pytest.Function) and item.get_closest_marker(_SWEEP):
-            from zkstore.testing.sweep import pytest_item
-
-            pytest_item.sweep_before_call(item)
-        return (yield)
+        pytest_item.sweep_before_call(item)
+    return (yield)
 
 
 @pytest.hookimpl(trylast=True)

@@ -232,7 +232,7 @@ AMONG_GREENLETS = """
         assert seen.get() == 1
         client.set("/a", b"no number")
         assert seen.get() == threading.get_native_id()
-        # From Python 3.13 on, gevent's own hook for forks trips over any thread that is older than the patch.
+        # gevent's own hook for forks trips over any thread that is older than the patch.
         sys.unraisablehook = lambda it: "gevent" in f"{it.err_msg} {it.object}" or sys.__unraisablehook__(it)
         if os.fork() == 0:
             os._exit(limit.set(5) or limit.value)

@@ -3,7 +3,6 @@
 import logging
 import os
 import ssl
-import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -166,15 +165,6 @@ def test_names_that_are_no_ciphers_are_logged_and_switch_no_version_on(
         "ssl.ciphersuites: these ciphers are ignored, because OpenSSL does not know them: TLS_AES_128"
     ]
     assert "give standard names" in complaint(replace(settings, ciphers=("ECDHE-RSA-AES128-GCM-SHA256",)))
-
-
-@pytest.mark.skipif(hasattr(ssl.SSLContext, "set_ciphersuites"), reason="this Python can always limit them")
-def test_a_python_that_cannot_limit_the_ciphers_of_tls_1_3_says_so(
-    settings: TlsSettings, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setitem(sys.modules, "ctypes", None)
-    load_context(replace(settings, ciphers=("TLS_AES_256_GCM_SHA384",)))
-    assert "ssl.ciphersuites: this Python cannot limit the ciphers of TLS 1.3" in caplog.text
 
 
 def test_ciphers_that_leave_nothing_to_agree_on_are_refused(settings: TlsSettings) -> None:

@@ -12,10 +12,10 @@ def test_a_stub_on_the_path_is_ignored_unless_it_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    (tmp_path / "python3.12").touch(0o755)
-    (tmp_path / "python3.12").write_text("#!/bin/sh\necho not installed; exit 127")
+    (tmp_path / "python3.16").touch(0o755)
+    (tmp_path / "python3.16").write_text("#!/bin/sh\necho not installed; exit 127")
     assert list(find_pythons([]).values()) == [sys.executable]
-    for name, said in {"python3.12": "not installed", "python3.13": "there is no program python3.13"}.items():
+    for name, said in {"python3.16": "not installed", "python3.17": "there is no program python3.17"}.items():
         assert main([name, f"--output={tmp_path}/dist"]) == 1
         assert said in capsys.readouterr().err
 

@@ -123,8 +123,6 @@ class ScriptSession:
         values, randoms, created = script.values_of(number), tuple(script.randoms.items()), b""
         unique = b"%08x-%05x-" % (self._run_id, number)
         unique += b"%%0%dx" % (UNIQUE_BYTES - len(unique))
-        # Enum members are slow to look up in Python 3.11.
-        get, multi, wait, reconnect = Kind.GET, Kind.MULTI, Kind.WAIT, Kind.RECONNECT
         while not self._is_stopping:
             drawn = draw(62)
             values[b"unique"] = unique % drawn
@@ -133,16 +131,16 @@ class ScriptSession:
             for step in script.cycle:
                 reply = yield step.template % values
                 kind = step.kind
-                if reply[_ERROR] != _OK or (kind is multi and _FAILED_RESULT in reply):
+                if reply[_ERROR] != _OK or (kind is Kind.MULTI and _FAILED_RESULT in reply):
                     if not step.may_fail:
                         raise _failure(step.where, reply)
-                elif kind is get:
+                elif kind is Kind.GET:
                     values[b"version"] = reply[_VERSION]
                 elif step.created:
                     values[b"created"] = created = reply[step.created]
-                elif kind is wait:
+                elif kind is Kind.WAIT:
                     yield from self._wait_for_lock(number, step, step.template % values, created, reply)
-                elif kind is reconnect:
+                elif kind is Kind.RECONNECT:
                     self.needs_connection = True
                     yield from self._open()
             counts.cycles += 1

@@ -16,8 +16,6 @@ from zkstore.replica.waiting import ConnectionState
 ACTIVE_MS: Final = 100
 """A client is active while its socket keeps becoming ready at shorter intervals than this."""
 
-_SERVING: Final = ConnectionState.SERVING
-
 
 @compiled
 @final
@@ -50,7 +48,11 @@ class ActiveClients:
         waiting: list[int] = []
         for descriptor in list(self._descriptors):
             client: ClientSocket | None = self._clients.get(descriptor)
-            if client is None or now_ms - client.ready_ms >= ACTIVE_MS or client.connection.state is not _SERVING:
+            if (
+                client is None
+                or now_ms - client.ready_ms >= ACTIVE_MS
+                or client.connection.state is not ConnectionState.SERVING
+            ):
                 self._descriptors.remove(descriptor)
             elif client.interest & system.READABLE:
                 waiting.append(descriptor)

@@ -10,7 +10,6 @@ from typing import Final
 
 from zkstore.native import compiled, use_compiled
 from zkstore.net.tls.channel import TlsChannel
-from zkstore.net.tls.revocations import verified_chain
 
 _LENGTH: Final = Struct(">I")
 _ENCRYPT_BYTES_MAX: Final = 32 << 10
@@ -54,7 +53,7 @@ class ClientTls(TlsChannel):
 
     def _intermediates(self) -> list[bytes]:
         """Return the verified chain in DER, without its ends: the client's certificate and the trusted authority."""
-        return verified_chain(self._tls)[1:-1]
+        return self._tls.get_verified_chain()[1:-1]
 
     def queue_outgoing(self, out: list[bytes]) -> int:
         """Insert pending handshake messages and alerts before the plaintext frames in `out`, and return their size."""

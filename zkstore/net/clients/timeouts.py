@@ -17,8 +17,6 @@ DRAIN_MS: Final = 2_000
 
 
 # Looking up an enum member is slow, and a sweep needs these for each client.
-_HANDSHAKE: Final = ConnectionState.HANDSHAKE
-_ENDED: Final = ConnectionState.ENDED
 
 
 class Timeouts:
@@ -70,15 +68,21 @@ class Timeouts:
         connection = client.connection
         if client.interest & system.WRITABLE:
             self.log_if_full_for_long(client)
-        if connection.session_id and connection.state is not _ENDED and (connection.out or client.unread_bytes):
+        if (
+            connection.session_id
+            and connection.state is not ConnectionState.ENDED
+            and (connection.out or client.unread_bytes)
+        ):
             self._touch_if_reading(client)
 
         if client.draining_until_ms is not None:
             if now_ms >= client.draining_until_ms:
                 self._drop(client, None)
-        elif connection.state is _ENDED:
+        elif connection.state is ConnectionState.ENDED:
             self._drop_if_stalled(client)
-        elif connection.state is _HANDSHAKE and client.accepted_ms + self._handshake_timeout_ms <= now_ms:
+        elif (
+            connection.state is ConnectionState.HANDSHAKE and client.accepted_ms + self._handshake_timeout_ms <= now_ms
+        ):
             if client.postponed_input is None:  # Otherwise it is the server that is late.
                 self._traffic.silent += 1
                 late = f"no ConnectRequest within {self._handshake_timeout_ms} ms of connecting"

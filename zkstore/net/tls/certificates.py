@@ -28,7 +28,6 @@ from zkstore.key_files.key_stores import (
 from zkstore.key_files.pem import Block
 from zkstore.net.file_watch import POLL_INTERVAL_S, FileWatch
 from zkstore.net.listeners import ClientAuth
-from zkstore.net.tls import openssl
 from zkstore.net.tls.expiry import Expiry, authority_expiries, first_expiry, is_self_signed
 from zkstore.net.tls.revocations import Revocations, RevokingContext
 from zkstore.net.tls.self_check import SelfCheck
@@ -360,7 +359,7 @@ def restrict_protocols(
         if ssl.TLSVersion.TLSv1_2 in versions:
             context.set_ciphers(":".join(map(openssl_name, usable[ssl.TLSVersion.TLSv1_2])))
         if ssl.TLSVersion.TLSv1_3 in versions:
-            _limit_tls_1_3(context, usable[ssl.TLSVersion.TLSv1_3], names)
+            context.set_ciphersuites(":".join(usable[ssl.TLSVersion.TLSv1_3]))
     context.minimum_version = min(versions)
     context.maximum_version = max(versions)
 
@@ -382,22 +381,6 @@ def _usable(ciphers: tuple[str, ...], names: SettingNames) -> dict[ssl.TLSVersio
             "%s: these ciphers are ignored, because OpenSSL does not know them: %s", names.ciphers, ", ".join(unknown)
         )
     return {ssl.TLSVersion.TLSv1_2: older, ssl.TLSVersion.TLSv1_3: newer}
-
-
-def _limit_tls_1_3(context: ssl.SSLContext, ciphers: list[str], names: SettingNames) -> None:
-    """Restrict the TLS 1.3 cipher suites. `set_ciphers` does not affect them, and Python has no API before 3.15."""
-    listed = ":".join(ciphers)
-    if hasattr(context, "set_ciphersuites"):
-        context.set_ciphersuites(listed)
-    else:  # If this Python cannot make the call, the check below reports that.
-        openssl.call("SSL_CTX_set_ciphersuites", context, listed.encode())
-    offered = [cipher["name"] for cipher in context.get_ciphers() if cipher["protocol"] == "TLSv1.3"]
-    if others := [name for name in offered if name not in ciphers]:
-        logger.warning(
-            "%s: this Python cannot limit the ciphers of TLS 1.3, so %s may be used, too; Python 3.15 can",
-            names.ciphers,
-            ", ".join(others),
-        )
 
 
 def openssl_name(standard_name: str) -> str:

@@ -10,7 +10,7 @@ from typing import ClassVar, Final
 
 from zkstore.errors import TlsError
 from zkstore.native import compiled, i64, use_compiled
-from zkstore.net.tls.revocations import Revocations, verified_chain
+from zkstore.net.tls.revocations import Revocations
 
 REVOKED: Final = "TLS: its certificate was revoked"
 """The reason that is logged when a connection is closed because its certificate was revoked."""
@@ -58,7 +58,7 @@ class TlsChannel:
             if not self.is_established:
                 self._tls.do_handshake()
                 self.is_established = True
-                self._chain = verified_chain(self._tls)
+                self._chain = self._tls.get_verified_chain()
                 self._check_certificate(self._tls.getpeercert(binary_form=True))
             # Each read takes a whole record. A read without pending input would only raise an exception, which is slow.
             while self._incoming.pending and not self.is_closed:

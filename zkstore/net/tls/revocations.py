@@ -8,26 +8,24 @@ from __future__ import annotations
 
 import hashlib
 import ssl
-import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 lazy from cryptography import x509
-lazy from cryptography.x509 import Name
 
 from zkstore.key_files.pem import Block
 from zkstore.net.tls.expiry import Expiry
-from zkstore.net.tls.openssl import FullHandshakeContext
+from zkstore.net.tls.full_handshakes import FullHandshakeContext
 
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
 _CERTIFICATE_REVOKED: Final = 23  # X509_V_ERR_CERT_REVOKED
 
 
 class _Certificate(NamedTuple):
-    subject: Name
-    issuer: Name
+    subject: x509.Name
+    issuer: x509.Name
     serial_number: int
 
 
@@ -46,10 +44,8 @@ class Revocations:
         for block in lists:
             crl = x509.load_der_x509_crl(block.der)
             self._revoked.setdefault(crl.issuer, set()).update(entry.serial_number for entry in crl)
-            # cryptography 42 has renamed this attribute.
-            due = crl.next_update_utc if hasattr(crl, "next_update_utc") else crl.next_update
             name = crl.issuer.rfc4514_string()
-            end = due.replace(tzinfo=UTC) if due else _NEVER
+            end = crl.next_update_utc or _NEVER
             ends[name] = max(end, ends.get(name, end))
         self.expiries = [
             Expiry(int(end.timestamp()) * 1000, name, is_list=True) for name, end in ends.items() if end != _NEVER
@@ -91,22 +87,13 @@ class Revocations:
         return found
 
 
-def verified_chain(tls: ssl.SSLObject) -> list[bytes]:
-    """Return the other side's certificate and its authorities in DER, or [] if it has shown none."""
-    if sys.version_info >= (3, 13):
-        return tls.get_verified_chain()
-    else:  # Earlier releases have the same method, but only on the inner object.
-        chain = vars(tls)["_sslobj"].get_verified_chain() or []
-        return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain]
-
-
 class _CheckedConnection(ssl.SSLObject):
     """A connection whose handshake fails if the other side's chain is unknown, or has a revoked certificate."""
 
     def do_handshake(self) -> None:
         super().do_handshake()
         assert isinstance(self.context, RevokingContext), "only that context makes such connections"
-        chain = verified_chain(self)
+        chain = self.get_verified_chain()
         # A resumed session has a certificate but no chain, so no list, present or future, could revoke it.
         if not chain and self.getpeercert(binary_form=True) is not None:
             raise _refusal("its chain is unknown, so it may have been revoked")

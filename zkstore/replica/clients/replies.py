@@ -48,7 +48,6 @@ from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState, Deferred, PendingSync
 
 _CLOSE_SESSION: Final = Opcode.CLOSE_SESSION
-_ENDED: Final = ConnectionState.ENDED
 _NO_NODE: Final[i64] = NoNodeError.code
 _USUAL_FRAME_BYTES_MAX: Final[i64] = 4 + limits.FRAME_BYTES_MAX  # the most that a Java client takes by default
 
@@ -165,7 +164,7 @@ def reply_to_write(
     replica: ReplicaState, connection: ClientConnection, proposal: Proposal, zxid: i64, code: i64, body: bytes
 ) -> None:
     """Reply to a write that has been applied, and then to the reads that were queued behind it."""
-    if connection.state is _ENDED:
+    if connection.state is ConnectionState.ENDED:
         return
     first = connection.waiting.popleft()
     assert first is proposal, f"{connection!r} expected a reply to {first}, not to {proposal}"
@@ -189,7 +188,7 @@ def reply_to_write(
 
 def reply_to_sync(replica: ReplicaState, connection: ClientConnection, sync: PendingSync) -> None:
     """Reply to a sync that has nothing left to wait for."""
-    if connection.state is _ENDED or sync.is_complete:
+    if connection.state is ConnectionState.ENDED or sync.is_complete:
         return
     sync.is_complete = True
     first = connection.waiting.popleft()

@@ -23,7 +23,6 @@ from zkstore.replica.waiting import ConnectionState, Hold
 
 _EXPIRIES_PER_TICK: Final = 500  # Bounds the work per tick, so that a mass expiry does not stall other clients.
 _ABANDONED_MAX: Final = 8_192  # While memory is low, local sessions may outnumber connections by at most this many.
-_SERVING: Final = ConnectionState.SERVING
 _CREATE_SESSION: Final = int(Opcode.CREATE_SESSION)
 NO_MEMORY: Final = "the server has no memory for another session"
 CREATE_SESSION_BODY: Final = Struct(f">i{limits.PASSWORD_BYTES}s")
@@ -130,7 +129,9 @@ def admit(
         # alive now, because the client's first ping could come too late.
         replica.keep_alive.tell_voters(session_id)
     replica.role.on_identified(connection)
-    connection.state = _SERVING if is_authenticated(replica, connection) else ConnectionState.AUTHENTICATING
+    connection.state = (
+        ConnectionState.SERVING if is_authenticated(replica, connection) else ConnectionState.AUTHENTICATING
+    )
     connection.stats.last_opcode = _CREATE_SESSION
     connection.stats.last_xid = 0
     connection.stats.last_zxid = replica.tree.zxid

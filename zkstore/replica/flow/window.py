@@ -33,7 +33,6 @@ _LATENCY_MS_PER_WINDOW: Final[i64] = 36
 _PIPELINED_MIN: Final[i64] = 64
 _SHARED_COMMITS: Final[i64] = 100  # After a light client's write, shares are enforced for this many commits.
 _GROWTH_MAX: Final[i64] = 20  # The limit on work grows to at most this multiple of the usual one.
-_ENDED: Final = ConnectionState.ENDED
 
 
 @compiled
@@ -111,7 +110,7 @@ class WriteWindow:
     @compiled
     def add(self, connection: ClientConnection, count: i64, work_ns: i64) -> None:
         """Count a request that stays in flight. `count` is 1 for a write, and 0 for a read or a sync."""
-        if connection.state is not _ENDED:
+        if connection.state is not ConnectionState.ENDED:
             self.was_empty = self.was_empty or not self.count
             self.count += count
             self.work_ns += work_ns

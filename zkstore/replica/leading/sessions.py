@@ -38,7 +38,6 @@ from zkstore.replica.proposal import Proposal, RemoteRequester, Requester
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
-_CONNECTING: Final = ConnectionState.CONNECTING
 _CREATE_SESSION: Final = int(Opcode.CREATE_SESSION)
 
 
@@ -124,7 +123,7 @@ class LeaderSessions:
             connection.end_at_limit(sessions.NO_MEMORY)
             return
         self._queue.log_origin(session_id, connection.identities, connection.peer[1])
-        connection.state = _CONNECTING
+        connection.state = ConnectionState.CONNECTING
         self._replica.keep_alive.renew_while_connecting(connection, session_id, timeout_ms)
         self._propose_session(connection, session_id, timeout_ms, self._replica.make_password())
 
@@ -204,7 +203,7 @@ class LeaderSessions:
         replica = self._replica
         session_id = request.session_id
         password = request.password or b""
-        connection.state = _CONNECTING
+        connection.state = ConnectionState.CONNECTING
 
         def tell(granted_ms: int) -> None:
             """Reply to the client with the session's timeout, or refuse it if that is 0."""

@@ -84,7 +84,10 @@ class _PinnedLoader(SourceFileLoader):
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         loader = _loaders.get(name)
-        return None if loader is None else spec_from_file_location(name, loader.path, loader=loader)
+        if loader is None:
+            return None
+        # The stubs still ask a loader for `load_module`, which Python 3.15 has removed.
+        return spec_from_file_location(name, loader.path, loader=loader)  # type: ignore[arg-type]
 
     def path_stats(self, path: str) -> Any:
         return self._stats

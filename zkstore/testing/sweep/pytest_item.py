@@ -206,11 +206,9 @@ def _set_up_shared(item: pytest.Function) -> None:
     if "zk_ensemble" not in names:
         # zk_proxy requests zk_server only when it runs, so pytest lists neither that fixture nor its dependencies.
         names.append("zk_server")
-    # In pytest 8.0, `getfixturedefs` takes a node's id. Later it takes the node.
-    node: Any = item if pytest.version_tuple[:2] != (8, 0) else item.nodeid
     for name in names:
         known = item._fixtureinfo.name2fixturedefs.get(name)  # This also covers parametrized arguments.
-        definitions = known or item.session._fixturemanager.getfixturedefs(name, node)
+        definitions = known or item.session._fixturemanager.getfixturedefs(name, item)
         if not definitions:
             continue
         if definitions[-1].scope == "function":

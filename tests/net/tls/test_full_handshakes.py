@@ -1,7 +1,6 @@
-"""No TLS session is resumed, whether or not this Python can call OpenSSL."""
+"""No TLS session is resumed."""
 
 import ssl
-import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -9,17 +8,13 @@ from typing import Any
 import pytest
 
 from tests.authority import Authority
-from zkstore.net.tls import openssl
 from zkstore.net.tls.certificates import TlsSettings, load_context
-from zkstore.net.tls.revocations import verified_chain
+from zkstore.net.tls.full_handshakes import FullHandshakeContext
 
 
-@pytest.fixture(params=["with ctypes", "without ctypes"])
-def root(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Authority:
-    authority = Authority(tmp_path)
-    if request.param == "without ctypes":
-        monkeypatch.setitem(sys.modules, "ctypes", None)
-    return authority
+@pytest.fixture
+def root(tmp_path: Path) -> Authority:
+    return Authority(tmp_path)
 
 
 def port_of(root: Authority, **settings: Any) -> ssl.SSLContext:
@@ -43,7 +38,7 @@ def accept(port: ssl.SSLContext, client: ssl.SSLContext) -> ssl.SSLObject:
 def test_a_client_that_offers_its_session_gets_a_full_handshake(root: Authority) -> None:
     port, client = port_of(root), root.resuming_context(root.client("bob"))
     connections = [accept(port, client) for _ in range(3)]
-    assert [(each.session_reused, len(verified_chain(each))) for each in connections] == [(False, 2)] * 3
+    assert [(each.session_reused, len(each.get_verified_chain())) for each in connections] == [(False, 2)] * 3
 
 
 def test_a_client_of_a_revoked_authority_is_refused_at_each_try(root: Authority, tmp_path: Path) -> None:
@@ -59,13 +54,13 @@ def test_a_client_of_a_revoked_authority_is_refused_at_each_try(root: Authority,
 
 
 def test_a_certificate_without_a_chain_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(openssl, "call", lambda *_: True)  # So the cache stays on.
+    monkeypatch.delattr(FullHandshakeContext, "wrap_bio")  # So the connections share a cache.
     root = Authority(tmp_path)
     port, client = port_of(root), root.resuming_context(root.client("bob"))
     first = accept(port, client)
     with pytest.raises(ssl.SSLError, match="its chain is unknown"):
         accept(port, client)
-    assert verified_chain(first)
+    assert first.get_verified_chain()
 
 
 def test_the_ports_demands_hold_for_each_connection(root: Authority, tmp_path: Path) -> None:
