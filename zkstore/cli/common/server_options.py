@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -17,6 +18,7 @@ from zkstore.cli.common import credentials, tls_flags
 from zkstore.cli.common.parsing import Parser
 from zkstore.client import connect_string
 from zkstore.client import profile as profiles
+from zkstore.client.chroot import Chroot
 from zkstore.client.profile import Profile
 from zkstore.errors import ConfigError
 lazy from zkstore.control import local_servers
@@ -43,7 +45,8 @@ def add_arguments(
     """Add `--server`, `--profile`, and the options of `credentials` and `tls_flags`.
 
     After parsing, `options.server` is a connect string or None. `options.servers` is a list that holds that string, or
-    is empty. `options.is_server_named` says whether the string comes from the command line.
+    is empty. `options.is_server_named` says whether the string comes from the command line. If it does not,
+    `options.dropped_chroot` is the chroot of the variable or the profile that the string lacks, or "".
 
     Args:
         default: the servers to use if the user names none. It is LOCALHOST, or THIS_MACHINE for a command that finds
@@ -72,6 +75,7 @@ def add_arguments(
                 parser.error(f"name the servers once: by --server, or as {options.servers[0]!r}; commas join them")
             options.server = ",".join(each.strip(",") for each in options.servers)
         options.is_server_named = options.server is not None
+        options.dropped_chroot = ""
         if options.is_server_named or is_online(options):
             try:
                 _fill_in(options, default, has_chroot)
@@ -80,6 +84,25 @@ def add_arguments(
         options.servers = [] if options.server is None else [options.server]
 
     parser.after_parsing.append(complete)
+
+
+def require_inside_chroot(parser: Parser, options: argparse.Namespace, path: str, flag: str = "") -> None:
+    """Exit if `path`, a server's own path that the option `flag` gave, is outside the variable's or profile's chroot.
+
+    The shell's commands call another znode by that path, so the user has probably meant that one.
+    """
+    chroot = options.dropped_chroot
+    if options.server is None:  # A preview from files must refuse what its writes would refuse.
+        with suppress(ConfigError):
+            _, chroot = _split_chroot(_configured_server(*_environment(options)))
+    if not path.startswith("/") or Chroot(chroot).contains(path.encode("utf-8", "surrogateescape")):
+        return
+    meant = f"{flag} {shlex.quote(chroot + path.rstrip('/'))}".lstrip()
+    parser.exit(
+        2,
+        f"{parser.prog}: {path} is outside the chroot {chroot} of {VARIABLE} or your profile, because this command"
+        f" takes the server's own paths. Write {meant}. If you do mean {path}, add --server HOST:PORT\n",
+    )
 
 
 def add_login_arguments(parser: Parser) -> None:
@@ -116,14 +139,13 @@ def no_login_at(servers: str, options: argparse.Namespace) -> argparse.Namespace
 
 def _fill_in(options: argparse.Namespace, default: str, has_chroot: bool) -> None:
     """Take what the command line lacks from the variables and the profile. Raises ConfigError."""
-    if options.profile == "":  # A script's `--profile "$UNSET"` must not fall back to another ensemble.
-        raise ConfigError("--profile is empty; name a client's folder that `zkstore init` wrote")
-    variables: Mapping[str, str] = {} if options.profile else os.environ
+    variables, profile = _environment(options)
     name = options.profile or variables.get(profiles.VARIABLE)
-    profile = profiles.load(name) if name else Profile(Path())
 
     if options.server is None:
-        options.server = _configured_server(variables, profile, has_chroot=has_chroot)
+        options.server = _configured_server(variables, profile)
+        if not has_chroot:
+            options.server, options.dropped_chroot = _split_chroot(options.server)
     uses_localhost = options.server is None and default == LOCALHOST
     guesses_tls = uses_localhost and not name and not _has_tls_options(options, variables) and _has_only_tls_here()
     if uses_localhost:
@@ -138,6 +160,15 @@ def _fill_in(options: argparse.Namespace, default: str, has_chroot: bool) -> Non
     is_local = default != THIS_MACHINE and options.server in _LOCAL_TLS
     if is_local and not name and not tls_flags.may_request_tls(options):
         _log_in_at_local_tls_port(options, is_guessed=guesses_tls)
+
+
+def _environment(options: argparse.Namespace) -> tuple[Mapping[str, str], Profile]:
+    """Return the variables and the profile that apply. Raises ConfigError."""
+    if options.profile == "":  # A script's `--profile "$UNSET"` must not fall back to another ensemble.
+        raise ConfigError("--profile is empty; name a client's folder that `zkstore init` wrote")
+    variables: Mapping[str, str] = {} if options.profile else os.environ
+    name = options.profile or variables.get(profiles.VARIABLE)
+    return variables, profiles.load(name) if name else Profile(Path())
 
 
 def _has_tls_options(options: argparse.Namespace, variables: Mapping[str, str]) -> bool:
@@ -163,13 +194,16 @@ def _log_in_at_local_tls_port(options: argparse.Namespace, *, is_guessed: bool) 
         )
 
 
-def _configured_server(variables: Mapping[str, str], profile: Profile, *, has_chroot: bool) -> str | None:
-    """Return the servers that the variable or the profile names. Their chroot is dropped, unless `has_chroot`."""
-    server = variables.get(VARIABLE, "").strip() or profile.server
-    if not server or has_chroot or server.startswith(("http://", "https://")):
-        return server
+def _configured_server(variables: Mapping[str, str], profile: Profile) -> str | None:
+    return variables.get(VARIABLE, "").strip() or profile.server
+
+
+def _split_chroot(server: str | None) -> tuple[str | None, str]:
+    """Return the servers without their chroot, and the chroot."""
+    if not server or server.startswith(("http://", "https://")):
+        return server, ""
     parsed = connect_string.parse(server)
-    return str(parsed._replace(chroot="")) if parsed.chroot else server
+    return str(parsed._replace(chroot="")) if parsed.chroot else server, parsed.chroot
 
 
 def _fill_in_login(options: argparse.Namespace, profile: Profile) -> None:

@@ -2,11 +2,13 @@
 
 from typing import Final
 
+from zkstore.cli.common import server_options
 from zkstore.cli.limiting import common
 
 _NOTES: Final = """\
 Requests above the rate wait, and the server keeps their sessions. Each part of a multi counts as a request.
 Each server applies the rate to the sum of the target's clients on that server. It replaces the target's earlier rate.
+A path is the server's own. If ZKSTORE_SERVER or the profile has a chroot, a path outside it needs --server.
 """
 
 
@@ -24,6 +26,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("rate", metavar="RATE", help="requests a second, on each server")
     common.add_duration(parser, "forever")
     options = parser.parse(arguments)
+    server_options.require_inside_chroot(parser, options, options.target)
     body = {"target": options.target, "rate": _rate(options.rate), "duration_s": options.duration_s}
     return common.change(parser, options, "limit", body, _describe)
 
