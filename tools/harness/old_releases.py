@@ -27,6 +27,7 @@ RELEASES: Final = (
     "bb949c85",
     "d5bcaa95",
     "034d9c09",
+    "3ff02fdb",
 )
 """The released commits, oldest first."""
 _EXTENSION_PACKAGES: Final = ("native", "quick")
