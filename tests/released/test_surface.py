@@ -5,14 +5,7 @@ import json
 from tests.released.sample_files import RELEASED
 from tools.release.surface import Surface, missing, surface
 
-REMOVED = {
-    *("downgrade", "zkstore.upgradeHold", "--upgrade-hold", "can_go_back", "ensemble_version"),
-    *("servers[].can_go_back", "servers[].downgrade_ordered", "servers[].ensemble_version"),
-    *("servers[].version_held", "servers[].version_least", "servers[].version_most"),
-    *("zk_can_go_back", "zk_downgrade_ordered", "zk_ensemble_version"),
-    *("zk_version_held", "zk_version_least", "zk_version_most"),
-    *("zk_zkstore_can_go_back", "zk_zkstore_ensemble_version"),
-}
+REMOVED: set[str] = set()
 """The names that were removed on purpose. `zkstore manual changes` has the upgrade step."""
 
 
