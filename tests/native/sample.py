@@ -119,6 +119,32 @@ def squared(word: i64) -> i64:
     return word * word
 
 
+@compiled
+def caught(kind: type[Exception]) -> object:
+    try:
+        raise kind(1)
+    except KeyError, ValueError:
+        return "either"
+    except TypeError as NAME:  # The handler's name hides the module's.
+        return NAME.args
+
+
+@compiled
+def starred(word: i64) -> object:
+    pair = (1, word)
+    return (
+        (*pair, 3),
+        {(1, word, 3): 4}[*pair, 3],
+        (*divmod(word, 2), *cast("bytes", Box({NAME: NAME}).records.get(NAME))),
+        [*DeleteTxn(4, 1, 2, 3, NAME)],
+    )
+
+
+@compiled
+def formatted[Value](values: dict[str, Value]) -> object:
+    return f"name={NAME!r} {values['key']!s:{'>'}{len(values) + 4}} {'\n'.join(values)}", frozendict(values)
+
+
 def outcome(function: Callable[..., object], *arguments: Any) -> str:
     try:
         return repr(function(*arguments))
@@ -134,6 +160,9 @@ def results() -> list[str]:
         *(outcome(divided, one, other) for one in (-7, 7) for other in (-2, 0, 2)),
         *(outcome(unpacked, bytes(range(120, 140)), offset) for offset in (0, 4)),
         *(outcome(called_on, None, None, way) for way in range(4)),
+        *(outcome(caught, kind) for kind in (KeyError, ValueError, TypeError, ZeroDivisionError)),
+        outcome(starred, 7),
+        outcome(formatted, {"key": 1, "other": 2}),
         outcome(fields, b"/a"),
         outcome(points, FarPoint(1)),
         outcome(squared, -1 << 31),

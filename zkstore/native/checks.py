@@ -2,11 +2,23 @@
 
 import ast
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import Final
 
 type Fault = tuple[int, str]
 """A line number, and a description of the construct there that cannot be compiled."""
 
+# Cython is known to read these as Python does. Any other syntax is refused, and so is whatever a later Python adds.
+_STATEMENTS: Final = (
+    *(ast.AnnAssign, ast.Assign, ast.AugAssign, ast.Delete, ast.Expr, ast.Pass),
+    *(ast.Assert, ast.Break, ast.Continue, ast.For, ast.If, ast.Raise, ast.Return, ast.Try, ast.While, ast.With),
+)
+_EXPRESSIONS: Final = (
+    *(ast.Attribute, ast.Call, ast.Constant, ast.Name, ast.NamedExpr, ast.Slice, ast.Starred, ast.Subscript),
+    *(ast.BinOp, ast.BoolOp, ast.Compare, ast.IfExp, ast.UnaryOp),
+    *(ast.Dict, ast.DictComp, ast.List, ast.ListComp, ast.Set, ast.SetComp, ast.Tuple),
+    *(ast.FormattedValue, ast.JoinedStr),
+)
 _UNSUPPORTED: Final = {
     ast.AsyncFunctionDef: "an async function",
     ast.ClassDef: "a nested class",
@@ -17,7 +29,9 @@ _UNSUPPORTED: Final = {
     ast.ImportFrom: "an import",
     ast.Lambda: "a lambda",
     ast.Match: "`match`",
+    ast.TemplateStr: "a t-string",
     ast.TryStar: "`except*`",
+    ast.TypeAlias: "a `type` statement",
     ast.Yield: "`yield`",
     ast.YieldFrom: "`yield`",
 }
@@ -118,8 +132,12 @@ def _body_faults(function: ast.FunctionDef, rebound: set[str]) -> Iterator[Fault
     for node in (each for part in function.body for each in ast.walk(part)):
         if not isinstance(node, ast.stmt | ast.expr):
             continue
-        if type(node) in _UNSUPPORTED:
-            yield node.lineno, _UNSUPPORTED[type(node)]
+        if type(node) not in (*_STATEMENTS, *_EXPRESSIONS):
+            yield node.lineno, _UNSUPPORTED.get(type(node), f"the syntax `ast.{type(node).__name__}`")
+        elif _unpacks_items(node):
+            yield node.lineno, "`*` or `**` before the item of a comprehension"
+        elif isinstance(node, ast.JoinedStr) and _prints_its_source(node):
+            yield node.lineno, "`=` after a field of an f-string, which would print the translated names"
         elif isinstance(node, ast.Return) and function.name == "__init__":
             yield node.lineno, "`return` in `__init__`"
         elif isinstance(node, ast.BinOp | ast.AugAssign) and isinstance(node.op, ast.Pow):
@@ -132,3 +150,17 @@ def _body_faults(function: ast.FunctionDef, rebound: set[str]) -> Iterator[Fault
             yield node.lineno, f"`{node.id}`, which a `global` statement may change after it was read"
         elif isinstance(node, ast.Attribute) and node.attr.startswith("__") and not node.attr.endswith("__"):
             yield node.lineno, f"the mangled name `{node.attr}`"
+
+
+def _prints_its_source(node: ast.JoinedStr) -> bool:
+    """In `f"{name=}"`, the parser puts the text "name=" before the field, at a position within that field."""
+    return any(
+        (text.end_lineno or 0, text.end_col_offset or 0) > (field.lineno, field.col_offset)
+        for text, field in pairwise(node.values)
+    )
+
+
+def _unpacks_items(node: ast.AST) -> bool:
+    if isinstance(node, ast.DictComp):
+        return node.value is None
+    return isinstance(node, ast.ListComp | ast.SetComp) and isinstance(node.elt, ast.Starred)
