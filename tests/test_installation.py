@@ -66,19 +66,19 @@ def complaint(version: tuple[int, int], libc: str = "gnu") -> str:
 
 
 def test_only_a_python_without_a_wheel_needs_a_compiler(machine: Path) -> None:
-    assert complaint((3, 11)) == complaint((3, 14)) == ""
-    assert "no wheel for Python 3.15." in complaint((3, 15))
-    assert "no wheel for Python 3.12 with musl." in complaint((3, 12), "musl")
+    assert complaint((3, 15)) == ""
+    assert "no wheel for Python 3.16." in complaint((3, 16))
+    assert "no wheel for Python 3.15 with musl." in complaint((3, 15), "musl")
 
 
 def test_a_python_without_the_gil_has_no_wheel(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "abiflags", "t")
-    assert "no wheel for Python 3.14 without the GIL." in complaint((3, 14))
+    assert "no wheel for Python 3.15 without the GIL." in complaint((3, 15))
 
 
 def test_a_python_without_abiflags_has_a_wheel(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(sys, "abiflags")  # as on Windows
-    assert complaint((3, 13)) == ""
+    assert complaint((3, 15)) == ""
 
 
 @needs_extension
@@ -90,20 +90,37 @@ def test_uv_builds_again_when_a_source_of_the_extension_changes() -> None:
 
 
 def test_the_installation_names_the_tools_that_are_missing(machine: Path) -> None:
-    assert "lacks gcc, patch, Python's headers." in complaint((3, 15))
+    assert "lacks gcc, patch." in complaint((3, 16))
+    assert f"Besides, this Python lacks {machine}/Python.h" in complaint((3, 16))
     (machine / "gcc").touch(0o755)
     (machine / "Python.h").touch()
-    assert "lacks patch." in complaint((3, 15))
+    assert "lacks patch." in complaint((3, 16))
     (machine / "patch").touch(0o755)
-    assert complaint((3, 15)) == ""
+    assert complaint((3, 16)) == ""
 
 
 def test_an_lmdb_from_elsewhere_needs_no_compiler(machine: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SKIP_LMDB_CHECK", "1")
-    assert complaint((3, 15)) == ""
+    assert complaint((3, 16)) == ""
     monkeypatch.delenv("SKIP_LMDB_CHECK")
     (machine / "lmdb").mkdir()
-    assert complaint((3, 15)) == ""
+    assert complaint((3, 16)) == ""
+
+
+@pytest.mark.parametrize(
+    ("prefix", "advice"),
+    [
+        ("/usr", "install its development package, such as python3.15-dev or python3.15-devel"),
+        ("/opt/python", "install the Python in /opt/python again, with its headers"),
+    ],
+)
+def test_the_advice_on_missing_headers_fits_this_python(
+    machine: Path, monkeypatch: pytest.MonkeyPatch, prefix: str, advice: str
+) -> None:
+    (machine / "gcc").touch(0o755)
+    monkeypatch.setattr(sys, "base_prefix", prefix)
+    monkeypatch.setattr(sys, "version_info", (3, 15))
+    assert installation._obstacle() == f"this Python lacks {machine}/Python.h; {advice}"
 
 
 def test_the_build_backend_needs_no_dependency() -> None:
@@ -222,8 +239,8 @@ def test_other_errors_are_not_blamed_on_lmdb() -> None:
     ("script", "has_headers", "why"),
     [
         (None, True, "this machine lacks gcc; install gcc"),
-        (None, False, "this machine lacks gcc and Python's headers; install gcc"),
-        ("#!/bin/sh", False, "this machine lacks Python's headers; install gcc"),
+        (None, False, "this machine lacks gcc; install gcc"),
+        ("#!/bin/sh", False, "this Python lacks "),
         ("#!/bin/sh\nexit 3", True, "gcc failed (exit code 3); install gcc"),
         ("#!/bin/sh\necho In a.c; echo fatal error: no stdio.h; exit 1", True, "gcc failed (fatal error: no stdio.h)"),
         ("no program", True, "the compiler cannot be run ("),

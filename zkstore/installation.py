@@ -28,23 +28,23 @@ from zkstore import native
 from zkstore.common import system
 from zkstore.native import build, object_cache
 
-LMDB: Final = "lmdb>=3,<4"
+LMDB: Final = "lmdb>=3.1,<4"
 _CYTHON: Final = "Cython~=3.3.2"  # 3.3.0 writes invalid C, and a feature release may change what `translation` uses.
-_GET_COMPILER: Final = "install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev)"
+_GET_COMPILER: Final = "install gcc and the C library's headers (Debian: apt install gcc libc6-dev)"
 # An error of the compiler ("x.c:1:2: error: "), Python ("OSError: "), the linker ("ld: ") or Cython ("x.py:1:2: ").
 _ERROR_LINE: Final = r"\berror: |Error: |\bld: (?!warning)|^\S+\.(py|pyx|pxd):\d+:\d+: "
 _ERROR_CHARS_MAX: Final = 500
 _OUT_OF_RESOURCES: Final = r"No space left|quota exceeded|Killed|exit code -9|MemoryError|(out of|allocate) memory"
 _OPTIONAL_MODULES: Final = {"bz2": "libbz2-dev", "lzma": "liblzma-dev", "sqlite3": "libsqlite3-dev"}
 # The newest Python for which lmdb has a wheel.
-_NEWEST_WITH_WHEEL: Final = (3, 14)
+_NEWEST_WITH_WHEEL: Final = (3, 15)
 _SKIP: Final = "SKIP_LMDB_CHECK"
 _LMDB_ADVICE: Final = """\
-lmdb has wheels for Python 3.11 to 3.14 with glibc or on macOS, and with the GIL.
-Use one of those, or install the tools that compile lmdb:
-    Debian, Ubuntu:  apt install gcc libc6-dev patch python3-dev
-    Fedora, RHEL:    dnf install gcc patch python3-devel
-    Alpine:          apk add gcc musl-dev patch python3-dev"""
+lmdb has wheels for Python 3.15 with glibc or on macOS, and with the GIL.
+Use such a Python, or install the tools that compile lmdb:
+    Debian, Ubuntu:  apt install gcc libc6-dev patch
+    Fedora, RHEL:    dnf install gcc patch
+    Alpine:          apk add gcc musl-dev patch"""
 
 
 def explain(error: BaseException) -> str | None:
@@ -121,12 +121,16 @@ def check_lmdb_can_be_installed() -> None:
     if has_wheel or os.environ.get(_SKIP) or Path(sysconfig.get_path("platlib"), "lmdb").is_dir():
         return
 
-    missing = _missing(_compiler()[0], "patch")
-    if missing:
+    obstacles = []
+    if missing := [program for program in (_compiler()[0], "patch") if shutil.which(program) is None]:
+        obstacles.append(f"this machine lacks {', '.join(missing)}.\n{_LMDB_ADVICE}")
+    if why := _why_no_headers():
+        obstacles.append(f"{why}.")
+    if obstacles:
         python = f"Python {sys.version_info[0]}.{sys.version_info[1]}{kind}"
         raise SystemExit(
             f"zkstore needs the package lmdb, which has no wheel for {python}.\n"
-            f"pip cannot compile it here, because this machine lacks {', '.join(missing)}.\n{_LMDB_ADVICE}\n"
+            f"pip cannot compile it here, because {'\nBesides, '.join(obstacles)}\n"
             f"If you do have a wheel of lmdb for this Python, set {_SKIP}=1 and install again."
         )
 
@@ -138,10 +142,17 @@ def _compiler() -> list[str]:
     return shlex.split(os.environ.get("CC", "")) or next(installed, usual[0])
 
 
-def _missing(*programs: str) -> list[str]:
-    """Return those of `programs` that are not installed, followed by Python's headers if they are missing."""
-    missing = [program for program in programs if shutil.which(program) is None]
-    return missing if Path(sysconfig.get_path("include"), "Python.h").exists() else [*missing, "Python's headers"]
+def _why_no_headers() -> str | None:
+    """Return advice if this Python's headers are missing. A system's package fits only the system's own Python."""
+    header = Path(sysconfig.get_path("include"), "Python.h")
+    if header.exists():
+        return None
+    if sys.base_prefix == "/usr":
+        python = f"python{sys.version_info[0]}.{sys.version_info[1]}"
+        cure = f"install its development package, such as {python}-dev or {python}-devel"
+    else:
+        cure = f"install the Python in {sys.base_prefix} again, with its headers"
+    return f"this Python lacks {header}; {cure}"
 
 
 def _binary() -> Path:
@@ -159,8 +170,10 @@ def _why_skipped() -> str | None:
 def _obstacle() -> str | None:
     """Return why the compiler cannot build any extension, or None if it can."""
     try:
-        if missing := _missing(_compiler()[0]):
-            return f"this machine lacks {' and '.join(missing)}; {_GET_COMPILER}"
+        program = _compiler()[0]
+        no_compiler = None if shutil.which(program) else f"this machine lacks {program}; {_GET_COMPILER}"
+        if obstacles := [why for why in (no_compiler, _why_no_headers()) if why]:
+            return ". Besides, ".join(obstacles)
         build.check_compiler(_compiler())
     except subprocess.CalledProcessError as error:
         return f"{_describe(error)}; {_GET_COMPILER}"

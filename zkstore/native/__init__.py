@@ -72,7 +72,7 @@ STATE_DESCRIPTIONS: Final = {
     ExtensionState.USED: "with the C extension",
     ExtensionState.SWITCHED_OFF: "in Python alone: the C extension is switched off (zkstore.compiled)",
     ExtensionState.NOT_BUILT: "in Python alone: the C extension is not built; it needs Linux and a 64-bit Python with"
-    " the GIL. For more speed there, install gcc and Python's headers (Debian: apt install gcc libc6-dev python3-dev),"
+    " the GIL. For more speed there, install gcc (Debian: apt install gcc libc6-dev), use a Python with its headers,"
     f" leave {VARIABLE} unset, and {AGAIN}",
     ExtensionState.BUILD_FAILED: "in Python alone: the C extension failed to build, although the compiler works."
     " This is a bug in zkstore; please report it with the server's log",
