@@ -1,6 +1,8 @@
 """An ensemble's life by the manual, on machines with real systemd, ssh and sudo. Only pip is left out."""
 
+import os
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -13,6 +15,7 @@ import pytest
 from tests.provisioning.machines import LINK_INSTEAD_OF_PIP, Machine, booted
 from tests.trials import require
 from tests.waiting import DEADLINE_S, wait_until
+from tools.harness.old_releases import RELEASES, ROOT
 from zkstore import manual
 from zkstore.version import VERSION
 
@@ -22,6 +25,8 @@ NEXT_RELEASE = f"{VERSION}.1"
 BUILD_NEXT_RELEASE = f"""
 sed 's/"{VERSION}"/"{NEXT_RELEASE}"/' /srv/zkstore/version.py > version.py
 sudo mount --bind version.py /srv/zkstore/version.py"""
+RUNNING = "zkstore --version; sudo readlink /proc/$(sudo systemctl show --value -p MainPID zkstore)/exe"
+STATE = "systemctl show -p MainPID zkstore; grep -r . /etc/zkstore /opt/zkstore/bin"
 USE_BUSYBOX = """
 for each in sh awk cat chmod chown cmp cp cut date find grep head install ln ls mkdir mv paste rm sed sleep sync tail tr
 do
@@ -268,7 +273,7 @@ def check_that_mistakes_overwrite_nothing(operator: Operator, zk1: Machine) -> N
         "sudo sh other/server-zk1/install.sh": "belongs to another ensemble",
         "sudo zkstore init --dir other --renew": "it belongs to ops, and you are root",
         install: "/etc/zkstore/zkstore-backup was written or edited by hand",
-        f"{for_another_python}; {install}": "cannot use lmdb-1.4-cp39-cp39-linux_armv7l.whl. Install the Python",
+        f"{for_another_python}; {install}": "cannot use lmdb-1.4-cp39-cp39-linux_armv7l.whl, made for Python 3.9",
         f"sudo chown ops /var/lib/zkstore/myid; {install}": "/var/lib/zkstore/myid belongs to ops",
     }.items():
         code, output = zk1.attempt(script)
@@ -340,6 +345,48 @@ def check_that_ctrl_c_stops_after_the_present_host(operator: Operator, zk1: Mach
     code, output = operator.attempt(f"{edit}; {PYTHON} -c {quote(PRESS_CTRL_C)}")
     assert (code, outcomes(output)) == (1, "1: restarted") and "interrupted at zk1" in output, output
     zk1.run("rm /usr/local/bin/systemctl", "root")
+
+
+@pytest.mark.heavy
+def test_a_service_rolls_from_the_last_release_on_the_systems_python_and_back(
+    machines: dict[str, Machine], tmp_path: Path
+) -> None:
+    operator, zk1 = Operator(machines["laptop"]), machines["zk1"]
+    install_last_release(operator, tmp_path)
+    operator.follow("Start the ensemble")
+    operator.follow("Connect a client")
+    former = zk1.run(RUNNING)
+    assert "/opt/python/" not in former
+
+    with load(operator):
+        operator.run("mv .venv former-venv")
+        operator.follow("Install zkstore", "install")
+        zk1.run("rm /usr/local/bin/python3*", "root")
+        before = zk1.run(STATE, "root")
+        code, output = operator.attempt(f"zkstore init --upgrade; {DEPLOY} zk1 zk2 zk3")
+        assert code == 1 and "made for Python 3.15. Install that Python here" in output, output
+        assert not outcomes(output) and zk1.run(STATE, "root") == before
+
+        zk1.run("ln -s /opt/python/bin/python3.15 /usr/local/bin", "root")
+        assert outcomes(operator.run(DEPLOY)).count("restarted") == 3
+        assert zk1.run(RUNNING) == f"zkstore {VERSION}\n/opt/python/bin/python3.15\n"
+        assert outcomes(operator.follow("Downgrade a service", "upgrade")[0]).count("restarted") == 3
+        assert zk1.run(RUNNING) == former
+    assert operator.run("zkstore shell get /shop") == "hello\n"
+
+
+def install_last_release(operator: Operator, scratch: Path) -> None:
+    """Install it into .venv with the system's Python. pip runs outside, because the machines reach no index."""
+    archive = subprocess.check_output(
+        ["git", "archive", RELEASES[-1], "pyproject.toml", "README.md", "zkstore"], cwd=ROOT
+    )
+    (source := scratch / "release").mkdir()
+    subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+    pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "install", "-qq", "--target", "libraries", "."]
+    subprocess.run(pip, cwd=source, env=os.environ | {"ZKSTORE_COMPILED": "false"}, check=True)
+    shutil.copytree(source / "libraries", operator.machine.home / "libraries")
+    link = LINK_INSTEAD_OF_PIP.replace("/srv /srv/libraries", "$PWD/libraries")
+    operator.run(f"/usr/bin/python3 -m venv --without-pip .venv{link}\n. .venv/bin/activate\n")
 
 
 @pytest.mark.long

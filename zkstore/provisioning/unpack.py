@@ -4,7 +4,8 @@
 
 Each set of wheels becomes a virtual environment of its own below RELEASES, so a running server keeps its files. This
 prints that directory. It exits with 3 if the wheels are for another Python or machine. It imports no part of zkstore,
-and finds the library `packaging` in a zip file beside it.
+and finds the library `packaging` in a zip file beside it. It must run on Python 3.11 too, because it also installs the
+wheels of a rollback.
 """
 
 from __future__ import annotations
@@ -51,6 +52,11 @@ class Wheel(NamedTuple):
     def named(cls, file_name: str) -> Wheel:
         """Parse a file name. Raises ValueError."""
         return cls(file_name, *parse_wheel_filename(file_name))
+
+
+def pythons_of(wheels: Iterable[Wheel]) -> list[str]:
+    """Return the versions of Python for which these wheels were compiled. The ABI cp315 gives 3.15."""
+    return sorted({f"3.{tag.abi[3:]}" for each in wheels for tag in each.tags if tag.abi.startswith("cp3")})
 
 
 def choose(folder: Path, supported: Iterable[Tag]) -> tuple[list[Wheel], list[Wheel]]:
@@ -138,7 +144,8 @@ def _main(releases: Path) -> int:
     chosen, unfit = choose(folder, sys_tags())
     if unfit:
         machine = f"Python {platform.python_version()} on {platform.machine()} with {' '.join(platform.libc_ver())}"
-        sys.stderr.write(f"{machine} cannot use {', '.join(each.file_name for each in unfit)}\n")
+        needed = f", made for Python {' or '.join(pythons)}" if (pythons := pythons_of(unfit)) else ""
+        sys.stderr.write(f"{machine} cannot use {', '.join(each.file_name for each in unfit)}{needed}\n")
         return _DOES_NOT_FIT
     files = [folder / each.file_name for each in chosen]
     digest = hashlib.sha256(str(sys.version_info[:2]).encode())

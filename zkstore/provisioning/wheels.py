@@ -20,7 +20,7 @@ from packaging.version import Version
 from zkstore import native
 from zkstore.errors import ConfigError
 from zkstore.provisioning.changes import Changes
-from zkstore.provisioning.unpack import Wheel
+from zkstore.provisioning.unpack import Wheel, pythons_of
 from zkstore.version import VERSION
 
 type Wheels = Mapping[str, bytes]
@@ -105,8 +105,8 @@ def unpacker() -> dict[str, bytes]:
 def describe(wheels: Wheels) -> str:
     """Return the release, the hosts that it fits, and whether it is the fast build."""
     tags = {tag for name in wheels for tag in Wheel.named(name).tags}
-    # The ABI cp315 gives 3.15, and the platform manylinux_2_17_x86_64 gives x86_64.
-    pythons = sorted({f"3.{each.abi[3:]}" for each in tags if each.abi.startswith("cp3")})
+    pythons = pythons_of(map(Wheel.named, wheels))
+    # The platform manylinux_2_17_x86_64 gives x86_64.
     platforms = " ".join(each.platform for each in tags)
     machines = sorted(set(re.findall(r"linux\d*(?:_\d+)*_(\w+)", platforms)))
 
