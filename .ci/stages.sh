@@ -188,7 +188,7 @@ stage_chart() {
     test_part chart
 }
 
-# the C extension with the newest gcc and Python
+# the C extension with the newest gcc
 stage_newest() { bash .ci/newest; }
 
 # the README's commands and the container image on Debian 13

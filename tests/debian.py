@@ -1,8 +1,9 @@
-"""Makes the root file system of a new Debian 13, whose compiler, Python and libraries are newer than CI's."""
+"""Makes the root file system of a new Debian 13, whose compiler and libraries are newer than CI's."""
 
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -11,18 +12,21 @@ _NETWORK_FILES: Final = ("etc/hosts", "etc/pip.conf", "etc/ssl/certs/ca-certific
 
 
 def can_bootstrap() -> bool:
-    """Return whether this process is root's, and finds debootstrap."""
-    return os.geteuid() == 0 and shutil.which("debootstrap") is not None
+    """Return whether this process is root's, finds debootstrap, and runs a Python that has a folder to itself."""
+    return os.geteuid() == 0 and shutil.which("debootstrap") is not None and sys.base_prefix != "/usr"
 
 
 def bootstrap(root: Path, *packages: str) -> None:
-    """Install the smallest system, and these packages."""
+    """Install the smallest system and these packages. Debian's Python is too old, so copy the one that runs here."""
     # In a namespace of its own, an interrupted debootstrap leaves nothing mounted.
     subprocess.run(["unshare", "--mount", "debootstrap", "--variant=minbase", "trixie", root], check=True)
     run_as_root(root, "apt-get", "install", "-q", "--no-install-recommends", "ca-certificates", *packages)
     for name in _NETWORK_FILES:
         if Path("/", name).exists():
             shutil.copyfile(Path("/", name), root / name)
+    python = Path(sys.base_prefix).resolve()
+    shutil.copytree(python, root / python.relative_to("/"), symlinks=True)
+    (root / "usr/local/bin/python3").symlink_to(python / "bin/python3")
 
 
 def run_as_root(root: Path, *command: str) -> None:

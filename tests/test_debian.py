@@ -14,7 +14,8 @@ ROOT: Final = Path(__file__).parents[1]
 
 ENTER: Final = """
 mount --bind "$0" "$0" && cd "$0" && mount -t proc proc proc && mount --rbind /dev dev && mount --rbind /sys sys &&
-exec chroot --userspec=you:you . env -i -C /home/you/zkstore HOME=/home/you PATH=/usr/bin LANG=C.UTF-8 bash -ec "$1"
+exec chroot --userspec=you:you . env -i -C /home/you/zkstore HOME=/home/you PATH=/usr/local/bin:/usr/bin \
+    LANG=C.UTF-8 bash -ec "$1"
 """
 NEAR_THE_SYSTEM: Final = "tests/common tests/native tests/net tests/storage tests/testing tests/client/threads"
 """The tests that depend most on the Python version, the system's libraries and the user."""
@@ -36,14 +37,14 @@ def while_serving(root: Path, serve: str, script: str) -> str:
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not debian.can_bootstrap(), reason="needs root and debootstrap")
+@pytest.mark.skipif(not debian.can_bootstrap(), reason="needs root, debootstrap, and a Python to copy")
 @pytest.mark.parametrize("tests", [pytest.param(NEAR_THE_SYSTEM, id="some"), pytest.param("", id="all")])
 def test_the_readmes_commands_serve_and_pass_the_tests_in_a_clone_of_the_last_commit(
     disk_path: Path, tests: str
 ) -> None:
     root = disk_path / "debian"
     clone = root / "home/you/zkstore"
-    debian.bootstrap(root, "python3-pip", "git")
+    debian.bootstrap(root, "git")
     subprocess.run(["git", "clone", "--quiet", "--no-hardlinks", ROOT, clone], check=True)
     subprocess.run(["chroot", root, "sh", "-c", "useradd you && chown -R you: /home/you"], check=True)
     commands = re.findall(r"(?m)^(python3 -m venv .*) && (.*)$", (clone / "README.md").read_text())

@@ -85,7 +85,7 @@ def build(podman: Podman, folder: Path) -> None:
     base = USUAL_BASE
     if debian.can_bootstrap():
         base = "localhost/base"
-        debian.bootstrap(folder / "base", "python3-pip")
+        debian.bootstrap(folder / "base")
         output("tar", "-cf", str(folder / "base.tar"), "-C", str(folder / "base"), ".")
         podman("import", str(folder / "base.tar"), base)
     need(podman, base)
