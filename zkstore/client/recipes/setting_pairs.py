@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from zkstore.client.recipes.setting_dumps import Dump, Mend, is_model, layout_of, plain_of
+from zkstore.client.recipes.setting_dumps import MAPPINGS, Dump, Mend, is_model, layout_of, plain_of
 
 
 class Pair(NamedTuple):
@@ -39,7 +39,7 @@ def pairs(raw: Any, dump: Any) -> Iterator[Pair]:
     """Yield a pair for each object of `raw` that is not itself below an unknown key."""
     if isinstance(raw, dict) and isinstance(dump, Dump):
         fields = raw
-        if issubclass(dump.kind, dict) and len(raw) == len(dump) and raw.keys() != dump.keys():
+        if issubclass(dump.kind, MAPPINGS) and len(raw) == len(dump) and raw.keys() != dump.keys():
             # The type has converted the keys, for example to lower case.
             fields = dict(zip(dump, raw.values(), strict=True))
         declared = layout_of(dump.kind).spellings  # For a pydantic class, this includes aliases and computed fields.
