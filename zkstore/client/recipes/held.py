@@ -5,7 +5,7 @@ import logging
 import anyio
 
 from zkstore.client.recipes.base import seconds_of
-from zkstore.client.recipes.body import new_body
+from zkstore.client.recipes.body import Body, new_body
 from zkstore.client.recipes.contenders import Contender, read_contenders
 from zkstore.client.recipes.guarded_commit import GuardedCommits
 from zkstore.client.recipes.protected import why_gone
@@ -41,6 +41,7 @@ class Held:
         self.fence = fence
         self._lease = term
         self._body = new_body(f"the former holder of {path}")  # the user's block, which a loss of the lock cancels
+        self._handover: Body | None = None  # a block around the lock, whose cancellation passes the lock on
         self._over = anyio.Event()
         self._loss = ""  # why the lock was lost; empty until then
         self._is_loss_known = False  # Whether the loop has handled the loss. Any thread may set `_loss`.

@@ -248,7 +248,7 @@ class Lock(AsyncOnly, RecipeBase):
                 del _holdings[key]
             if held.is_lost:
                 self._note_loss()
-            await self._withdraw(claim)
+            await self._withdraw_after_threads(claim, held)
         if held.is_lost:
             raise held._error()
         if claim.error is not None:
@@ -309,6 +309,22 @@ class Lock(AsyncOnly, RecipeBase):
             f"you hold {self.path} already, and would wait for yourself; "
             "locks are not reentrant, so pass `held` to the code that needs it"
         )
+
+    async def _withdraw_after_threads(self, claim: Claim, held: Held) -> None:
+        """Release the lock, but not before the threads that a handover has left running."""
+        threads = None if held._handover is None else held._handover.abandoned
+        if threads is None or not threads.are_running:
+            await self._withdraw(claim)
+            return
+
+        async def withdraw() -> None:
+            try:
+                await threads.wait(claim.finished)
+            finally:
+                claim.withdraw()
+
+        # A thread may never return, and must not keep a program that was told to stop from closing its client.
+        self._client.in_background(withdraw)
 
     async def _withdraw(self, claim: Claim) -> None:
         claim.withdraw()

@@ -12,7 +12,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import Context
 from functools import partial
 from types import TracebackType
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import anyio
 
@@ -97,6 +97,15 @@ class LoopJob[T]:
         return self._value
 
 
+class Worker(Protocol):
+    """Runs the user's code in threads, which has to end before the session does."""
+
+    def stop(self) -> None: ...
+
+    def join(self) -> None:
+        """After `stop`, wait for that code, but only for a limited time."""
+
+
 class KeepAlive:
     """A token held by everything that may still need a client. The client closes once the token is collected."""
 
@@ -108,6 +117,7 @@ class LoopThread:
         end: the error message for calls that are made after the thread has ended.
         watches: the watches to fail if the thread dies.
         followers: the callbacks of `on_each` that still receive items.
+        workers: what `close` stops and awaits before it ends the session.
         callbacks: runs the callbacks of watches and changes.
         state_callbacks: runs the callbacks of `states`. They have a queue of their own, because another callback may
             be waiting for a connection.
@@ -119,6 +129,7 @@ class LoopThread:
         self.end = _CLOSED
         self.watches: weakref.WeakSet[EventReceiver] = weakref.WeakSet()
         self.followers: list[Callable[..., object]] = []
+        self.workers: set[Worker] = set()
         self.callbacks = CallbackQueue()
         self.state_callbacks = CallbackQueue()
         self.opened_at_s = 0.0
@@ -182,11 +193,20 @@ class LoopThread:
             raise
 
     def close(self) -> None:
-        """Leave the client's `async with` block and let the thread end. This waits at most `CLEAN_UP_S_MAX`."""
-        if self._root is not None:
+        """Stop the workers, leave the client's `async with` block, and wait `CLEAN_UP_S_MAX` for the thread to end."""
+        if self._root is None:
+            return
+        may_wait = not self.is_own_thread and not self.is_inherited
+        try:
+            workers = self.workers.copy() if may_wait else set()
+            for worker in workers:
+                worker.stop()
+            for worker in workers:
+                worker.join()
+        finally:
             self._root.ask_to_leave(is_failed=not self._root.is_entered)
-            if not self.is_own_thread and not self.is_inherited:
-                self._join(clock_s() + CLEAN_UP_S_MAX)
+        if may_wait:
+            self._join(clock_s() + CLEAN_UP_S_MAX)
 
     def _join(self, deadline: float) -> None:
         if self._gone.wait(deadline) and self._thread is not None and not green.is_patched("_thread"):
@@ -242,14 +262,14 @@ class LoopThread:
 
     def call[T](self, function: Callable[[], Awaitable[T]]) -> T:
         """Run an async function in the loop and wait for it. Ctrl-C and a time limit cancel it."""
-        return self._run_job(LoopJob(function), deadline_in(None)).result()  # the caller's `time_limit`, if any
+        return self.run_job(LoopJob(function), deadline_in(None)).result()  # the caller's `time_limit`, if any
 
     def call_and_join[T](self, function: Callable[[], Awaitable[T]], clean_up_s: float) -> T:
         """Like `call`, but wait up to `clean_up_s` for a cancelled function to end. Another Ctrl-C ends that wait."""
         self.check_caller()
         job = LoopJob(function)
         try:
-            return self._run_job(job, deadline_in(None)).result()
+            return self.run_job(job, deadline_in(None)).result()
         finally:
             job.done.wait(clock_s() + clean_up_s)
 
@@ -264,7 +284,7 @@ class LoopThread:
             deadline = deadline_in(None)
             if deadline:
                 deadline = max(deadline, clock_s() + _LOCAL_CALL_S_MIN)
-            job = self._run_job(LoopJob(in_loop), deadline)
+            job = self.run_job(LoopJob(in_loop), deadline)
             if job.task is not None:  # Otherwise the loop has ended before the job began.
                 return job.result()
         try:
@@ -273,7 +293,8 @@ class LoopThread:
             error_for_threads(error)
             raise
 
-    def _run_job[T](self, job: LoopJob[T], deadline: float | None) -> LoopJob[T]:
+    def run_job[T](self, job: LoopJob[T], deadline: float | None) -> LoopJob[T]:
+        """Start a job and wait for it. Ctrl-C and the deadline cancel it."""
         try:
             self.start(job)
             if not job.done.wait(deadline):
