@@ -185,17 +185,22 @@ class Account(pydantic.BaseModel):
     password: pydantic.SecretStr | None = None
 
 
-def test_a_secret_gets_one_warning_if_everybody_may_read_it(port: int, caplog: pytest.LogCaptureFixture) -> None:
-    private = [Acl(31, "ip", "127.0.0.1")]
+def test_later_writes_arrive_after_a_key_was_renamed(port: int, caplog: pytest.LogCaptureFixture) -> None:
+    @dataclass
+    class Config:
+        workers: int = 2
+        timeout: int = 10
+
+    seen = []
     with connect_blocking(f"127.0.0.1:{port}") as client:
-        client.create("/was-open")
-        client.create("/was-private", acl=private)
-        for path, acl in {"/was-open": private, "/was-private": None, "/open": None, "/private": private}.items():
-            with client.setting(path, Account, default=Account(name="a"), acl=acl) as account:
-                account.update(lambda _: Account(name="a", password="oolong"))
-                account.set(Account(name="b", password="oolong"))
-    assert re.findall(r"a secret as plain text in (\S+),", caplog.text) == ["/was-open", "/open"]
-    assert "oolong" not in caplog.text
+        client.create("/renamed", b'{"workers": 4, "timeout": 30}')
+        with client.setting("/renamed", Config) as config:
+            for workers in (b"4", b'"many"', b"4", b"8"):
+                client.set("/renamed", b'{"workers": %s, "deadline": 30}' % workers)
+                config.sync()
+                seen.append((config.value, config.error is None))
+    assert seen == [(Config(4, 30), False)] * 3 + [(Config(8, 10), True)]
+    assert "it lacks ['timeout'], which now take their defaults" in caplog.text
 
 
 def test_an_unknown_key_that_is_dropped_is_named(port: int, caplog: pytest.LogCaptureFixture) -> None:

@@ -8,7 +8,7 @@ import pydantic
 import pytest
 
 from zkstore.client.recipes.setting_codec import decode
-from zkstore.client.recipes.setting_resets import StoredValue
+from zkstore.client.recipes.setting_resets import ResetGuard, StoredValue
 
 
 @dataclass
@@ -45,11 +45,23 @@ class ShopModel(pydantic.BaseModel, extra="allow"):
     zones: dict[str, PoolModel] = {}
 
 
+def admit(guard: ResetGuard, kind: Any, raw: Any) -> list[str]:
+    data = json.dumps(raw).encode()
+    return guard.admit(StoredValue(kind, data, decode(kind, data)))
+
+
 def follow(kind: Any, old: Any, new: Any) -> None:
-    before, after = (
-        StoredValue(kind, data, decode(kind, data)) for data in (json.dumps(it).encode() for it in (old, new))
-    )
-    before.check_successor(after)
+    guard = ResetGuard()
+    assert admit(guard, kind, old) == admit(guard, kind, new) == []
+
+
+def rejecting(kind: Any, *wrong: Any) -> ResetGuard:
+    guard = ResetGuard()
+    admit(guard, kind, {"is_open": True})
+    for each in wrong:
+        with pytest.raises(ValueError, match=r"lacks \['is_open'\]"):
+            admit(guard, kind, each)
+    return guard
 
 
 A, B = {"name": "a", "size": 1}, {"name": "b", "size": 2}
@@ -92,6 +104,43 @@ def test_a_new_unknown_key_beside_a_reset_is_rejected(kind: Any, old: Any, new: 
 )
 def test_what_operators_and_sharing_programs_rightly_do_is_accepted(kind: Any, old: Any, new: Any) -> None:
     follow(kind, old, new)
+
+
+@kinds
+@pytest.mark.parametrize(
+    ("wrong", "later"),
+    [
+        pytest.param({"pool": A}, {"pool": B}, id="a key changes"),
+        pytest.param({}, {"spares": []}, id="a key comes with its default"),
+        pytest.param({"pool": {}}, {"pool": {"size": 10}}, id="a nested key comes"),
+        pytest.param({"spares": [A, B]}, {"spares": [A]}, id="a list shrinks"),
+        pytest.param({"zones": {"eu": A}}, {"zones": {}}, id="a dict shrinks"),
+    ],
+)
+def test_a_write_of_a_declared_key_ends_a_rejection(kind: Any, wrong: Any, later: Any) -> None:
+    guard = rejecting(kind, wrong | {"theme": 1})
+    assert admit(guard, kind, later | {"theme": 1}) == ["is_open"]
+    assert admit(guard, kind, {"is_open": True}) == []
+    with pytest.raises(ValueError, match="unknown keys"):
+        admit(guard, kind, later | {"theme": 1})
+
+
+@kinds
+@pytest.mark.parametrize(
+    ("wrong", "later"),
+    [
+        pytest.param({"theme": 1}, {"theme": 1}, id="the same again"),
+        pytest.param({"theme": 1}, {"theme": 2, "build": 1}, id="unknown keys change"),
+        pytest.param({"config": {"pool": A}}, {"config": {"pool": B}}, id="a wrapped object changes"),
+        pytest.param({"pool": A | {"count": 1}}, {"pool": A | {"count": 2}}, id="a nested unknown key changes"),
+        pytest.param({"spares": [A | {"count": 1}]}, {"spares": [A | {"count": 2}]}, id="an item's unknown key"),
+        pytest.param({"pool": A, "theme": 1}, {"theme": 1}, id="a declared key goes"),
+        pytest.param({"pool": A, "theme": 1}, {"pool": {"name": "a"}, "theme": 1}, id="a nested key goes"),
+    ],
+)
+def test_other_writes_stay_rejected(kind: Any, wrong: Any, later: Any) -> None:
+    with pytest.raises(ValueError, match="unknown keys"):
+        admit(rejecting(kind, wrong), kind, later)
 
 
 class Timed(pydantic.BaseModel):

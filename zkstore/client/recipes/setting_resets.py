@@ -2,6 +2,8 @@
 
 Both bring keys that the setting's type does not declare. But a sharing program's `update` keeps all other keys. So a
 value is rejected if, against the last good stored value, an unknown key appears and a missing key would reset a field.
+That may also be one write that drops a key and adds another on purpose. So the rejection ends with a write that adds or
+changes a declared key, against the rejected data: its writer means this type.
 
 An object is compared with the one that had its field or dict key. A list item is compared with the one that had its
 unique name, or else with the one that had its index, if the two agree in all fields that the new one stores.
@@ -11,7 +13,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from zkstore.client.recipes.setting_codec import json_in
-from zkstore.client.recipes.setting_dumps import Dump, Mend, field_names, model_fields, plain_of
+from zkstore.client.recipes.setting_dumps import MAPPINGS, Dump, Mend, field_names, model_fields, plain_of
 from zkstore.client.recipes.setting_pairs import Pair, key_in, pairs
 from zkstore.client.recipes.unknown_keys import items_of, namesakes
 
@@ -19,27 +21,68 @@ _LISTED_MAX: Final = 10
 
 
 class StoredValue:
-    """The data of a setting's znode, and the `value` that it decodes to."""
+    """The data of a setting's znode as `raw` JSON, and the `value` that it decodes to."""
 
     def __init__(self, kind: Any, data: bytes, value: Any) -> None:
-        self._raw = json_in(kind, data)
-        self._value = value
+        self.raw = json_in(kind, data)
+        self.value = value
 
-    def check_successor(self, new: StoredValue) -> None:
-        """Raise ValueError if `new` has a new unknown key, and lacks a key whose field it would thereby reset."""
-        if not _may_lose_keys([self._raw], [new._raw]):
-            return  # This is the usual case, and spares dumping both values.
-        old_dump, new_dump = plain_of(self._value, Mend.ALL), plain_of(new._value, Mend.ALL)
-        before, after = list(pairs(self._raw, old_dump)), list(pairs(new._raw, new_dump))
-        comparison = _Comparison(before + after)
-        comparison.compare(old_dump, new_dump, "")
-        # An object that is compared with none may bring a new key too.
-        appeared = comparison.appeared or list(_unknown_keys(after) - _unknown_keys(before))
-        if appeared and comparison.reset:
+
+class ResetGuard:
+    """Judges the valid values that one setting finds in its znode, in their order."""
+
+    def __init__(self) -> None:
+        self._good: StoredValue | None = None
+        self._rejected: StoredValue | None = None  # the latest wrong object since then
+
+    def admit(self, new: StoredValue | None) -> list[str]:
+        """Raise ValueError if `new` is a wrong object. None stands for the setting's default.
+
+        If `new` looks like one, but ends a rejection, return the fields that fall back to their defaults.
+        """
+        appeared, reset = _differences(self._good, new) if self._good and new else ([], [])
+        if new and appeared and reset and not (self._rejected and _edits_declared_key(self._rejected, new)):
+            self._rejected = new
             raise ValueError(
-                f"it has the new unknown keys {_listed(appeared)}, and lacks {_listed(comparison.reset)},"
+                f"it has the new unknown keys {listed(appeared)}, and lacks {listed(reset)},"
                 " which would fall back to their defaults; store those keys too, with their defaults if you want these"
             )
+        was_rejecting = self._rejected is not None
+        self._good, self._rejected = new, None
+        return reset if was_rejecting else []
+
+
+def _differences(old: StoredValue, new: StoredValue) -> tuple[list[str], list[str]]:
+    """Return the unknown keys that appear in `new`, and the fields that it resets by lacking their keys."""
+    if not _may_lose_keys([old.raw], [new.raw]):
+        return [], []  # This is the usual case, and spares dumping both values.
+    old_dump, new_dump = plain_of(old.value, Mend.ALL), plain_of(new.value, Mend.ALL)
+    before, after = list(pairs(old.raw, old_dump)), list(pairs(new.raw, new_dump))
+    comparison = _Comparison(before + after)
+    comparison.compare(old_dump, new_dump, "")
+    # An object that is compared with none may bring a new key too.
+    return comparison.appeared or list(_unknown_keys(after) - _unknown_keys(before)), comparison.reset
+
+
+def _edits_declared_key(old: StoredValue, new: StoredValue) -> bool:
+    """Return whether `new` adds or changes the stored key of a declared field, at any depth.
+
+    Decoded values would not do: they hide a key that is added with its default, and change when a key is removed.
+    """
+    paired = {id(pair.raw): pair for each in (old, new) for pair in pairs(each.raw, plain_of(each.value, Mend.ALL))}
+
+    def differs(before: Any, after: Any) -> bool:
+        if isinstance(before, list) and isinstance(after, list):
+            return len(before) != len(after) or any(map(differs, before, after, strict=True))
+        if not (isinstance(before, dict) and isinstance(after, dict)):
+            return before != after and repr(before) != repr(after)  # NaN does not equal itself.
+        pair = paired.get(id(after))
+        if pair and pair.dump is not None and issubclass(pair.dump.kind, MAPPINGS) and before.keys() != after.keys():
+            return True  # A dict's keys are its content, and are no fields.
+        declared = after.keys() - _unknown_keys([pair] if pair else [])
+        return any(key not in before or differs(before[key], after[key]) for key in declared)
+
+    return differs(old.raw, new.raw)
 
 
 def _may_lose_keys(olds: list[Any], news: list[Any]) -> bool:
@@ -119,6 +162,7 @@ def _field(dump: Dump, name: str) -> Any:
     return vars(dump.source).get(name) if model_fields(dump.source) else getattr(dump.source, name)
 
 
-def _listed(paths: list[str]) -> str:
+def listed(paths: list[str]) -> str:
+    """Return the paths for a message, which shows only the first few."""
     more = f" and {len(paths) - _LISTED_MAX} more" if len(paths) > _LISTED_MAX else ""
     return f"{sorted(paths)[:_LISTED_MAX]}{more}"
