@@ -210,7 +210,7 @@ def test_a_reader_that_opens_the_folder_once_sees_no_mismatch_in_1000_pushes(hos
                 pair = str(number), str(number)
                 for name in ("key", "certificate"):
                     (host.config / name).write_text(str(number))
-                wanted = local_folder.read(host.config, "/shop", pushing.TXN_BYTES_MAX)
+                wanted = local_folder.read(host.config, "/shop", pushing.TXN_BYTES_MAX).wanted
                 await pushing.run(client, pushing.Push("/shop", wanted), applies=True)
                 if number % 10 == 0:  # A follower skips the states that it is too slow for.
                     await until(lambda pair=pair: pair in seen or reader.done())

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from zkstore.model.acl import ALL, READ, Acl
+from zkstore.model.acl import ALL, READ, WRITE, Acl
 
 
 def public_perms(acl: Sequence[Acl]) -> int:
@@ -17,6 +17,11 @@ def public_perms(acl: Sequence[Acl]) -> int:
 def is_public(acl: Sequence[Acl]) -> bool:
     """Return whether the public may read a znode with `acl`."""
     return bool(public_perms(acl) & READ)
+
+
+def opens(acl: Sequence[Acl], former: Sequence[Acl]) -> int:
+    """Return which of READ and WRITE the public has under `acl`, but not under `former`."""
+    return public_perms(acl) & ~public_perms(former) & (READ | WRITE)
 
 
 def _is_every_address(network: str) -> bool:

@@ -48,6 +48,15 @@ def test_put_names_a_missing_chroot(run, server):
     assert "the chroot /none does not exist" in run(f"put /a 1 --server {server.address}/none", 1)
 
 
+def test_put_takes_a_dash_for_a_mistaken_pipe(run, tmp_path):
+    run("put /a 1")
+    assert "--file -" in run("put /a -", 2)
+    assert run("get /a --raw") == "1"
+    (tmp_path / "dash").write_text("-")
+    run(f"put /a --file {tmp_path}/dash")
+    assert run("get /a --raw") == "-"
+
+
 def test_put_opens_nothing(run):
     run(f"put /private/a 1 --acl auth::cdrwa {ANN}")
     run(f"put /private/b/c 2 {ANN}")

@@ -38,6 +38,14 @@ def may_request_tls(options: argparse.Namespace) -> bool:
     return are_given(options) or any(map(os.environ.get, JAVA_OPTIONS))
 
 
+def has_certificate(options: argparse.Namespace) -> bool:
+    """Return whether the client will present a certificate. Raises ConfigError."""
+    if not may_request_tls(options):
+        return False
+    tls = tls_options.from_arguments(options)
+    return tls.is_on and tls.given.key_store is not None
+
+
 def tls_context(options: argparse.Namespace) -> ssl.SSLContext | None:
     """Return the SSL context for the flags of `add_arguments`, or None for plain TCP. Raises ConfigError."""
     if not may_request_tls(options):

@@ -6,12 +6,13 @@ from typing import Final
 from zkstore.cli.shell import data_file
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
-from zkstore.cli.shell.syntax import FILE, Command, CommandLine, check_path, parse_acl
+from zkstore.cli.shell.syntax import FILE, Command, CommandLine, UsageError, check_path, parse_acl
+from zkstore.client import new_acls
 from zkstore.client.chroot import parent_of
 from zkstore.client.operations import Operations
-from zkstore.control.folders import new_acls
 from zkstore.errors import ClientError, NoAuthError, NodeExistsError, NoNodeError
-from zkstore.model.acl import READ, Acl, allows
+from zkstore.model.acl import Acl
+from zkstore.model.public import is_public
 
 _TRIES_MAX: Final = 20  # Other clients may create or delete the znode or its parents meanwhile.
 
@@ -19,6 +20,8 @@ _TRIES_MAX: Final = 20  # Other clients may create or delete the znode or its pa
 async def _put(shell: Shell, line: CommandLine) -> CommandResult:
     path = check_path(line.word(0))
     acl = parse_acl(line.values["--acl"]) if "--acl" in line.values else None
+    if FILE not in line.values and line.word(1) == "-":
+        raise UsageError(f"to read standard input, give `{FILE} -` instead of `-`; that can store a lone dash too")
     data = await data_file.data_of_line(shell, line)
     tries_left = _TRIES_MAX
     while True:
@@ -41,7 +44,7 @@ async def _refuse_to_publish(shell: Shell, path: str, wanted: tuple[Acl, ...]) -
     """Raise ClientError if everybody may read the existing znode, whose new value the user wants to be private."""
     with suppress(NoAuthError):
         acl, _ = await shell.client.get_acl(path)
-        if allows(acl, READ, ()) and not allows(wanted, READ, ()):
+        if is_public(acl) and not is_public(wanted):
             raise ClientError(
                 f"{path} exists, and everybody may read it; nothing was written. --acl is only for new znodes, so"
                 " first close this one with `zkstore shell setAcl`"
@@ -51,7 +54,7 @@ async def _refuse_to_publish(shell: Shell, path: str, wanted: tuple[Acl, ...]) -
 async def _create(client: Operations, path: str, data: bytes, given: tuple[Acl, ...] | None) -> list[str]:
     """Create the znode and its missing parents in one txn, and return their paths."""
     paths = [*await new_acls.missing_parents(client, path), path]
-    acl = await new_acls.acl_below(client, parent_of(paths[0]), given)
+    acl = await new_acls.acl_of_value(client, parent_of(paths[0]), given)
     transaction = client.transaction()
     for each in paths:
         transaction.create(each, data if each == path else b"", acl=acl)

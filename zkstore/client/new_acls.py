@@ -1,8 +1,7 @@
-"""Chooses the ACL of a znode that `put` or `push` creates.
+"""The one rule for the ACL of a znode that a tool creates: unless the user names an ACL, it gets its parent's.
 
-A new znode gets its parent's ACL. The user must name one where that could show the value to more clients than they
-expect: beside a znode with another ACL, or below a parent that everybody may read but not write. If the server hides
-the parent's digest, `auth` replaces it where that gives the same ACL.
+If the server hides the parent's digest, `auth` replaces it where that gives the same ACL. Otherwise the user must name
+one. A znode that is copied or brought back keeps its own ACL, unless that opens something; see `restoring.openings`.
 """
 
 from collections.abc import Sequence
@@ -15,14 +14,23 @@ from zkstore.errors import ClientError, NoAuthError, UnimplementedError
 from zkstore.model import acl as acls
 from zkstore.model import paths
 from zkstore.model.acl import Acl, Identity
+from zkstore.model.public import opens
+
+UNREADABLE: Final = (Acl(0, "digest", "unknown:x"),)
+"""Stands for an ACL that the user may not read. It is closed, and hidden."""
 
 _READS_IN_FLIGHT_MAX: Final = 100
+
+
+class MissingChrootError(ClientError):
+    """No tool creates a chroot, because all that is stored in it later would take the ACL that it gets."""
 
 
 class AclNeededError(ClientError):
     """No ACL is safe to choose for a new znode."""
 
     def __init__(self, parent: str, reason: str) -> None:
+        self.reason = reason
         super().__init__(
             f"a new znode below {parent} needs --acl, because {reason}. "
             "With --acl auth::cdrwa, only your current logins may use it"
@@ -30,21 +38,16 @@ class AclNeededError(ClientError):
 
 
 async def missing_parents(client: Operations, path: str) -> list[str]:
-    """Return the ancestors of `path` that do not exist, from the top down. Raises ClientError for a missing chroot."""
-    if await lacks_chroot(client):
-        raise ClientError(f"the chroot {client._chroot.prefix} does not exist; create it first")
+    """Return the ancestors of `path` that do not exist, from the top down. Raises MissingChrootError."""
+    if client._chroot.prefix and not await exists(client, "/"):
+        raise MissingChrootError(f"the chroot {client._chroot.prefix} does not exist; create it first")
     missing: list[str] = []
-    while (path := parent_of(path)) != "/" and not await _exists(client, path):
+    while (path := parent_of(path)) != "/" and not await exists(client, path):
         missing.insert(0, path)
     return missing
 
 
-async def lacks_chroot(client: Operations) -> bool:
-    """Return whether the client has a chroot that does not exist. All that is pushed later would take its ACL."""
-    return bool(client._chroot.prefix) and not await _exists(client, "/")
-
-
-async def _exists(client: Operations, path: str) -> bool:
+async def exists(client: Operations, path: str) -> bool:
     """Return whether a znode exists, even if the client may not read it."""
     try:
         return await client.exists(path) is not None
@@ -52,37 +55,46 @@ async def _exists(client: Operations, path: str) -> bool:
         return True
 
 
-async def acl_below(
+async def acl_below(client: Operations, parent: str) -> tuple[Acl, ...]:
+    """Return the ACL to send in the creates of new znodes below `parent`, which exists. Raises AclNeededError."""
+    try:
+        acl, _ = await client.get_acl(parent)
+    except NoAuthError:
+        raise AclNeededError(parent, f"you may not read {parent}") from None
+    if not any(map(acls.is_hidden, acl)):
+        return acl
+    same = _with_auth(acl, await _identities(client))
+    if same is None:
+        raise AclNeededError(parent, f"the server hides the digests in the ACL of {parent} from you")
+    return same
+
+
+async def acl_of_value(
     client: Operations, parent: str, given: tuple[Acl, ...] | None = None, *, deleted: Sequence[str] = ()
 ) -> tuple[Acl, ...]:
-    """Return the ACL to send in the creates of new znodes below `parent`, which exists. Raises AclNeededError.
+    """Return `given`, or else `acl_below` unless that could show a value to more clients than the user expects.
 
-    `given` is the user's choice. The znodes that the same txn has `deleted` count as siblings, because their values may
-    be moving here.
+    `put` and `push` need this, because they do not show the ACL before they write. The znodes that the same txn has
+    `deleted` count as siblings, because their values may be moving here. Raises AclNeededError.
     """
     if given:
         # With inheritAcl, a server would replace the plain open ACL with the parent's.
         return acls.EXPLICIT_OPEN_ACL if given == acls.OPEN_ACL else given
     try:
         acl, _ = await client.get_acl(parent)
-        if acls.allows(acl, acls.READ, ()) and not acls.allows(acl, acls.WRITE, ()):
+        if opens(acls.OPEN_ACL, acl) == acls.WRITE:
             raise AclNeededError(parent, f"with the ACL of {parent}, everybody could read it")
-        siblings = [child_of(parent, name) for name in await client.children(parent)]
+        names = await client.children(parent)
     except NoAuthError:
         raise AclNeededError(parent, f"you may not read {parent}") from None
 
-    others = [path for path in sorted({*siblings, *deleted}) if not paths.is_reserved(client._chroot.to_server(path))]
-    for batch in in_batches(others, len, _READS_IN_FLIGHT_MAX):
+    # The children of the server's own root belong to unrelated programs, and say nothing about a new one.
+    siblings = [] if client._chroot.to_server(parent) == paths.ROOT else [child_of(parent, name) for name in names]
+    for batch in in_batches(sorted({*siblings, *deleted}), len, _READS_IN_FLIGHT_MAX):
         for path, other in (await client._get_each_acl(batch)).items():
             if isinstance(other, NoAuthError) or set(other[0]) != set(acl):
                 raise AclNeededError(parent, f"{path} has another ACL than {parent}")
-
-    if not any(map(acls.is_hidden, acl)):
-        return acl
-    same = with_auth(acl, await _identities(client))
-    if same is None:
-        raise AclNeededError(parent, f"the server hides the digests in the ACL of {parent} from you")
-    return same
+    return await acl_below(client, parent)
 
 
 async def _identities(client: Operations) -> list[Identity]:
@@ -92,7 +104,7 @@ async def _identities(client: Operations) -> list[Identity]:
         return []
 
 
-def with_auth(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...] | None:
+def _with_auth(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...] | None:
     """Return `acl` with `auth` in place of its hidden digest, or None if that might be another ACL.
 
     `identities` are as whoAmI shows them, so a digest is only a user name. The create itself proves that the password

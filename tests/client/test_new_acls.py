@@ -4,7 +4,7 @@ import pytest
 
 from tests.web.in_process import live_web_ui
 from zkstore.client import connect, digest_acl
-from zkstore.control.folders.new_acls import AclNeededError, acl_below, missing_parents
+from zkstore.client.new_acls import AclNeededError, acl_of_value, missing_parents
 from zkstore.model.acl import ALL, CREATE, OPEN_ACL, READ, READ_ACL, Acl
 
 pytestmark = pytest.mark.trio
@@ -31,7 +31,7 @@ async def client(live):
 async def test_a_new_znode_gets_the_acl_of_its_parent(live, client, acl):
     await client.create("/shop", acl=acl)
     for path in ("/shop/first", "/shop/second"):
-        await client.create(path, acl=await acl_below(client, "/shop"))
+        await client.create(path, acl=await acl_of_value(client, "/shop"))
         assert live.stored_acl(path) == acl
 
 
@@ -49,14 +49,14 @@ async def test_a_new_znode_gets_the_acl_of_its_parent(live, client, acl):
 async def test_a_doubtful_parent_needs_a_choice(client, acl, reason):
     await client.create("/shop", acl=acl)
     with pytest.raises(AclNeededError, match=f"below /shop needs --acl, because .*{reason}"):
-        await acl_below(client, "/shop")
+        await acl_of_value(client, "/shop")
 
 
 async def test_auth_is_not_used_if_it_would_add_a_second_login(client):
     await client.create("/shop", acl=OWN_HIDDEN)
     await client.add_auth("digest", b"guest:pw")
     with pytest.raises(AclNeededError, match="hides the digests"):
-        await acl_below(client, "/shop")
+        await acl_of_value(client, "/shop")
 
 
 @pytest.mark.parametrize("acl", [OWN, OTHER])
@@ -64,10 +64,10 @@ async def test_a_sibling_or_a_deleted_znode_with_another_acl_needs_a_choice(clie
     await client.create("/shop")
     await client.create("/shop/new")
     await client.create("/shop/.env", acl=acl)
-    assert await acl_below(client, "/shop/new") == OPEN_ACL
+    assert await acl_of_value(client, "/shop/new") == OPEN_ACL
     for parent, deleted in (("/shop", []), ("/shop/new", ["/shop/.env"])):
         with pytest.raises(AclNeededError, match=r"/shop/\.env has another ACL"):
-            await acl_below(client, parent, deleted=deleted)
+            await acl_of_value(client, parent, deleted=deleted)
 
 
 async def test_the_last_of_many_siblings_counts_too(client):
@@ -76,18 +76,27 @@ async def test_the_last_of_many_siblings_counts_too(client):
         transaction.create(f"/shop/{number}")
     await transaction.create("/shop/last", acl=OWN).commit()
     with pytest.raises(AclNeededError, match="/shop/last has another ACL"):
-        await acl_below(client, "/shop")
+        await acl_of_value(client, "/shop")
 
 
-async def test_the_servers_own_znodes_are_no_siblings(client):
+async def test_siblings_directly_below_the_servers_root_do_not_count(client):
+    await client.create("/closed", acl=OTHER)
     acl = (*OWN, Acl(ALL, "ip", "127.0.0.1"))
     await client.set_acl("/", acl)
-    assert await acl_below(client, "/") == acl
+    assert await acl_of_value(client, "/") == acl
+
+
+async def test_siblings_at_the_top_of_a_chroot_count(live, client):
+    await client.create("/team")
+    await client.create("/team/closed", acl=OWN)
+    async with connect(f"127.0.0.1:{live.port}/team") as chrooted:
+        with pytest.raises(AclNeededError, match="/closed has another ACL"):
+            await acl_of_value(chrooted, "/")
 
 
 async def test_a_chosen_open_acl_is_not_replaced_by_the_parents(live, client):
     await client.create("/shop", acl=OWN)
-    await client.create("/shop/public", acl=await acl_below(client, "/shop", OPEN_ACL))
+    await client.create("/shop/public", acl=await acl_of_value(client, "/shop", OPEN_ACL))
     assert live.stored_acl("/shop/public") == OPEN_ACL
 
 

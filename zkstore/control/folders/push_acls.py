@@ -1,0 +1,79 @@
+"""Decides the ACLs of a push's new znodes, and keeps it from publishing a closed file. Existing ACLs never change."""
+
+from collections.abc import Iterable, Sequence, Set
+from typing import NamedTuple
+
+from zkstore.client import new_acls
+from zkstore.client.chroot import parent_of
+from zkstore.client.client import Client
+from zkstore.client.restoring import pipelining
+from zkstore.control.folders.push_plan import Step, Verb
+from zkstore.model.acl import Acl, is_hidden
+from zkstore.model.public import is_public
+
+
+class Access(NamedTuple):
+    """Who can read what a push writes.
+
+    Attributes:
+        acls: the ACL of each new znode.
+        offer: an `--acl` that would accept the refused files and change no ACL, or () if there is none.
+        stay_public: the changed files that everybody may read, despite a private `--acl`.
+    """
+
+    acls: dict[str, tuple[Acl, ...]]
+    refusals: Sequence[str] = ()
+    offer: tuple[Acl, ...] = ()
+    stay_public: Sequence[str] = ()
+
+
+async def decide(
+    client: Client, steps: Sequence[Step], given: tuple[Acl, ...] | None, *, files: Set[str], closed: Set[str]
+) -> Access:
+    """Judge a plan's steps. `given` is `--acl`, `files` are the paths of all files, and `closed` is a part of them."""
+    try:
+        new = await _of_new_znodes(client, steps, given)
+    except new_acls.AclNeededError as error:
+        return Access({}, [str(error)])
+    if given and is_public(given):  # The user has said that everybody may read the files.
+        return Access(new)
+
+    changed = [step.path for step in steps if step.verb is Verb.SET and step.path in (files if given else closed)]
+    written = new | await _read(client, changed)
+    if published := [path for path in written if path in closed and is_public(written[path])]:
+        reason = "everybody could read {}, but its file is closed to other users"
+        # `--acl` applies to all new znodes, so it must not be wider than what any of them gets now.
+        offer, *others = {*new.values(), *(written[path] for path in published)}
+        is_safe = not others and not any(map(is_hidden, offer))
+        advice = (
+            "for a secret, give a new znode a private --acl, and close an existing one with `zkstore shell setAcl`."
+            " Otherwise open the file and its folders with `chmod o+rX`"
+        )
+        return Access(new, [*map(reason.format, published), advice], offer if is_safe else ())
+
+    is_unused = given and not new and any(step.verb is not Verb.CHECK for step in steps)
+    if is_unused and all(map(is_public, (await _read(client, (step.path for step in steps))).values())):
+        reason = "--acl is only for new znodes, and everybody may read all of these; close them first, with"
+        return Access(new, [f"{reason} `zkstore shell setAcl -R`, or leave out --acl"])
+    return Access(new, stay_public=[path for path in changed if is_public(written[path])])
+
+
+async def _of_new_znodes(
+    client: Client, steps: Sequence[Step], given: tuple[Acl, ...] | None
+) -> dict[str, tuple[Acl, ...]]:
+    # One znode stands for all that have its ACL. A value that everybody may read already cannot leak.
+    deletes = await _read(client, (step.path for step in steps if step.verb is Verb.DELETE))
+    deleted = list({acl: path for path, acl in deletes.items() if not is_public(acl)}.values())
+    acls = {}
+    below: dict[str, tuple[Acl, ...]] = {}
+    for step in steps:
+        if step.verb is Verb.CREATE:
+            parent = parent_of(step.path)
+            if parent not in below:
+                below[parent] = await new_acls.acl_of_value(client, parent, given, deleted=deleted)
+            acls[step.path] = below[step.path] = below[parent]
+    return acls
+
+
+async def _read(client: Client, paths: Iterable[str]) -> dict[str, tuple[Acl, ...]]:
+    return {path: acl async for path, (acl, _) in pipelining.pipelined(list(paths), client.get_acl)}
