@@ -221,8 +221,8 @@ CONFIGURATION: Final = (
         "The HTTP port reveals sessions and paths.",
     ),
     KnownDifference(
-        "The HTTP port reads and writes znodes as far as their ACLs allow. Callers beyond loopback or behind a proxy "
-        "must log in for that.",
+        "The HTTP port reads and writes znodes as far as their ACLs allow. Callers beyond loopback, behind a proxy "
+        "or of another account must log in for that.",
         "The web UI and the storage API need znodes.",
     ),
     KnownDifference(

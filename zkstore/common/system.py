@@ -569,7 +569,7 @@ _NLM_F_REQUEST: Final = 1
 _DIAG_ANY: Final = 0xFFFF_FFFF  # As the states, and as both halves of the cookie.
 _DIAG_HEADER: Final = struct.Struct("=IHH8x")  # length, type, flags
 _DIAG_QUERY: Final = struct.Struct("=BB2xI4s16s16s4xII")  # family, protocol, states, ports, both hosts, cookie
-_DIAG_REPLY: Final = struct.Struct("=4xH74xI")  # type, user id
+_DIAG_REPLY: Final = struct.Struct("=4xH74xII")  # type, user id, inode
 _DIAG_REPLY_BYTES_MAX: Final = 1024
 
 
@@ -629,6 +629,7 @@ def owners_of_connection(pids: Iterable[int], port: int, peer_port: int) -> set[
 def user_of_socket(local: tuple[str, int], remote: tuple[str, int]) -> int | None:
     """Return the user id of this machine's TCP socket with these two ends, or None if the system does not tell.
 
+    Return -1 if its program has closed it, because the kernel may then call it root's.
     Source: Linux, sock_diag(7) and linux/inet_diag.h. Unlike /proc/net/tcp, it finds one socket without listing all.
     """
     if not _is_linux():
@@ -640,10 +641,12 @@ def user_of_socket(local: tuple[str, int], remote: tuple[str, int]) -> int | Non
         query = _DIAG_QUERY.pack(family, socket.IPPROTO_TCP, _DIAG_ANY, ports, *hosts, _DIAG_ANY, _DIAG_ANY)
         with socket.socket(_AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
             kernel.send(_DIAG_HEADER.pack(_DIAG_HEADER.size + len(query), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST) + query)
-            kind, user_id = _DIAG_REPLY.unpack_from(kernel.recv(_DIAG_REPLY_BYTES_MAX, socket.MSG_DONTWAIT))
+            kind, user_id, inode = _DIAG_REPLY.unpack_from(kernel.recv(_DIAG_REPLY_BYTES_MAX, socket.MSG_DONTWAIT))
     except OSError, struct.error:
         return None
-    return user_id if kind == _SOCK_DIAG_BY_FAMILY else None
+    if kind != _SOCK_DIAG_BY_FAMILY:
+        return None
+    return int(user_id) if inode else -1
 
 
 def wait_for_signal(numbers: Collection[int]) -> tuple[int, bool]:

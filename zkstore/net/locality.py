@@ -19,6 +19,7 @@ from typing import Final
 
 import trio
 
+from zkstore.common import system
 from zkstore.net import local_sockets
 
 HOW_TO_PROVE: Final = (
@@ -49,6 +50,11 @@ def is_owner(token: str, shown: Iterable[str], address: str) -> bool:
 def names_a_proxy(headers: Mapping[str, str]) -> bool:
     """Return whether the headers show that a proxy forwarded the request."""
     return any(name in headers for name in _PROXY_HEADERS)
+
+
+def is_of_another_account(peer: tuple[str, int], own: tuple[str, int]) -> bool:
+    """Return whether the system shows a connection from `peer` that is neither of the server's user nor of root."""
+    return system.user_of_socket(peer, own) not in (None, 0, os.geteuid())
 
 
 async def over_http(

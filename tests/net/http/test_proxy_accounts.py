@@ -1,7 +1,7 @@
-"""A connection from a web server's account counts as a proxy's, whatever it sends."""
+"""A connection from any account but the server's and root counts as a proxy's, whatever it sends."""
 
 import os
-import pwd
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.waiting import DEADLINE_S
+from zkstore.net import locality
 from zkstore.testing.servers import Server
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, reason="only root can act as other users")
@@ -17,23 +18,38 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0, re
 ASK = """
 import encodings.idna, http.client, os, sys
 os.setuid(int(sys.argv[2]))
-for path in ("/api/v1/storage/zookeeper", "/readyz"):
+znode, owner = "/api/v1/storage/zookeeper", {"Authorization": f"Bearer {sys.argv[3]}"}
+for path, headers in ((znode, {}), (znode, owner), ("/readyz", {}), ("/metrics", {}), ("/commands/monitor", {})):
     connection = http.client.HTTPConnection(sys.argv[1])
-    connection.request("GET", path)
+    connection.request("GET", path, headers=headers)
     print(connection.getresponse().status)
 """
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "0.0.0.0"])
-def test_a_web_servers_account_needs_a_login_and_other_accounts_do_not(tmp_path: Path, host: str) -> None:
-    user_ids = {each.pw_name: each.pw_uid for each in pwd.getpwall()}
-    if "www-data" not in user_ids:
-        pytest.skip("there is no user www-data here")
-    is_in_user_namespace = "4294967295" not in Path("/proc/self/uid_map").read_text()
-    of_nobody = "200" if is_in_user_namespace else "403"
-
+def test_another_account_needs_a_login_for_znodes_but_not_for_probes(tmp_path: Path, host: str) -> None:
     with Server(tmp_path, admin_port=0, admin_host=host):
-        address = f"127.0.0.1:{urlsplit((tmp_path / 'owner-link').read_text()).port}"
-        for name, expected in (("www-data", "403"), ("daemon", "200"), ("nobody", of_nobody), ("root", "200")):
-            command = [sys.executable, "-c", ASK, address, str(user_ids[name])]
-            assert subprocess.check_output(command, text=True, timeout=DEADLINE_S).split() == [expected, "200"], name
+        link = urlsplit((tmp_path / "owner-link").read_text().strip())
+        token = link.query.partition("=")[2]
+        for user_id, expected in ((0, "200"), (33, "403"), (101, "403"), (1234, "403"), (65534, "403")):
+            command = [sys.executable, "-c", ASK, f"127.0.0.1:{link.port}", str(user_id), token]
+            statuses = subprocess.check_output(command, text=True, timeout=DEADLINE_S).split()
+            assert statuses == [expected, "200", "200", "200", "200"], user_id
+
+
+def test_the_servers_own_account_and_root_are_trusted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 1234)
+    for user_id, is_another in ((1234, False), (0, False), (None, False), (1235, True)):
+        monkeypatch.setattr("zkstore.common.system.user_of_socket", lambda *_, found=user_id: found)
+        assert locality.is_of_another_account(("127.0.0.1", 1), ("127.0.0.1", 2)) == is_another
+
+
+def test_a_connection_that_its_caller_has_closed_does_not_count_as_roots() -> None:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as caller,
+    ):
+        ends = caller.getsockname(), listener.getsockname()
+        assert not locality.is_of_another_account(*ends)
+        caller.close()
+        assert locality.is_of_another_account(*ends)

@@ -7,7 +7,6 @@ This package handles connections, limits, request validation and sending respons
     routes              maps a method and a path to a handler
     guard               defends against cross-site requests and DNS rebinding
     owner_link          authenticates the server's owner by a token
-    proxy_accounts      recognises a proxy on this machine by its system account
     slots, memory       the limits on connections and memory
     connection, server  serve one connection, and accept connections
 """
