@@ -1,6 +1,7 @@
 """`zkstore forget` on a data directory and on a running server: permissions, output, and that no value remains."""
 
 import json
+import shutil
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -10,7 +11,7 @@ import trio
 
 from tests.storage.secret_search import SECRET, findings, holding, usual
 from zkstore.cli.main import main
-from zkstore.client import Client, connect
+from zkstore.client import Client, connect, connect_blocking
 from zkstore.control import super_requests
 from zkstore.errors import NoAuthError
 from zkstore.model.acl import digest_id
@@ -122,11 +123,37 @@ def test_a_server_with_the_number_zero_is_named_too(
 ) -> None:
     reports = {0: ForgetReport(3, copies=("/a/copy",)), 1: ForgetReport(3)}
     monkeypatch.setattr(super_requests, "forget", AsyncMock(return_value=super_requests.ForgetResult(reports)))
-    assert main(["forget", "/app/db"]) == 0
+    assert main(["forget", "/app/db"]) == 1
     assert capsys.readouterr().out.splitlines() == [
         "forgotten: 3 earlier versions of /app/db, on server 0, 1",
-        "note: server 0: /a/copy is a copy that mentions it, too, and was left alone",
+        "note: server 0: /a/copy is a copy that mentions it, too, and was left alone;"
+        " delete it if you no longer need it",
     ]
+
+
+@pytest.mark.parametrize(("flags", "code"), [([], 1), (["--json"], 1), (["-R"], 0)])
+def test_a_forgotten_value_that_is_current_fails_only_a_single_znode(
+    tmp_path: Path, flags: list[str], code: int
+) -> None:
+    with Server(tmp_path) as server, connect_blocking(server.address) as client:
+        client.create("/token", b"leaked")
+        client.set("/token", b"other")
+        client.set("/token", b"leaked")
+        assert main(["forget", "/token", "--server", server.address, *flags]) == code
+        assert client.get("/token")[0] == b"leaked"
+
+
+@pytest.mark.parametrize(("data", "log"), [("a", "a/log2"), ("a", "a/disk/log"), ("a/data", "a")])
+def test_only_a_real_copy_fails_it_and_that_stays(tmp_path: Path, data: str, log: str) -> None:
+    data_dir, log_dir = tmp_path / data, tmp_path / log
+    with Server(data_dir, data_log_dir=log_dir) as server, connect_blocking(server.address) as client:
+        client.create("/token", b"leaked")
+        client.set("/token", b"new")
+    command = ["forget", "/token", "--data-dir", str(data_dir), "--log-directory", str(log_dir)]
+    copy = shutil.copytree(log_dir / "log", data_dir / "former-log")
+    assert main(command) == main([*command, "-R"]) == 1
+    shutil.rmtree(copy)
+    assert main(command) == 0
 
 
 def test_the_owner_of_a_server_forgets_without_a_login(server: Server) -> None:

@@ -257,7 +257,12 @@ def _copies(directory: DataDirectory, path: bytes) -> Iterator[Path]:
     own = {directory.log, directory.tree, directory.snapshots}
     for root in (*directory.roots, directory.log):  # If log/ is a volume of its own, it holds the archived logs.
         for entry in sorted(root.iterdir()):
-            if entry.is_dir() and entry not in own and any(_mentions(file, path) for file in entry.rglob("*")):
+            if not entry.is_dir() or entry in own:
+                continue
+            # One of the two roots may be inside the other. It is no copy, and is searched in its own turn.
+            real = entry.resolve()
+            inner = [each for each in map(Path.resolve, directory.roots) if each.is_relative_to(real)]
+            if any(_mentions(file, path) for file in real.rglob("*") if not any(map(file.is_relative_to, inner))):
                 yield entry
 
 
