@@ -32,6 +32,16 @@ def test_an_expiry_is_one_line_about_its_client(has_left: bool, state: str, path
     assert f"cannot resume session {client.session_id:#x}: it has expired" in world.replica.client_log.take_lines()[0]
 
 
+def test_a_reply_that_a_stalled_disk_has_delayed_is_no_sign_of_life() -> None:
+    world = World()
+    client = world.client(timeout_ms=6_000)
+    client.send.create(b"/a", flags=1)
+    world.pass_time(35_000)
+    world.run_disk()
+    (line,) = world.replica.client_log.take_lines()
+    assert "its timeout is 6000 ms; it had been silent for that long before its last reply here, which was" in line
+
+
 def test_normal_work_leaves_no_line() -> None:
     world = World()
     client = world.client(timeout_ms=6_000)

@@ -203,7 +203,11 @@ class ClientLog:
             address = f"{host}:{port}"
             # The time is 0 if the four-letter word `crst` has reset the connection's statistics.
             when = f"was {now_ms - answered_ms} ms ago" if answered_ms else "is unknown"
-            sign = f"its last sign of life here {when}, and its connection {state}"
+            if answered_ms and now_ms - answered_ms < timeout_ms:  # A stall has delayed that reply, or the expiry.
+                sign = f"it had been silent for that long before its last reply here, which {when}"
+            else:
+                sign = f"its last sign of life here {when}"
+            sign += f", and its connection {state}"
 
         paths = [shorten(text_of(path)) for path in islice(ephemerals, _PATHS_MAX)]
         if len(ephemerals) > len(paths):
