@@ -297,3 +297,53 @@ async def test_a_znode_that_an_acl_hides_is_not_called_deleted(server, has_mirro
         assert await watcher.take(1) == ["you may not read /a/b, so changes at and below that may be missing"]
         await writer.set("/a", b"1")
         assert await watcher.take(1) == ["data_changed /a"]
+
+
+async def check_short_lived_znodes(writer, watcher):
+    for _ in range(20):
+        await (
+            writer.transaction()
+            .create("/a/job", b"work")
+            .create("/a/job/x")
+            .delete("/a/job/x")
+            .delete("/a/job")
+            .commit()
+        )
+    await writer.transaction().create("/a/job", b"first").delete("/a/job").create("/a/job", b"second").commit()
+    once = ["created /a/job", "created /a/job/x", "deleted /a/job/x", "deleted /a/job"]
+    expected = [f"{line} (reread)" for line in [*once * 20, once[0], once[-1]]] + ["created /a/job=second"]
+    assert await watcher.take(len(expected)) == expected
+
+
+@pytest.mark.trio
+async def test_short_lived_znodes_are_told_beside_an_unreadable_one(server, has_mirror):
+    async with connect(server.address) as client:
+        await client.create("/a")
+        await client.create("/a/secret", acl=PRIVATE)
+    async with watching(server.address, is_recursive=True, with_data=True, paths=[]) as (writer, watcher):
+        await watcher.take(2)
+        await check_short_lived_znodes(writer, watcher)
+
+
+@pytest.mark.trio
+async def test_a_short_lived_znode_below_a_short_lived_closed_one_is_told_with_data_too(server):
+    async with watching(server.address, is_recursive=True, with_data=True) as (writer, watcher):
+        await watcher.take(1)
+        await writer.add_auth("digest", b"owner:secret")
+        transaction = writer.transaction().create("/a/b", acl=[Acl(ALL, "auth", "")]).create("/a/b/c", b"1")
+        await transaction.delete("/a/b/c").delete("/a/b").commit()
+        assert await watcher.take(2) == ["created /a/b/c (reread)", "deleted /a/b/c"]
+
+
+@pytest.mark.trio
+@pytest.mark.parametrize("has_mirror", ["events"], indirect=True)
+async def test_a_name_that_is_reused_quickly_gets_no_value_of_a_later_znode(server, has_mirror):
+    async with watching(server.address, is_recursive=True, with_data=True) as (writer, watcher):
+        await watcher.take(1)
+        await writer.create("/a/job", b"0")
+        for number in range(1, 100):
+            await writer.transaction().delete("/a/job").create("/a/job", b"%d" % number).commit()
+        lines = await watcher.take(199)
+        assert {line.removesuffix(" (reread)") for line in lines[1::2]} == {"deleted /a/job"}
+        for number, line in enumerate(lines[::2]):
+            assert line in (f"created /a/job={number}", "created /a/job (reread)")

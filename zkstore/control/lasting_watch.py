@@ -41,6 +41,8 @@ ZNODES_MAX = 10_000
 
 _POLL_INTERVAL_S: Final = 0.2
 _READS_IN_FLIGHT_MAX: Final = 100
+_UNREAD: Final = Stat._make([0] * len(Stat._fields))
+"""Stands for the Stat of a znode that was deleted before it could be read, until the deletion is told."""
 _EVENT_TYPES: Final = {
     ChangeKind.CREATED: EventType.NODE_CREATED,
     ChangeKind.CHANGED: EventType.NODE_DATA_CHANGED,
@@ -55,6 +57,7 @@ class Report(NamedTuple):
         type: None for a znode that was there at the start, which only a watch with data reports.
         data: the new value, if the watch is with data and the change has one.
         is_reread: whether the change was found by comparing, so that others before it may be missing.
+        is_unread: whether the znode was deleted before its value could be read.
     """
 
     type: EventType | None
@@ -62,6 +65,7 @@ class Report(NamedTuple):
     zxid: int
     data: bytes | None = None
     is_reread: bool = False
+    is_unread: bool = False
 
 
 class LastingWatch:
@@ -239,13 +243,18 @@ class LastingWatch:
     async def _tell_omitted(self, events: list[WatchEvent]) -> None:
         """Tell events for which the mirror had no change."""
         found: dict[str, Znode] = {}
+        refused: list[str] = []
         if events and self._with_data:
-            found, _ = await self._client.retry(self._read, list({event.path for event in events}), tries_max=None)
+            paths = list({event.path for event in events})
+            found, refused = await self._client.retry(self._read, paths, tries_max=None)
+        hidden = set(refused)
         for event in events:
             if not self._with_data or event.type is EventType.NODE_DELETED:
                 self._tell(Report(event.type, event.path, event.zxid))
             elif znode := found.get(event.path):
                 self._tell(Report(event.type, event.path, event.zxid, znode.data, znode.stat.mzxid != event.zxid))
+            elif event.type is EventType.NODE_CREATED and event.path not in hidden:
+                self._tell(_unread_creation(event))
 
     async def _is_deleted(self, change: Change) -> bool:
         """Return whether a znode that has left the mirror is deleted, and not just hidden by a new ACL."""
@@ -289,17 +298,38 @@ class LastingWatch:
         if self._stats is None:
             return
         connection, self._connection = self._connection, -1  # If the read fails, a reread must take its place.
-        zxids = {event.path: event.zxid for event in events}
-        found, refused = await self._read(list(zxids))
+        found, refused = await self._read(list(dict.fromkeys(event.path for event in events)))
         if connection != self._client.connections:
             return
         self._connection = connection
-        gone = {path: zxid for path, zxid in zxids.items() if path not in found and path not in refused}
-        for report in self._update(self._stats, found, gone):
+        for report in self._replay(self._stats, events, found, set(refused)):
             if self._with_data:
                 self._tell(report)
         if len(self._stats) > self._znodes_max:
             self._stats = None
+
+    def _replay(
+        self, stats: dict[str, Stat], events: list[WatchEvent], found: Mapping[str, Znode], refused: Collection[str]
+    ) -> Iterator[Report]:
+        """Apply events to `stats`, and yield the changes.
+
+        The znodes in `found` were read after the events, so each may be a later znode of the same name.
+        """
+        last_events = {event.path: index for index, event in enumerate(events)}
+        last_deletes = {event.path: index for index, event in enumerate(events) if event.type is EventType.NODE_DELETED}
+        for index, event in enumerate(events):
+            path, is_creation = event.path, event.type is EventType.NODE_CREATED
+            old, znode = stats.get(path), found.get(path)
+            if event.type is EventType.NODE_DELETED:
+                if old and not (znode and _is_same_znode(old, znode.stat)):
+                    del stats[path]
+                    yield Report(event.type, path, event.zxid, is_reread=old is _UNREAD)
+            elif znode and index > last_deletes.get(path, -1) and not 0 < event.zxid < znode.stat.czxid:
+                if is_creation or index == last_events[path]:
+                    yield from self._update(stats, {path: znode}, {})
+            elif is_creation and not old and path not in refused:
+                stats[path] = _UNREAD
+                yield _unread_creation(event)
 
     async def _reread(self) -> None:
         """Read all znodes, and tell how they differ from what has been told."""
@@ -341,8 +371,7 @@ class LastingWatch:
         """Bring `stats` up to date, and return the changes. `gone` has the missing znodes, each with a zxid."""
         deleted = {path: zxid for path, zxid in gone.items() if path in stats}
         for path, (_, stat) in found.items():
-            # After a wipe, czxids repeat, so compare the ctime too.
-            if (old := stats.get(path)) and (old.czxid, old.ctime_ms) != (stat.czxid, stat.ctime_ms):
+            if (old := stats.get(path)) and not _is_same_znode(old, stat):
                 deleted[path] = stat.czxid
         for path in deleted:
             del stats[path]
@@ -402,6 +431,14 @@ class LastingWatch:
                 elif reply.code != NoNodeError.code:
                     raise error_for(reply.code, path)
         return found, refused
+
+
+def _is_same_znode(one: Stat, other: Stat) -> bool:
+    return (one.czxid, one.ctime_ms) == (other.czxid, other.ctime_ms)  # After a wipe, czxids repeat.
+
+
+def _unread_creation(event: WatchEvent) -> Report:
+    return Report(event.type, event.path, event.zxid, is_reread=True, is_unread=True)
 
 
 def _order(report: Report, stat: Stat) -> int:
