@@ -15,6 +15,7 @@ precedence            decides which source wins
 validation            checks single settings, and keeps secrets out of messages
 config_warnings       checks combinations of settings
 server_lines          parses the server.N lines and finds this server among them; `myid` reads its id
+autocreate            refuses a start without a directory or without data, if the settings ask for that
 member_config         adds the ensemble to a member's `Config`
 ensemble_config       a member's part of a `Config`; `observed_ensemble` covers observers of Apache ensembles
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from zkstore.consensus.membership import WILDCARDS
 from zkstore.errors import ConfigError
-from zkstore.server.config import ensemble_config, observed_ensemble
+from zkstore.server.config import autocreate, ensemble_config, observed_ensemble
 from zkstore.server.config.config import Config
 from zkstore.server.config.ensemble_config import EnsembleConfig
 from zkstore.server.config.ensemble_settings import EnsembleSettings
@@ -61,6 +61,8 @@ def with_ensemble(
 
     if followed:
         ensemble = _following(ensemble, followed, settings)
+    elif not ensemble.is_apaches and not autocreate.may_begin_empty(config):
+        ensemble = replace(ensemble, is_founder=False)
     return replace(config, ensemble=ensemble)
 
 
