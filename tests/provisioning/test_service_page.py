@@ -359,8 +359,8 @@ def test_a_service_rolls_from_the_last_release_on_the_systems_python_and_back(
     assert "/opt/python/" not in former
 
     with load(operator):
-        operator.run("mv .venv former-venv")
-        operator.follow("Install zkstore", "install")
+        operator.run("rm -r .venv; /usr/local/bin/python3.15 -m venv --without-pip .venv")
+        operator.run(LINK_INSTEAD_OF_PIP)
         zk1.run("rm /usr/local/bin/python3*", "root")
         before = zk1.run(STATE, "root")
         code, output = operator.attempt(f"zkstore init --upgrade; {DEPLOY} zk1 zk2 zk3")
@@ -383,7 +383,7 @@ def install_last_release(operator: Operator, scratch: Path) -> None:
     (source := scratch / "release").mkdir()
     subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
     pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "install", "-qq", "--target", "libraries", "."]
-    subprocess.run(pip, cwd=source, env=os.environ | {"ZKSTORE_COMPILED": "false"}, check=True)
+    subprocess.run([*pip, "kazoo"], cwd=source, env=os.environ | {"ZKSTORE_COMPILED": "false"}, check=True)
     shutil.copytree(source / "libraries", operator.machine.home / "libraries")
     link = LINK_INSTEAD_OF_PIP.replace("/srv /srv/libraries", "$PWD/libraries")
     operator.run(f"/usr/bin/python3 -m venv --without-pip .venv{link}\n. .venv/bin/activate\n")
