@@ -62,5 +62,5 @@ def test_a_type_checker_accepts_what_the_manual_shows(tmp_path: Path, checker: s
 @pytest.mark.thorough
 @pytest.mark.parametrize("client", [Client, BlockingClient])
 def test_a_checker_without_type_forms_first_finds_a_signature_that_it_knows(client: type) -> None:
-    source = inspect.getsource(client).partition("def setting(")[2].partition(") ->")[0]
+    source = inspect.getsource(client).partition("def setting[T](")[2].partition(") ->")[0]
     assert "type: type[T]," in source

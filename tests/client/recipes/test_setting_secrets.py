@@ -2,13 +2,15 @@
 
 import uuid
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pydantic
 import pytest
 
+from tests.authority import Authority
 from zkstore.client import CREATOR_ACL, OPEN_ACL, Acl, BlockingClient, InvalidSettingError, connect_blocking
-from zkstore.client.session.connection import dial_tcp
+from zkstore.client.session.connection import dial_tcp, dial_tls
 from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.testing.servers import Server
 
@@ -117,3 +119,12 @@ def test_a_secret_that_is_public_already_gets_one_warning_and_blocks_no_update(
         assert not store(client, path)
     assert caplog.text.count("a secret as plain text") == 1
     assert "sencha" not in caplog.text
+
+
+def test_a_certificate_counts_as_a_login(tmp_path: Path) -> None:
+    authority = Authority(tmp_path / "tls")
+    tls = {"tls_certificate_file": authority.server_file, "tls_ca_file": authority.ca_file}
+    dial = dial_tls(authority.client_context(authority.workload("shop")))
+    with Server(port_unification=True, **tls) as server, connect_blocking(server.address, dial=dial) as client:
+        assert not store(client, "/db")
+        assert store(client, "/db", acl=CREATOR_ACL)
