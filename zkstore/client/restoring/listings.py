@@ -52,7 +52,7 @@ def _with_new_values(plan: Plan) -> dict[str, RecordChange]:
 
 def _names(path: str, folder: bytes | None) -> frozenset[str]:
     data = folder and data_of(folder)
-    return (listing.decode(path, data) if listing.is_current_version(data) else None) or frozenset()
+    return (listing.decode(path, data) if listing.is_version_1(data) else None) or frozenset()
 
 
 def _is_pushed(file: bytes | None, folder: bytes | None) -> bool:
