@@ -11,6 +11,7 @@ from tests.web.users import ALICE, ALICE_AND_OPS
 from zkstore.client import OPEN_ACL, Acl
 from zkstore.client.restoring import interim_acls
 from zkstore.model import acl as acls
+from zkstore.model.public import public_perms
 
 pytestmark = pytest.mark.trio
 
@@ -37,13 +38,15 @@ async def test_an_open_export_stays_closed_in_a_closed_subtree(user: str, target
         assert {live.stored_acl(target + below) for below in ("", "/a", "/a/b")} == {ALICE_AND_OPS}
 
 
-async def test_the_files_acls_apply_on_request_and_the_preview_names_a_held_lock(tmp_path: Path) -> None:
+async def test_a_closed_value_needs_the_files_acls_and_the_preview_names_a_held_lock(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path) as live:
         await live.client.create("/app")
         await live.client.create("/app/lock", ephemeral=True)
         browser, file = await live.browser_of("alice"), file_of({"/app": ALICE})
-        kept = await browser.upload("preview/import", file, path="/app")
-        assert "closed in the file, but everybody can read them" in kept["cautions"][0]
+        for route in ("preview/import", "import"):
+            assert "everybody could read /app" in (await browser.upload(route, file, path="/app"))["error"]
+        assert not (await live.client.get("/app"))[0]
+        kept = await browser.upload("preview/import", file_of({"/app": ALICE}, data=""), path="/app")
         query = {"path": "/app", "file_acls": True}
         assert (await browser.upload("import", file, **query, mark=kept["mark"]))["kind"] == "StalePreview"
         shown = await browser.upload("preview/import", file, **query)
@@ -55,15 +58,14 @@ async def test_the_files_acls_apply_on_request_and_the_preview_names_a_held_lock
 
 
 @pytest.mark.parametrize("inherits", [False, True])
-async def test_a_line_without_an_acl_gets_what_a_create_would_get(inherits: bool, tmp_path: Path) -> None:
+async def test_a_line_without_an_acl_gets_its_parents(inherits: bool, tmp_path: Path) -> None:
     async with live_web_ui(tmp_path, inherit_acl=inherits) as live:
         await live.client.create("/prod", acl=ALICE_AND_OPS)
         browser = await live.browser_of("ops")
-        reply = await browser.upload("import", file_of({"/x": None, "/x/imported": None}), path="/prod", file_acls=True)
-        await browser.order("create", path="/prod/created")
+        await browser.upload("import", file_of({"/x": None, "/x/imported": None}), path="/prod", file_acls=True)
         assert live.stored_acl("/prod") == ALICE_AND_OPS
-        assert live.stored_acl("/prod/imported") == live.stored_acl("/prod/created")
-        assert ("everybody can read" in str(reply)) != inherits
+        assert live.stored_acl("/prod/imported")[: len(ALICE_AND_OPS)] == ALICE_AND_OPS
+        assert not public_perms(live.stored_acl("/prod/imported"))
 
 
 async def test_a_repeated_import_removes_inherited_entries_even_if_the_server_knows_of_no_first_run(

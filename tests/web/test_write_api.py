@@ -77,7 +77,9 @@ async def test_once_the_root_is_closed_nothing_is_written_without_a_log_in(tmp_p
         assert (await browser.order("create", path="/a", data=b""))["kind"] == "NoAuth"
         assert (await browser.order("login", **OWNER))["kind"] == "AuthFailed"
         await browser.order("login", scheme="digest", user="alice", password="pw")
-        assert await browser.order("create", path="/a", data=b"") == {"path": "/a"}
+        assert "needs an ACL of its own" in (await browser.order("create", path="/a", data=b""))["error"]
+        own = [{"scheme": "auth", "id": "", "may": ["read"]}]
+        assert await browser.order("create", path="/a", data=b"", acl=own) == {"path": "/a"}
 
 
 async def test_acls_decide_about_the_pages_writes(tmp_path: Path) -> None:

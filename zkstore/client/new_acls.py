@@ -69,6 +69,11 @@ async def acl_below(client: Operations, parent: str) -> tuple[Acl, ...]:
     return same
 
 
+def exactly(given: tuple[Acl, ...]) -> tuple[Acl, ...]:
+    """Return what to send for an ACL that the user has named. With inheritAcl, a server replaces the plain open ACL."""
+    return acls.EXPLICIT_OPEN_ACL if given == acls.OPEN_ACL else given
+
+
 async def acl_of_value(
     client: Operations, parent: str, given: tuple[Acl, ...] | None = None, *, deleted: Sequence[str] = ()
 ) -> tuple[Acl, ...]:
@@ -78,8 +83,7 @@ async def acl_of_value(
     `deleted` count as siblings, because their values may be moving here. Raises AclNeededError.
     """
     if given:
-        # With inheritAcl, a server would replace the plain open ACL with the parent's.
-        return acls.EXPLICIT_OPEN_ACL if given == acls.OPEN_ACL else given
+        return exactly(given)
     try:
         acl, _ = await client.get_acl(parent)
         if opens(acls.OPEN_ACL, acl) == acls.WRITE:

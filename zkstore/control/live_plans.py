@@ -6,7 +6,7 @@ A client without a login may get a generated one for that entry. `logins.resume_
 so that it can read what an interrupted run has left.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from contextlib import suppress
 from shlex import quote
 from typing import Final, NamedTuple
@@ -73,7 +73,7 @@ async def for_merge(
 
 
 async def with_chosen_acls(
-    client: Client, plan: Plan, were_public: Collection[bytes], choice: openings.Choice | None
+    client: Client, plan: Plan, were_public: openings.PublicPerms, choice: openings.Choice | None
 ) -> Plan:
     """Apply `openings.decided`, with the ACLs that the parents have now. Raises StorageError and RequestError."""
     parent_acls = await openings.read_acls(client, openings.parents_to_read(plan, were_public))

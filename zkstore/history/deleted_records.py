@@ -31,7 +31,7 @@ class DeletedRecords(NamedTuple):
         ephemerals: how many ephemerals were deleted, which cannot be put back.
         other_values: the paths that were deleted again with other data, each with the zxid of that delete.
         recreated: the newest records of the deleted znodes that exist again. They show which are containers now.
-        public_parents: the ancestors that everybody could read at the time of the deletes.
+        public_parents: what the public could do on the ancestors at the time of the deletes.
     """
 
     znodes: dict[bytes, bytes]
@@ -39,7 +39,7 @@ class DeletedRecords(NamedTuple):
     ephemerals: int
     other_values: dict[bytes, int]
     recreated: dict[bytes, bytes]
-    public_parents: frozenset[bytes]
+    public_parents: openings.PublicPerms
 
     def wanted(self, live_parents: Mapping[bytes, bytes | None]) -> dict[bytes, bytes]:
         """Return the records to merge.
@@ -120,7 +120,7 @@ class _Replay:
         self._selected: dict[bytes, bytes] = {}
         self._deleted_by_others: dict[bytes, bytes] = {}
         self._needed_parents: set[bytes] = set()
-        self._public_parents: set[bytes] = set()
+        self._public_parents: dict[bytes, int] = {}
         self._other_values: dict[bytes, int] = {}
         self._ephemerals = 0
 
@@ -174,8 +174,8 @@ class _Replay:
             self._note_if_public(parent_of(path))
 
     def _note_if_public(self, path: bytes) -> None:
-        if path not in self._public_parents:
-            self._public_parents |= openings.public_among([(path, self._records[path])])
+        if perms := openings.public_among([(path, self._records[path])]).get(path):
+            self._public_parents[path] = self._public_parents.get(path, 0) | perms
 
     def _note_counter(self, path: bytes, record: bytes) -> None:
         counter = records_.children_ever(record) + self._new_children.pop(path, 0)
@@ -194,8 +194,9 @@ class _Replay:
             for path in self._counters.keys() & records.keys():
                 records[path] = _with_counter(records[path], self._counters[path])
         recreated = {path: record for path in self._selected if (record := self._records[path])}
-        public_parents = frozenset(self._public_parents)
-        return DeletedRecords(self._selected, parents, self._ephemerals, self._other_values, recreated, public_parents)
+        return DeletedRecords(
+            self._selected, parents, self._ephemerals, self._other_values, recreated, self._public_parents
+        )
 
 
 def _changed(record: bytes, txn: SetDataTxn | SetAclTxn) -> bytes:

@@ -9,7 +9,7 @@ def public_perms(acl: Sequence[Acl]) -> int:
     """Return the permissions that `acl` grants to the public. An empty ACL grants all."""
     perms = 0 if acl else ALL
     for entry in acl:
-        if entry.scheme == "world" or (entry.scheme == "ip" and _is_every_address(entry.id)):
+        if _names_the_public(entry):
             perms |= entry.perms
     return perms & ALL
 
@@ -24,6 +24,13 @@ def opens(acl: Sequence[Acl], former: Sequence[Acl]) -> int:
     return public_perms(acl) & ~public_perms(former) & (READ | WRITE)
 
 
-def _is_every_address(network: str) -> bool:
-    _, slash, bits = network.partition("/")
-    return bool(slash) and not bits.lstrip("+0")  # Java also reads `/00` and `/+0` as 0.
+def narrowed(acl: Sequence[Acl], limit: Sequence[Acl]) -> tuple[Acl, ...]:
+    """Return `acl` without what it `opens` beyond `limit`."""
+    excess = opens(acl, limit)
+    return tuple(entry._replace(perms=entry.perms & ~excess) if _names_the_public(entry) else entry for entry in acl)
+
+
+def _names_the_public(entry: Acl) -> bool:
+    _, slash, bits = entry.id.partition("/")
+    # Java also reads `/00` and `/+0` as the network of all addresses.
+    return entry.scheme == "world" or (entry.scheme == "ip" and bool(slash) and not bits.lstrip("+0"))

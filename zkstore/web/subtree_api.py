@@ -4,6 +4,8 @@
 changes that it shows. If you pass that `mark` to /api/NAME, the server refuses to do anything that the preview did not
 show. The first preview of an undo is also GET /api/plan, because the read-only web UI for files offers it too.
 
+The preview of one znode's ACL has only `stay_open`: how many znodes below it the public could still read or write.
+
 A preview may have `openings` or `far_counters`. The writes then need an answer; see `writing.answers`.
 """
 
@@ -86,12 +88,15 @@ class _Call:
     async def set_acl(self) -> Response:
         async with self._writer() as writer:
             path, version = await self._seen_znode(writer)
+            with_subtree = parameters.flag(self._given, "with_subtree")
+            if self._is_preview and not with_subtree:
+                # The user is still typing, so the ACL need not be valid yet.
+                count = await report_thread.run(whole_subtrees.count_open, writer, path, parameters.acl_of(self._given))
+                return self._reply({"stay_open": count})
             acl = self._app.entered_acl(self._request, self._given, path, shown_at=path.encode())
-            if parameters.flag(self._given, "with_subtree"):
+            if with_subtree:
                 action = await whole_subtrees.plan_set_acl(writer, path, acl, version)
                 return await self._show_or_execute(writer, action, kind="NoAuth", status=403)
-            if self._is_preview:
-                raise ValueError("only the ACL of a subtree has a preview; set with_subtree to true")
             single.check_acl_size(path, acl, writer.bytes_max)
             await writer.client.set_acl(path, acl, version=version)
             return self._reply({"count": 1})

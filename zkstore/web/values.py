@@ -5,10 +5,11 @@ from typing import Any, Final
 
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
-from zkstore.model.acl import Acl
+from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.identity_names import identity_text, shown_id
 from zkstore.model.integers import hex_text
 from zkstore.model.origins import Origin
+from zkstore.model.public import opens
 from zkstore.model.record import acl_of
 from zkstore.model.stat import Stat
 
@@ -114,5 +115,5 @@ def row_value(name: bytes, record: bytes) -> dict[str, Any]:
         "changed_ms": stat.mtime_ms,
         "mark": mark(record),
         # A record without extra fields has the open ACL.
-        "is_restricted": bool(records_.extras_of(record)) and any(entry.scheme != "world" for entry in acl_of(record)),
+        "is_restricted": bool(records_.extras_of(record)) and bool(opens(OPEN_ACL, acl_of(record))),
     }

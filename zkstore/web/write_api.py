@@ -6,11 +6,15 @@ from typing import Any, Final
 
 import trio
 
-from zkstore.errors import AuthFailedError, NoNodeError
+from zkstore.client import new_acls
+from zkstore.client.acls import CREATOR_ACL
+from zkstore.client.client import Client
+from zkstore.errors import AuthFailedError, NoAuthError, NoNodeError
 from zkstore.model import zxid as zxids
-from zkstore.model.acl import OPEN_ACL, Acl, has_super
+from zkstore.model.acl import CREATE, OPEN_ACL, Acl, has_super
 from zkstore.model.paths import parent_of
-from zkstore.model.record import TTL_MS_MAX
+from zkstore.model.public import opens
+from zkstore.model.record import TTL_MS_MAX, acl_of
 from zkstore.net.http import json_text, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
@@ -38,6 +42,7 @@ class WriteApi:
             "show": self._show,
             "poll": self._poll,
             "create": self._create,
+            "preview/create": self._preview_create,
             "set": self._set,
         }
         return [
@@ -107,8 +112,8 @@ class WriteApi:
         client, user = await self._app.client(request)
         mode = parameters.choice(given, "mode", _MODES, "persistent")
         wanted = parameters.text_path(given)
-        acl = self._acl_for_create(request, given, wanted)
         try:
+            acl = await self._acl_for_create(request, given, client, wanted)
             path = await single.create(
                 client,
                 wanted,
@@ -124,10 +129,39 @@ class WriteApi:
             raise single.missing_parent_error(wanted) from error
         return self._done(request, user, {"path": path})
 
-    def _acl_for_create(self, request: Request, given: Mapping[str, Any], path: str) -> tuple[Acl, ...]:
-        if not given.get("acl"):
-            return OPEN_ACL
-        return self._app.entered_acl(request, given, path, shown_at=parent_of(path.encode()))
+    async def _acl_for_create(
+        self, request: Request, given: Mapping[str, Any], client: Client, path: str
+    ) -> tuple[Acl, ...]:
+        parent = parent_of(path.encode())
+        if given.get("acl"):
+            return new_acls.exactly(self._app.entered_acl(request, given, path, shown_at=parent))
+        single.check_path_size(path, self._app.frame_bytes_max)
+        try:
+            return OPEN_ACL if self._app.inherits_acl else await new_acls.acl_below(client, parent.decode())
+        except new_acls.AclNeededError as error:
+            record = self._app.trees.current_record(parent)
+            if record and not self._app.reader(request).access.has_permission(CREATE, acl_of(record)):
+                raise NoAuthError(path) from None
+            raise single.ConflictError(f"{path} needs an ACL of its own, because {error.reason}") from None
+
+    async def _preview_create(self, request: Request) -> Any:
+        """Tell which ACL a child of `path` gets by default, and what the open ACL would open.
+
+        `parent` is `path` or its nearest existing ancestor. `needs_acl` says why there is no default, or is empty.
+        """
+        client, user = await self._app.client(request)
+        parent = ""
+        for name in parameters.text_path(await parameters.body(request)).split("/")[1:]:
+            if self._app.trees.current_record(f"{parent}/{name}".encode()) is None:
+                break
+            parent += f"/{name}"
+        parent = parent or "/"
+        try:
+            acl, needs_acl = await new_acls.acl_below(client, parent), ""
+        except new_acls.AclNeededError as error:
+            acl, needs_acl = CREATOR_ACL, "" if self._app.inherits_acl else error.reason
+        found = {"parent": parent, "acl": values.acl_value(acl), "needs_acl": needs_acl}
+        return self._done(request, user, found | {"is_protected": bool(opens(OPEN_ACL, acl))})
 
     async def _set(self, request: Request) -> Any:
         given = await parameters.body(request)

@@ -8,10 +8,11 @@ import trio
 from tests.client.restoring.records import APP, OPS, znode
 from tests.web.in_process import OWNER, live_web_ui
 from zkstore.cli import restore, undo
+from zkstore.client.new_acls import UNREADABLE
 from zkstore.client.restoring import openings, planner
 from zkstore.client.restoring.planner import RecordChange, StepVerb
 from zkstore.errors import StorageError
-from zkstore.model.acl import OPEN_ACL, READ, Acl, redact
+from zkstore.model.acl import ALL, OPEN_ACL, READ, READ_ACL, WRITE, Acl, redact
 
 pytestmark = pytest.mark.trio
 
@@ -34,7 +35,7 @@ async def run(live, main, *words):
     return await trio.to_thread.run_sync(main, [str(live.view.config().data_dir), *words, *server])
 
 
-async def deleted_and_closed(live, way):
+async def deleted_and_closed(live, way, closed):
     """Delete /v2/old and close /v2. Return what brings it back with a choice of ACLs, and tells whether it has."""
     client, browser = live.client, live.browser()
     await browser.order("login", **OWNER)
@@ -43,7 +44,7 @@ async def deleted_and_closed(live, way):
     before = now(live)
     await client.delete("/v2/old")
     zxid = now(live)
-    await client.set_acl("/v2", OPS)
+    await client.set_acl("/v2", closed)
     commands = {
         "restore": (restore.main, "--subtree", "/v2/old", "--at", before),
         "restore --deleted": (restore.main, "--subtree", "/v2/old", "--deleted", f"{zxid}..{zxid}"),
@@ -56,7 +57,8 @@ async def deleted_and_closed(live, way):
         if way in commands:
             return await run(live, *commands[way], *([f"--{choice}-acls"] if choice else [])) == 0
         if way == "import":
-            reply = await browser.upload("import", json.dumps({"path": "/v2/old"}).encode(), path="/v2/old", **answers)
+            file = json.dumps({"path": "/v2/old", "acl": OPEN_ACL}).encode()
+            reply = await browser.upload("import", file, path="/v2/old", **answers)
         elif way == "copy":
             reply = await browser.order("copy", path="/staging/old", target="/v2/old", **answers)
         else:
@@ -72,13 +74,14 @@ async def deleted_and_closed(live, way):
 
 
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize(("choice", "acl"), [("keep", OPS), ("old", OPEN_ACL)])
-async def test_a_znode_whose_parent_was_closed_since_waits_for_a_choice(live, way, choice, acl):
-    bring_back = await deleted_and_closed(live, way)
+@pytest.mark.parametrize("choice", ["keep", "old"])
+@pytest.mark.parametrize("closed", [OPS, OPS + READ_ACL], ids=["closed", "read-only"])
+async def test_a_znode_whose_parent_was_closed_since_waits_for_a_choice(live, way, choice, closed):
+    bring_back = await deleted_and_closed(live, way, closed)
     assert not await bring_back(None)
     assert await live.client.children("/v2") == []
     assert await bring_back(choice)
-    assert (live.stored_acl("/v2"), live.stored_acl("/v2/old")) == (OPS, acl)
+    assert (live.stored_acl("/v2"), live.stored_acl("/v2/old")) == (closed, closed if choice == "keep" else OPEN_ACL)
 
 
 async def test_a_parent_that_has_to_come_back_too_waits_for_a_choice(live):
@@ -115,7 +118,7 @@ async def test_a_run_that_is_finished_later_keeps_the_rest_closed_too(live, way)
 @pytest.mark.parametrize(("network", "opens"), [("0.0.0.0/0", True), ("::/0", True), ("10.0.0.0/8", False)])
 async def test_an_entry_for_all_addresses_lets_everybody_read(network, opens):
     plan = planner.plan([RecordChange(b"/shop", znode(OPS), znode((*OPS, Acl(READ, "ip", network))))])
-    assert openings.decided(plan, (), {}, None).openings == [b"/shop"] * opens
+    assert openings.decided(plan, {}, {}, None).openings == ({b"/shop": READ} if opens else {})
 
 
 async def test_old_values_come_back_under_the_acls_of_today(live, capsys):
@@ -148,12 +151,32 @@ async def test_an_undone_acl_change_and_a_whole_tree_stay_exact(live, way):
     assert live.stored_acl("/shop") == OPEN_ACL
 
 
-async def test_a_znode_that_was_public_below_a_closed_parent_needs_no_choice(live):
-    await live.client.create("/team", acl=OPS)
+@pytest.mark.parametrize("acl", [OPS, OPS + READ_ACL])
+async def test_a_znode_that_was_open_below_a_protected_parent_needs_no_choice(live, acl):
+    await live.client.create("/team", acl=acl)
     await live.client.create("/team/news")
     await live.client.delete("/team/news")
     assert await run(live, undo.main, "--txn", now(live), "--apply") == 0
     assert live.stored_acl("/team/news") == OPEN_ACL
+
+
+async def test_a_copy_of_such_a_znode_needs_a_choice_only_below_another_parent(live):
+    for parent in ("/team", "/prod"):
+        await live.client.create(parent, acl=OPS + READ_ACL)
+    await live.client.create("/team/news")
+    browser = await live.browser_of("ops")
+    shown = await browser.order("preview/copy", path="/team/news", target="/prod/news")
+    assert shown["openings"].startswith("everybody could then overwrite /prod/news,")
+    assert not (await browser.order("preview/copy", path="/team/news", target="/team/new", moves=True))["openings"]
+
+
+async def test_a_kept_acl_does_not_publish_a_value_that_everybody_could_only_write():
+    drop_box = znode((*APP, Acl(WRITE, "world", "anyone")), b"secret")
+    read_only = OPS + READ_ACL
+    plan = planner.plan([RecordChange(b"/v2/new", None, drop_box), RecordChange(b"/old", znode(read_only), drop_box)])
+    kept = openings.decided(plan, {b"/v2": ALL}, {b"/v2": read_only}, openings.Choice.KEEP)
+    acls = {step.path: step.acl for step in kept.steps if step.verb is not StepVerb.SET}
+    assert acls == dict.fromkeys(("/v2/new", "/old"), (*OPS, Acl(0, "world", "anyone")))
 
 
 async def test_the_targets_acl_is_not_kept_if_it_would_publish_a_closed_value():
@@ -163,12 +186,12 @@ async def test_the_targets_acl_is_not_kept_if_it_would_publish_a_closed_value():
             RecordChange(b"/rotated", znode(OPS), znode(APP, b"x")),
         ]
     )
-    kept = openings.decided(plan, (), {}, openings.Choice.KEEP)
+    kept = openings.decided(plan, {}, {}, openings.Choice.KEEP)
     assert [(step.path, step.acl) for step in kept.steps if step.verb is StepVerb.SET_ACL] == [("/open", APP)]
 
 
-@pytest.mark.parametrize("hidden", [redact(OPS), openings.UNREADABLE])
+@pytest.mark.parametrize("hidden", [redact(OPS), UNREADABLE])
 async def test_a_hidden_acl_is_not_passed_down(hidden):
     plan = planner.plan([RecordChange(b"/v2/old", None, znode())])
     with pytest.raises(StorageError, match="hidden from you"):
-        openings.decided(plan, {b"/v2"}, {b"/v2": hidden}, openings.Choice.KEEP)
+        openings.decided(plan, {b"/v2": ALL}, {b"/v2": hidden}, openings.Choice.KEEP)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 from kazoo.client import KazooClient
-from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
+from kazoo.security import ACL, OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, make_acl, make_digest_acl
 from playwright.sync_api import Browser, Page, expect
 
 from tests.web.browsers import WebUiServer, confirm, open_page
@@ -78,18 +78,43 @@ def test_what_was_left_out_stays_on_the_screen(browser: Browser, server: WebUiSe
     confirm(page, "Close")
 
 
-def test_a_new_znode_is_as_closed_as_its_parent(browser: Browser, server: WebUiServer, alice: KazooClient) -> None:
-    alice.set_acls("/app", CLOSED)
+def test_closing_a_znode_says_how_many_stay_open_below_it(
+    browser: Browser, server: WebUiServer, alice: KazooClient
+) -> None:
+    alice.create("/app/database/port")
+    alice.create("/app/key", acl=CLOSED)
+    page = open_page(browser, f"{server.address}#/tree/app?tab=access")
+    page.get_by_role("button", name="Change").click()
+    warning = page.get_by_role("dialog").get_by_role("status")
+    expect(warning).to_be_hidden()
+    page.get_by_role("checkbox", name="write").uncheck()
+    expect(warning).to_contain_text("2 znodes below stay open to everybody")
+    page.get_by_role("checkbox", name="write").check()
+    expect(warning).to_be_hidden()
+    page.get_by_role("combobox", name="scheme").select_option("digest")
+    expect(warning).to_contain_text("2 znodes below stay open")
+    expect(page.get_by_role("checkbox", name="Apply to all znodes below")).not_to_be_checked()
+    page.get_by_label("Who").fill("alice")
+    page.get_by_label("New password").fill("pw")
+    confirm(page, "Save")
+    assert [alice.get_acls(path)[0] for path in ("/app", "/app/database")] == [CLOSED, OPEN_ACL_UNSAFE]
+
+
+@pytest.mark.parametrize("protected", [CLOSED, [*CLOSED, *READ_ACL_UNSAFE]], ids=["closed", "read-only"])
+def test_a_new_znode_is_as_closed_as_its_parent(
+    browser: Browser, server: WebUiServer, alice: KazooClient, protected: list[ACL]
+) -> None:
+    alice.set_acls("/app", protected)
     page = open_page(browser, f"{server.address}#/tree/app")
     page.get_by_role("button", name="New").click()
     page.get_by_role("textbox", name="Name").fill("secret")
     acl = page.get_by_role("combobox", name="ACL")
     expect(acl).to_have_value("parent")
-    acl.select_option("usual")
+    acl.select_option("open")
     expect(page.get_by_text("everybody will be able to read")).to_be_visible()
     acl.select_option("parent")
     confirm(page, "Create")
-    assert alice.get_acls("/app/secret")[0] == CLOSED
+    assert alice.get_acls("/app/secret")[0] == protected
 
 
 @pytest.mark.parametrize("name", ["app/secret", "/app/secret"])
@@ -103,7 +128,7 @@ def test_a_typed_path_gets_the_acl_of_its_real_parent(
     acl = page.get_by_role("combobox", name="ACL")
     expect(acl.locator("option:checked")).to_have_text("the same as /app")
     page.get_by_role("textbox", name="Name").fill("secret")
-    expect(acl).to_have_value("usual")
+    expect(acl.locator("option:checked")).to_have_text("the same as /")
     page.get_by_role("textbox", name="Name").fill(name)
     confirm(page, "Create")
     assert alice.get_acls("/app/secret")[0] == CLOSED

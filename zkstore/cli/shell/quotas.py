@@ -12,10 +12,12 @@ from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path
 from zkstore.cli.shell.znodes import subtree
+from zkstore.client import new_acls
 from zkstore.client.chroot import parent_of
 from zkstore.client.operations import Operations
 from zkstore.errors import ClientError, NoAuthError, NodeExistsError, NoNodeError, NotEmptyError
-from zkstore.model.acl import OPEN_ACL, Acl, is_hidden
+from zkstore.model.acl import WRITE
+from zkstore.model.public import public_perms
 
 _ROOT: Final = "/zookeeper/quota"
 _LIMITS: Final = "zookeeper_limits"
@@ -115,7 +117,7 @@ async def _is_open(client: Operations, path: str) -> bool:
         acl, _ = await client.get_acl(path)
     except NoAuthError:
         return False
-    return tuple(acl) == OPEN_ACL
+    return bool(public_perms(acl) & WRITE)
 
 
 def _one_limit(line: CommandLine) -> tuple[str, int]:
@@ -151,13 +153,13 @@ async def _create_parents(client: Operations, path: str) -> None:
 
 
 async def _create(client: Operations, path: str, data: bytes | None) -> None:
-    """Create a znode with its parent's ACL, or an open one if the server hides any of that from this client."""
-    acl: tuple[Acl, ...] = OPEN_ACL
-    with suppress(NoAuthError):
-        parents, _ = await client.get_acl(parent_of(path))
-        if not any(map(is_hidden, parents)):
-            acl = parents
-    await client.create(path, data, acl=acl)
+    """Create a znode with its parent's ACL. Raises NodeExistsError even if that ACL is hidden."""
+    if await new_acls.exists(client, path):
+        raise NodeExistsError(path)
+    try:
+        await client.create(path, data, acl=await new_acls.acl_below(client, parent_of(path)))
+    except new_acls.AclNeededError as error:
+        raise ClientError(f"cannot protect the quota, because {error.reason}; log in as an admin of it") from None
 
 
 def _warnings(quota: QuotaLimits, used: dict[str, int]) -> list[str]:

@@ -20,9 +20,10 @@ from zkstore.client.transaction import in_batches
 from zkstore.client.watch_table import EventReceiver
 from zkstore.common.progress import CountReport
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
-from zkstore.model.acl import OPEN_ACL, READ, Acl
+from zkstore.model.acl import OPEN_ACL, READ
 from zkstore.model.escaping import escape_line, is_text
 from zkstore.model.paths import ROOT, is_reserved
+from zkstore.model.public import public_perms
 lazy from zkstore.cli.shell import recursive_writes, tree_data
 
 LISTS_AT_ONCE: Final = 100
@@ -70,7 +71,7 @@ async def _warn_of_inherited_acl(shell: Shell, path: str) -> None:
     """
     with suppress(ClientError, RequestError):  # The create has succeeded.
         acl, _ = await shell.client.get_acl(path)
-        if Acl(READ, "world", "anyone") in acl:
+        if public_perms(acl) == READ:
             shell.print_error(
                 f"warning: {on_a_line(path)} has inherited world:anyone:r, so other clients can read it and what you"
                 " create below it, but cannot write there. Name its users with setAcl"

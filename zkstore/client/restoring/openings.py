@@ -1,30 +1,27 @@
-"""Keeps a restore, an undo, a copy or an import from opening what is closed. Everybody can read a public znode.
+"""Keeps a restore, an undo, a copy or an import from letting the public read or write what is protected now.
 
-A plan opens a znode if it makes a closed one public, or creates a public one whose parent was public in the source and
-is closed now. The user must then choose between the old ACLs and the target's. A znode that was public below a closed
-parent was so on purpose, and needs no choice.
+A plan opens a znode if the public gains READ or WRITE on it, or if it creates one with a permission that the public had
+on its parent in the source, and lacks there now. The user must then choose between the old ACLs and the target's. A
+znode that was more open than its parent was so on purpose, and needs no choice.
 """
 
-from collections.abc import Collection, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Mapping
 from enum import Enum
-from functools import lru_cache
-from typing import Final
 
 from zkstore import errors
 from zkstore.client.client import Client
+from zkstore.client.new_acls import UNREADABLE
 from zkstore.client.restoring import interim_acls, pipelining, planner
-from zkstore.client.restoring.planner import Plan, RecordChange, StepVerb, own_acl
-from zkstore.model import acl as acls
-from zkstore.model.acl import Acl
+from zkstore.client.restoring.planner import Plan, StepVerb, own_acl
+from zkstore.model.acl import READ, WRITE, Acl, is_hidden
 from zkstore.model.paths import parent_of, text_of
-from zkstore.model.record import data_of
+from zkstore.model.public import narrowed, opens, public_perms
+from zkstore.model.record import acl_of, data_of
 
-UNREADABLE: Final = (interim_acls.NOBODY_ENTRY,)
-"""Stands for an ACL that the user may not read. Such an ACL is closed."""
+type PublicPerms = Mapping[bytes, int]
+"""What the public could do in the source, by the paths in the target. A znode on which it had nothing may be absent."""
 
-type ParentAcls = Mapping[bytes, tuple[Acl, ...]]
-"""The parents that were public in the source, each with its ACL in the target."""
+type Acls = Mapping[bytes, tuple[Acl, ...]]
 
 
 class Choice(Enum):
@@ -34,25 +31,18 @@ class Choice(Enum):
     KEEP = "keep"
 
 
-@lru_cache(maxsize=16)  # Most znodes have the ACL of their neighbours.
-def is_public(acl: tuple[Acl, ...]) -> bool:
-    """Return whether a client without a login may read under `acl`, from any address."""
-    for_networks = [entry for entry in acl if entry.scheme == "ip" and entry.perms & acls.READ]
-    return acls.allows(acl, acls.READ, ()) or any(entry.id.endswith("/0") for entry in for_networks)
+def public_among(records: Iterable[tuple[bytes, bytes | None]]) -> dict[bytes, int]:
+    """Return the public's permissions on these znodes."""
+    return {path: perms for path, record in records if record and (perms := public_perms(own_acl(record)))}
 
 
-def public_among(records: Iterable[tuple[bytes, bytes | None]]) -> frozenset[bytes]:
-    """Return the paths of the public znodes."""
-    return frozenset(path for path, record in records if record is not None and is_public(own_acl(record)))
-
-
-def parents_to_read(plan: Plan, were_public: Collection[bytes]) -> list[bytes]:
-    """Return the existing parents of new znodes, as far as they were public in the source."""
+def parents_to_read(plan: Plan, were_public: PublicPerms) -> list[bytes]:
+    """Return the existing parents of new znodes, as far as the public could use them in the source."""
     created = {path for path, current, wanted in plan.changes if current is None and wanted is not None}
     return sorted(parent for parent in set(map(parent_of, created)) - created if parent in were_public)
 
 
-async def read_acls(client: Client, paths: list[bytes]) -> ParentAcls:
+async def read_acls(client: Client, paths: list[bytes]) -> Acls:
     """Return the ACLs of the znodes that exist."""
 
     async def read(path: str) -> tuple[Acl, ...] | None:
@@ -68,63 +58,54 @@ async def read_acls(client: Client, paths: list[bytes]) -> ParentAcls:
     return {path.encode(): acl async for path, acl in found if acl is not None}
 
 
-def decided(plan: Plan, were_public: Collection[bytes], parent_acls: ParentAcls, choice: Choice | None) -> Plan:
+def decided(plan: Plan, were_public: PublicPerms, parent_acls: Acls, choice: Choice | None) -> Plan:
     """Return the plan with the chosen ACLs. Without a choice, its `openings` name the znodes that need one.
 
     `parent_acls` has the ACLs of `parents_to_read`. Raises StorageError if the user may not see an ACL to pass down.
     """
     if choice is Choice.OLD:
         return plan
-    closing = _closing_acls(plan, were_public, parent_acls)
+    openings, closing = _openings(plan, were_public, parent_acls)
     if choice is None:
-        return plan._replace(openings=list(closing))
+        return plan._replace(openings=openings)
 
     filled = {parent_of(path) for path, current, wanted in plan.changes if current is None and wanted is not None}
-    kept = {each.path: own_acl(each.current) for each in plan.changes if each.current and _may_keep_acl(each, filled)}
-    for path in closing.keys() - kept.keys():
-        _check_visible(path, closing[path])
-    return _with_acls(plan, closing | kept)
+    for path, current, wanted in plan.changes:
+        if current is not None and wanted is not None:
+            gets_content = data_of(current) != data_of(wanted) or path in filled
+            if not (gets_content and opens(own_acl(current), own_acl(wanted)) & READ):  # That would publish it.
+                closing[path] = own_acl(current)
+                continue
+        if any(map(is_hidden, closing.get(path, ()))):
+            raise errors.StorageError(
+                f"{text_of(path)} would get the ACL of its parent, which is hidden from you, so nothing was written",
+                advice="Log in as a user that has the admin permission there",
+            )
+    return _with_acls(plan, closing)
 
 
-def _closing_acls(plan: Plan, were_public: Collection[bytes], parent_acls: ParentAcls) -> dict[bytes, tuple[Acl, ...]]:
-    """Return each znode that the plan opens, with the ACL that keeps it closed: its own, or else its parent's."""
-    closed_since = {path: acl for path, acl in parent_acls.items() if not is_public(acl)}
-    closing = {}
+def _openings(
+    plan: Plan, were_public: PublicPerms, parent_acls: Acls
+) -> tuple[dict[bytes, int], dict[bytes, tuple[Acl, ...]]]:
+    """Return what the plan opens on each znode, and the ACL that prevents it: the znode's own, or else its parent's."""
+    openings, closing = {}, {}
+    # For each parent: its ACL in the target, and what that keeps from the public although the source did not.
+    parents = {path: (acl, were_public[path] & ~public_perms(acl)) for path, acl in parent_acls.items()}
     for path, current, wanted in plan.changes:
         if wanted is None:
             continue
-        if not is_public(own_acl(wanted)):
-            if current is None and path in were_public:  # It was closed, and then deleted too.
-                closed_since[path] = own_acl(wanted)
-        elif current is not None:
-            if not is_public(own_acl(current)):
-                closing[path] = own_acl(current)
-        elif acl := closed_since.get(parent_of(path)):
-            closing[path] = closed_since[path] = acl
-    return closing
+        acl = own_acl(wanted)
+        limit, lost = parents.get(parent_of(path), ((), 0)) if current is None else (own_acl(current), READ | WRITE)
+        if lost and (gained := opens(acl, limit) & lost):
+            openings[path] = gained
+            acl = closing[path] = narrowed(limit, acl)
+        # A new parent may also have been protected, and then deleted too.
+        if current is None and (lost := (were_public.get(path, 0) | openings.get(path, 0)) & ~public_perms(acl)):
+            parents[path] = acl, lost
+    return openings, closing
 
 
-def _may_keep_acl(change: RecordChange, filled: Collection[bytes]) -> bool:
-    """Return whether an existing znode can keep its ACL. It cannot if that would publish closed content."""
-    path, current, wanted = change
-    if current is None or wanted is None:
-        return False
-    gets_content = data_of(current) != data_of(wanted) or path in filled
-    return not gets_content or is_public(own_acl(wanted)) or not is_public(own_acl(current))
-
-
-def _check_visible(path: bytes, acl: tuple[Acl, ...]) -> None:
-    with suppress(errors.StorageError):
-        planner.check_acl(path.decode(), acl)
-        if acl != UNREADABLE:
-            return
-    raise errors.StorageError(
-        f"{text_of(path)} would get the ACL of its parent, which is hidden from you, so nothing was written",
-        advice="Log in as a user that has the admin permission there",
-    )
-
-
-def _with_acls(plan: Plan, by_path: Mapping[bytes, tuple[Acl, ...]]) -> Plan:
+def _with_acls(plan: Plan, by_path: Acls) -> Plan:
     changes = []
     for change in plan.changes:
         path, _, wanted = change
@@ -132,13 +113,14 @@ def _with_acls(plan: Plan, by_path: Mapping[bytes, tuple[Acl, ...]]) -> Plan:
             change = change._replace(wanted=planner.with_content(wanted, data_of(wanted), by_path[path]))
         changes.append(change)
 
-    unfinished = {path for path, current, _ in changes if current is not None and planner.has_interim_acl(current)}
+    # An existing znode's ACL is still set if it has a temporary entry, or had to be narrowed.
+    differing = {path for path, current, _ in changes if current is not None and acl_of(current) != by_path.get(path)}
     steps = []
     for step in plan.steps:
         path = step.path.encode()
         if path not in by_path or step.verb not in (StepVerb.CREATE, StepVerb.SET_ACL):
             steps.append(step)
-        elif step.verb is StepVerb.CREATE or path in unfinished:
+        elif step.verb is StepVerb.CREATE or path in differing:
             steps.append(step._replace(acl=by_path[path]))
     # The user has asked for those ACLs to stay.
     omissions = [each for each in plan.omissions if each.reason != planner.OTHER_ACL_STAYS]

@@ -14,7 +14,7 @@ from zkstore.client.restoring import interim_acls, scheduling
 from zkstore.client.restoring.counters import ADVANCE_MAX
 from zkstore.client.restoring.planner import Plan, is_ephemeral, own_acl
 from zkstore.model import acl as acls
-from zkstore.model.acl import Acl, Identity
+from zkstore.model.acl import READ, Acl, Identity
 from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER
 from zkstore.model.identity_names import identity_text
 from zkstore.model.paths import parent_of, text_of
@@ -70,10 +70,13 @@ def of_ephemerals(plan: Plan) -> list[str]:
 
 
 def of_openings(plan: Plan) -> str:
-    """Say which closed znodes would become public, or return "" if there are none."""
-    if not plan.openings:
-        return ""
-    return f"everybody could then read {listed(plan.openings)}, where the znode or its parent is closed now"
+    """Say what the public would gain, or return "" if that is nothing."""
+    read = [path for path, perms in plan.openings.items() if perms & READ]
+    written = [path for path, perms in plan.openings.items() if not perms & READ]
+    gains = ", and ".join(
+        f"{verb} {listed(paths)}" for verb, paths in (("read", read), ("overwrite", written)) if paths
+    )
+    return gains and f"everybody could then {gains}, where the znode or its parent is protected now"
 
 
 def of_far_counters(out_of_reach: Mapping[str, int]) -> str:

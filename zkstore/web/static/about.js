@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 /**
  * The server's name and release, and the current user's identity and rights.
  * @typedef {{name: string, release: string, is_live: boolean, zxid: string | null, may_write: boolean, sees_past: boolean, has_old_token: boolean,
- *   demands_log_in: boolean, is_super: boolean, who: string[], light: string, import_bytes_max: number, inherits_acl: boolean, warnings: string[]}} About
+ *   demands_log_in: boolean, is_super: boolean, who: string[], light: string, import_bytes_max: number, warnings: string[]}} About
  */
 
 /** @type {About} */
@@ -22,7 +22,6 @@ export const about = {
   who: [],
   light: "",
   import_bytes_max: 0,
-  inherits_acl: false,
   warnings: [],
 };
 

@@ -23,7 +23,7 @@ export function create(parent) {
   const ttlField = field("TTL in seconds", ttl);
   const sequential = h("input", { type: "checkbox", name: "sequential" });
   const area = h("textarea", { class: "code", rows: 6, "aria-label": "Data", spellcheck: "false" });
-  const access = newAcl(parent);
+  const access = newAcl(parent.path);
   const path = () => (name.value.startsWith("/") ? name.value : join(parent.path, name.value));
   // A path that is half typed may be invalid. Create looks again, and reports any error.
   name.addEventListener("input", () => access.follow(parentOf(path())).catch(() => {}));

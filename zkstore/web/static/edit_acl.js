@@ -15,12 +15,42 @@ const SCHEMES = { world: "world", auth: "auth", digest: "digest", sasl: "sasl", 
 export function editAcl(znode) {
   const entries = structuredClone(znode.acl);
   const below = h("input", { type: "checkbox" });
+  const warning = h("p", { class: "alarm", role: "status", hidden: true });
+  const editor = aclEditor(entries);
+  let stayOpen = "";
+  const show = () => {
+    warning.hidden = !stayOpen || below.checked;
+    fill(warning, `${stayOpen} To close the subtree, tick the box below.`);
+  };
+  const count = async () => {
+    const acl = entries.map(({ scheme, id, may }) => ({ scheme, id, may }));
+    // An unfinished ACL may be refused. Save reports that.
+    const found = await apiPost("preview/acl", { path: znode.path, acl }).catch(() => ({ stay_open: 0 }));
+    stayOpen = found.stay_open ? `${counted(found.stay_open, "znode")} below ${found.stay_open > 1 ? "stay" : "stays"} open to everybody.` : "";
+    show();
+  };
+  // One count runs at a time, and at most one waits, because a large subtree takes a while.
+  let counting = Promise.resolve();
+  let isWaiting = false;
+  const recount = () => {
+    if (isWaiting || !znode.stat.num_children) return;
+    isWaiting = true;
+    counting = counting.then(() => ((isWaiting = false), count()));
+  };
+  for (const kind of ["input", "change"]) editor.addEventListener(kind, recount);
+  below.addEventListener("change", show);
+  recount();
   dialog({
     title: `Edit the ACL of ${znode.path}`,
     isWide: true,
-    body: [aclEditor(entries), h("label", { class: "check" }, below, "Apply to all znodes below too, after a preview")],
+    body: [editor, warning, h("label", { class: "check" }, below, "Apply to all znodes below too, after a preview")],
     act: async () => {
-      if (!below.checked) return save(znode, entries);
+      if (!below.checked) {
+        await counting;
+        const isSaved = await save(znode, entries);
+        if (isSaved && stayOpen) note(stayOpen); // The user may have been quicker than the count.
+        return isSaved;
+      }
       // The preview shows the ACLs that are replaced, and is renewed if they change. So it needs no version.
       const order = { path: znode.path, acl: entries, with_subtree: true };
       const title = `Change the ACL of ${znode.path} and all below it?`;

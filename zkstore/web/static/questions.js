@@ -23,7 +23,7 @@ export class Questions {
     if (plan.openings) {
       this.ask("Choose the ACLs", plan.openings, [
         ["Keep it closed, with the ACLs that apply there now", { keep_acls: "true" }],
-        ["Use the old ACLs, so that everybody can read it", { old_acls: "true" }],
+        ["Use the old ACLs, and so open it to everybody", { old_acls: "true" }],
       ]);
     }
     if (plan.far_counters) {

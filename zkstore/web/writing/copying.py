@@ -8,7 +8,7 @@ if it has not changed since it was copied. If a copy or a move is interrupted, r
 """
 
 from collections import Counter
-from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -16,7 +16,7 @@ from typing import Final
 
 from zkstore import errors
 from zkstore.client.client import Client
-from zkstore.client.restoring import executor, logins, openings, planner, preview, refreshing, scheduling, subtrees
+from zkstore.client.restoring import executor, logins, planner, preview, refreshing, scheduling, subtrees
 from zkstore.client.restoring.executor import Outcome, Stop
 from zkstore.client.restoring.planner import Plan, RecordChange, own_acl
 from zkstore.common.slicing import sorted_in_steps
@@ -61,9 +61,10 @@ async def plan(writer: Writer, top: str, target: str, *, moves: bool) -> Action:
 
 def _with_chosen_acls(
     writer: Writer, top: bytes, target: bytes, wanted: dict[bytes, bytes]
-) -> tuple[dict[bytes, bytes], Sequence[bytes]]:
+) -> tuple[dict[bytes, bytes], Mapping[bytes, int]]:
     """Return the copies with the ACLs that the user has chosen, and the openings that still need a choice."""
-    were_public = openings.public_among([(parent_of(target), writer.tree.get(parent_of(top)))])
+    # A znode that is more open than its parent is so on purpose, but that says nothing about another parent.
+    were_public = {} if parent_of(target) == parent_of(top) else {parent_of(target): acls.ALL}
     draft = Plan([RecordChange(path, None, wanted[path]) for path in sorted_in_steps(wanted)], [])
     chosen = actions.with_chosen_acls(draft, were_public, writer.answers.acls, writer.tree, writer.access)
     return {path: record for path, _, record in chosen.changes if record is not None}, chosen.openings
@@ -80,14 +81,14 @@ class _Copy:
     source: dict[bytes, bytes]
     wanted: dict[bytes, bytes]
     existing: dict[bytes, bytes]
-    opened: Sequence[bytes]
+    opened: Mapping[bytes, int]
 
     # --- planning ---------------------------------------------------------------------------------
 
     def action(self) -> Action:
         creates = self._plan_creates(self.wanted, self.existing)._replace(openings=self.opened)
         planner.check_digests(creates)
-        cautions = actions.public_below_closed(creates, self.writer.tree)
+        cautions: list[str] = []
         deletes = Plan([], [])
         if self.moves:
             if creates.omissions:

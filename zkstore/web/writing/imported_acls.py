@@ -1,8 +1,7 @@
 """Chooses the ACLs of imported znodes.
 
-An existing znode keeps its ACL. A new znode gets the ACL in the file. If the file gives it none, it gets the same ACL
-as in a plain create. However, if both a new znode and its parent have the open ACL in the file, the
-znode gets the ACL of its new parent. Otherwise, settings from an open /staging would be public below a protected /prod.
+An existing znode keeps its ACL, and a new one gets the ACL in the file. It gets its parent's instead if the file gives
+it none, or if both it and its parent are open in the file, as in an open /staging for a protected /prod.
 
 If the user asks for the file's ACLs, they apply exactly, to existing znodes too.
 
@@ -88,9 +87,9 @@ class AclChoice:
     def _follows_parent(self, path: bytes, in_file: tuple[Acl, ...]) -> bool:
         """Return whether a new znode gets its parent's ACL, instead of the one in the file."""
         if path in self._file.without_acl:
-            return self._writer.inherits_acl
+            return True
         parent = parent_of(path)
-        # The ACL of the root names the administrators, not the programs that use the tree, so it is not passed down.
+        # The ACL of the root names the administrators, not the programs that use the tree, so the user must choose.
         if self._takes_file_acls or in_file != OPEN_ACL or parent == ROOT:
             return False
         parent_in_file = self._file.records.get(parent)

@@ -17,7 +17,8 @@ from zkstore.client.restoring.planner import own_acl
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
-from zkstore.model.paths import join
+from zkstore.model.paths import is_reserved, join
+from zkstore.model.public import opens
 from zkstore.model.record import acl_of, czxid_of, stat_of
 from zkstore.model.stat import Stat
 from zkstore.net.http import memory
@@ -73,6 +74,19 @@ async def count(writer: Writer, top: str) -> int:
     found = await _walk(writer, top)
     await report_thread.run(_unreadable_leaves, writer, top, found)
     return len(found)
+
+
+def count_open(writer: Writer, top: str, acl: tuple[Acl, ...]) -> int:
+    """Count the znodes below `top` on which the public keeps what `acl` denies it. Raises NoAuthError."""
+    path = top.encode()
+    if (record := writer.tree.get(path)) is None:
+        raise errors.NoNodeError(top)
+    if not writer.may(acls.ADMIN, acl_of(record)):
+        raise errors.NoAuthError(top)
+    if not opens(acls.OPEN_ACL, acl):
+        return 0
+    below = (row for rows in writer.tree.slices(path) for row in rows if row[0] != path)
+    return sum(1 for each, record in below if opens(acl_of(record), acl) and is_reserved(each) == is_reserved(path))
 
 
 async def plan_delete(writer: Writer, top: str, version: int) -> Action:
