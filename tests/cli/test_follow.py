@@ -25,6 +25,7 @@ def test_once_writes_a_file_and_runs_the_command_or_exits_with_1(zk_server: Serv
         ("/shop/.env", str(live)): "for its value, add --file",
         ("/missing/", str(live)): "/missing is missing",
         ("/shop", str(live), "--", "no-such-program"): "the command cannot be run: no-such-program",
+        ("/shop", str(live), "--kill-after", "10ms", "--", "sleep", "1000"): "was killed, because it ran for 0.01 s",
         ("/shop", str(tmp_path)): f"name {live}",
     }.items():
         done = run_zkstore(*follow, *arguments)
@@ -42,6 +43,7 @@ def test_once_writes_a_file_and_runs_the_command_or_exits_with_1(zk_server: Serv
         (["/a", "live", "--check", ""], "--check is empty"),
         (["/a", "live", "--mode", "040"], "lets the owner read"),
         (["/a", "live", "--pause", "-1"], "not a number of seconds"),
+        (["/a", "live", "--kill-after", "0"], "would kill every program"),
         (["/a", "live", "--report", "/a/reports"], "a group outside it"),
         (["/a", "live", "--report", "/reports", "--once"], "not allowed with"),
     ],

@@ -6,7 +6,7 @@ import pytest
 
 from zkstore.client import ClientError, Znode
 from zkstore.client.chroot import parent_of
-from zkstore.control.folders.contents import files_of
+from zkstore.control.folders.contents import Contents, UnreadableError, contents_of
 from zkstore.model import listing
 from zkstore.model.stat import Stat
 
@@ -21,7 +21,7 @@ def subtree(values: dict[str, bytes | None]) -> dict[str, Znode]:
 def test_a_znode_with_children_or_a_listing_is_a_folder_and_any_other_a_file(top: str) -> None:
     values = {"/a": b"not written", "/a/.é": b"1", "/empty": listing.encode([]), "/null": None}
     znodes = subtree({top or "/": b"", **{top + path: data for path, data in values.items()}})
-    assert files_of(znodes, top or "/", is_file=False) == {
+    assert contents_of(znodes, top or "/", is_file=False).files == {
         b"a": None,
         "a/.é".encode(): b"1",
         b"empty": None,
@@ -30,9 +30,10 @@ def test_a_znode_with_children_or_a_listing_is_a_folder_and_any_other_a_file(top
 
 
 def test_a_single_file_has_the_name_and_the_value_of_its_znode() -> None:
-    assert files_of(subtree({"/a/.env": b"A=1", "/a/.env/x": b""}), "/a/.env", is_file=True) == {b".env": b"A=1"}
+    znodes = subtree({"/a/.env": b"A=1", "/a/.env/x": b""})
+    assert contents_of(znodes, "/a/.env", is_file=True).files == {b".env": b"A=1"}
     with pytest.raises(ClientError, match="leave out --file"):
-        files_of(subtree({"/a": listing.encode([])}), "/a", is_file=True)
+        contents_of(subtree({"/a": listing.encode([])}), "/a", is_file=True)
 
 
 @pytest.mark.parametrize(
@@ -40,14 +41,38 @@ def test_a_single_file_has_the_name_and_the_value_of_its_znode() -> None:
     [
         ({}, "/t is missing"),
         ({"/t": b"1"}, "/t has no children; for its value, add --file"),
-        ({"/t": listing.encode(["a", "b"]), "/t/a": b""}, "/t/b was pushed, but is missing"),
-        ({"/t": b"", "/t/d": listing.encode(["a"])}, "/t/d/a was pushed, but is missing"),
-        ({"/t": b"zkstore folder 2\n", "/t/a": b""}, "needs a newer zkstore"),
+        ({"/t": listing.encode(["a"])}, "/t has no files"),
+        ({"/t": b"", "/t/d": listing.encode(["a"])}, "/t has no files"),
+        ({"/t": b"zkstore folder 99\n", "/t/a": b""}, "needs a newer zkstore"),
         ({"/t": b"", "/t/" + "é" * 128: b""}, "at most 255 bytes"),
         ({"/t": b"", "/t" + "/a" * 600: b""}, "at most 1024 bytes"),
         *(({"/t": b"", f"/t/{name}": b""}, "no file can have the name") for name in ("..", ".", "a/../..", "/a", "\0")),
     ],
 )
-def test_an_incomplete_subtree_or_an_impossible_name_is_refused(values: dict[str, bytes | None], problem: str) -> None:
+def test_a_subtree_without_files_or_an_impossible_name_is_refused(
+    values: dict[str, bytes | None], problem: str
+) -> None:
     with pytest.raises(ClientError, match=problem):
-        files_of(subtree(values), "/t", is_file=False)
+        contents_of(subtree(values), "/t", is_file=False)
+
+
+def test_a_missing_name_is_left_out_and_an_added_one_is_a_file() -> None:
+    znodes = subtree({"/t": listing.encode("ad"), "/t/added": b"1", "/t/d": listing.encode("b")})
+    expected = Contents({b"added": b"1", b"d": None}, frozenset({"/t/a", "/t/d/b"}))
+    assert contents_of(znodes, "/t", is_file=False) == expected
+
+
+def test_nothing_below_a_pushed_file_counts() -> None:
+    below = {"/t/a/lock": listing.encode("x"), "/t/a/lock/y": b"zkstore folder 99\n", "/t/a/" + "n" * 256: b""}
+    znodes = subtree({"/t": listing.encode("a"), "/t/a": b"1", "/t/a.b": b"2", "/t/a/hidden": b"", **below})
+    del znodes["/t/a/hidden"]
+    assert contents_of(znodes, "/t", is_file=False) == Contents({b"a": b"1", b"a.b": b"2"})
+
+
+@pytest.mark.parametrize("hidden", ["/t/a", "/t/added", "/t/d/b"])
+def test_an_unreadable_file_is_not_taken_for_a_deleted_one(hidden: str) -> None:
+    znodes = subtree({"/t": listing.encode("a"), "/t/a": b"", "/t/added": b"", "/t/d": b"", "/t/d/b": b""})
+    del znodes[hidden]
+    with pytest.raises(UnreadableError) as raised:
+        contents_of(znodes, "/t", is_file=False)
+    assert raised.value.folders == {parent_of(hidden)}

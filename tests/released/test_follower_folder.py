@@ -1,0 +1,56 @@
+"""A folder that the follower of 0.11.0 has written upgrades in place. Its versions had their digest in their names."""
+
+import subprocess
+import sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from threading import Event
+
+import pytest
+
+from tests.waiting import wait_until
+from tools.bench import programs
+from zkstore.client import connect_blocking
+from zkstore.testing.servers import Server
+
+
+@pytest.mark.heavy
+def test_a_reader_meets_no_gap_and_no_name_keeps_its_digest(
+    zk_server: Server, released_code: Callable[[str], Path], tmp_path: Path
+) -> None:
+    live, home = tmp_path / "live", tmp_path / ".live.zkstore"
+    follow = [sys.executable, "-m", "zkstore", "follow", "--server", zk_server.address, "/shop", str(live)]
+    released = programs.environment_for(released_code("0.11.0"))
+    is_over = Event()
+
+    def keep_reading() -> set[str]:
+        seen = set()
+        while not is_over.is_set():
+            seen.add((live / "sub/password").read_text())
+        return seen
+
+    with connect_blocking(zk_server.address) as client, ThreadPoolExecutor() as threads:
+        client.create("/shop/sub/password", makepath=True)
+        for value in (b"1", b"2"):
+            client.set("/shop/sub/password", value)
+            subprocess.run([*follow, "--once"], env=released, check=True)
+        digests = [version.name.rpartition("-")[2] for version in home.iterdir()]
+        assert len(digests) == 2
+
+        reader = threads.submit(keep_reading)
+        try:
+            with subprocess.Popen(follow) as follower:
+                try:
+                    wait_until(lambda: not any(digest in each.name for each in home.iterdir() for digest in digests))
+                    assert [each.read_text() for each in home.glob("*/sub/password")] == ["2", "2"]
+                    client.set("/shop/sub/password", b"3")
+                    wait_until(lambda: (live / "sub/password").read_text() == "3")
+                finally:
+                    follower.terminate()
+            client.set("/shop/sub/password", b"4")
+            subprocess.run([*follow, "--once"], env=released, check=True)  # One can also go back.
+        finally:
+            is_over.set()
+        assert {"2", "3"} <= reader.result() <= {"2", "3", "4"}
+        assert (live / "sub/password").read_text() == "4"
