@@ -183,3 +183,20 @@ def test_files_are_read_as_people_save_them(encoding, newline) -> None:
 def test_yaml_that_json_cannot_hold_is_refused_with_the_reason(text, why) -> None:
     with pytest.raises(ValueError, match=why):
         translate(dict, text.encode(), yaml.safe_load)
+
+
+@pytest.mark.parametrize(
+    ("path", "parser"), [("/a.yaml", "yaml.safe_load"), ("/a.YML", "yaml.safe_load"), ("/a.toml", "tomllib.loads")]
+)
+@pytest.mark.parametrize("wanted_type", [Sale, Model])
+def test_the_error_for_an_unparsed_file_names_parse(shared, path, parser, wanted_type) -> None:
+    async def main() -> None:
+        async with clients(shared.address) as (client, _, _):
+            await client.create(path, b"percent: x")
+            with pytest.raises(InvalidSettingError, match=f"pass parse={parser}"):
+                await client.setting(path, wanted_type).__aenter__()
+            with pytest.raises(InvalidSettingError) as raised:
+                await client.setting(path, wanted_type, parse=yaml.safe_load).__aenter__()
+            assert "parse=" not in str(raised.value)
+
+    run(main)

@@ -175,7 +175,7 @@ class OpenableWrapper[A](BlockingWrapper[A]):
         """Open this object, as `with` does. It stays open until you call `close()`, or the client closes.
 
         If you passed `wait=False` to `connect_blocking`, this returns even without a connection, and the object catches
-        up once there is one. Only a required setting waits for a server even then.
+        up once there is one. Only a required setting without a cached value waits for a server even then.
         """
         loop = self._loop
         loop.check_caller()
@@ -183,7 +183,7 @@ class OpenableWrapper[A](BlockingWrapper[A]):
             raise RuntimeError(f"{self!r} was used before; ask the client for a new one")
         block = self._new_block()
         try:
-            if loop.client._session.waits or self._needs_server():
+            if loop.client._session.waits or self._must_enter():
                 block.enter(deadline_in(None))
             else:
                 block.begin()
@@ -219,18 +219,18 @@ class OpenableWrapper[A](BlockingWrapper[A]):
             block.leave(is_failed=True)
             raise
 
-    def _needs_server(self) -> bool:
-        """Return whether the object has nothing to show without a server, so that `open` must wait for one."""
+    def _must_enter(self) -> bool:
+        """Return whether the object has nothing to show until it is entered, and limits its own wait for a server."""
         return False
 
     def _new_block(self) -> OpenBlock[Any]:
         client = self._loop_thread.client
         manager = cast("AbstractAsyncContextManager[A]", self._object)
-        needs_server = self._needs_server()  # The block must not refer to `self`, or a dropped wrapper would stay.
+        must_enter = self._must_enter()  # The block must not refer to `self`, or a dropped wrapper would stay.
 
         @asynccontextmanager
         async def once_connected() -> AsyncIterator[None]:
-            if not client._session.waits and not needs_server:
+            if not client._session.waits and not must_enter:
                 await client.session_lease()
             async with manager:
                 yield

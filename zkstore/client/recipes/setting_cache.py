@@ -1,0 +1,201 @@
+"""A setting's cache: a private file with its last good stored bytes, with which a program can start in an outage.
+
+The manual's formats.md defines the file. `CacheFile` blocks, so `SettingCache` calls it in a worker thread.
+"""
+
+import json
+import logging
+import os
+import re
+import stat
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+from zlib import crc32
+
+import anyio
+
+from zkstore.client.connect_string import ConnectString
+from zkstore.client.recipes.mirror_sources import Notifier
+from zkstore.client.recipes.setting_threads import in_thread
+from zkstore.client.session.session import Session
+from zkstore.common import system
+
+_MAGIC: Final = b"zkstore setting cache "
+_FIRST_LINE: Final = _MAGIC + b"1\n"
+_DISK_S_MAX: Final = 5.0  # A disk that hangs must not stop the program.
+_DRAFT_AGE_S_MAX: Final = 3600
+
+_log = logging.getLogger("zkstore.client.recipes.setting")
+
+
+class CacheFile:
+    """The file of one znode of one ensemble. Several processes may share it."""
+
+    def __init__(self, file: str | os.PathLike[str], servers: ConnectString, path: str) -> None:
+        if not isinstance(file, str | os.PathLike) or not Path(file).name or "\0" in str(file):
+            raise TypeError(f"cache is the name of a file, such as '/var/cache/shop/limits', not {file!r}")
+        self.file = Path(file).expanduser().absolute()  # The program may change its directory later.
+        self._servers = sorted({str(address).lower() for address in servers.addresses})
+        self._path = (servers.chroot + path).rstrip("/") or "/"
+
+    def read(self) -> bytes | None:
+        """Return the stored bytes, or None if there is no file. Raises OSError, or ValueError with the reason."""
+        if (status := self._status()) is None:
+            return None
+        with self.file.open("rb") as file:
+            is_strangers = os.fstat(file.fileno()).st_uid not in (0, os.geteuid())
+            if is_strangers and self.file.parent.stat().st_mode & stat.S_IWOTH:
+                raise ValueError(f"it belongs to user {status.st_uid}, in a folder where everybody may write")
+            if (first_line := file.readline(2 * len(_FIRST_LINE))) != _FIRST_LINE:
+                is_newer = re.fullmatch(_MAGIC + rb"\d+\n", first_line)
+                raise ValueError("a newer zkstore has written it" if is_newer else "it is damaged, or is no cache")
+            line, data = file.readline(), file.read()
+        try:
+            header = json.loads(line)
+            servers, path, is_intact = header["servers"], header["path"], header["crc32"] == crc32(data)
+        except ValueError, LookupError, TypeError, RecursionError:
+            is_intact = False
+        if not is_intact:
+            raise ValueError("it is damaged")
+        if (servers, path) != (self._servers, self._path):
+            raise ValueError(f"it is for {path!r} on {servers}, not for {self._path!r} on {self._servers}")
+        return data
+
+    def write(self, data: bytes | None) -> None:
+        """Store `data` atomically and durably. None deletes the file, if it is this znode's. Raises like `read`."""
+        try:
+            old = self.read()
+        except OSError, ValueError:
+            old = None
+        if data is None:
+            if old is not None:
+                self.file.unlink(missing_ok=True)
+                self._sync_folder()
+            return
+        status = self._status()
+        if old == data and status is not None and not status.st_mode & 0o077:
+            return
+        self.file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        header = json.dumps({"servers": self._servers, "path": self._path, "crc32": crc32(data)})
+        draft = self.file.with_name(f".{self.file.name}.{os.urandom(8).hex()}.draft")
+        try:
+            with open(draft, "xb", opener=partial(os.open, mode=0o600)) as file:
+                file.write(b"%b%b\n%b" % (_FIRST_LINE, header.encode(), data))
+                file.flush()
+                system.sync_all(file.fileno())
+            draft.replace(self.file)
+        except OSError:
+            with suppress(OSError):
+                draft.unlink()
+            raise
+        self._sync_folder()
+
+    def remove_old_drafts(self) -> None:
+        """Remove the temporary files of processes that were killed while they wrote. They may hold old secrets."""
+        pattern = re.compile(rf"\.{re.escape(self.file.name)}\.[0-9a-f]{{16}}\.draft")
+        with suppress(OSError):
+            for each in self.file.parent.iterdir():
+                if pattern.fullmatch(each.name) and each.lstat().st_mtime < time.time() - _DRAFT_AGE_S_MAX:
+                    each.unlink()
+
+    def _status(self) -> os.stat_result | None:
+        try:
+            status = self.file.stat()
+        except FileNotFoundError:
+            return None
+        if not stat.S_ISREG(status.st_mode):  # Reading a pipe would hang, and /dev/null must not be replaced.
+            raise ValueError("it is not a regular file")
+        return status
+
+    def _sync_folder(self) -> None:
+        with suppress(PermissionError):  # Only a user who may list a folder can sync it.
+            descriptor = os.open(self.file.parent, os.O_RDONLY)
+            try:
+                system.sync_all(descriptor)
+            except OSError as error:
+                if error.errno not in system.UNSUPPORTED_CODES:
+                    raise
+            finally:
+                os.close(descriptor)
+
+
+class SettingCache:
+    """Reads and writes a `CacheFile` without blocking the event loop. Failures are only logged."""
+
+    def __init__(self, session: Session, path: str, disk: CacheFile) -> None:
+        self.disk = disk
+        self._session = session
+        self._path = path
+        self._data: bytes | None = None  # what the file should hold
+        self._asked = self._done = 0  # how many calls of `store` there were, and how many are dealt with
+        self._moved = Notifier()
+        self._is_disk_busy = False
+        self._problem = ""  # why the last write has failed
+
+    async def load[T](self, decode: Callable[[bytes], T]) -> T | None:
+        """Return what `decode` makes of the stored bytes, or None if there are no good ones."""
+
+        def read() -> bytes | None:
+            self.disk.remove_old_drafts()
+            return self.disk.read()
+
+        try:
+            data = await self._on_disk(read)
+            return None if data is None else decode(data)
+        except (OSError, ValueError) as error:
+            _log.warning("the setting of %s ignores its cache %s: %s", self._path, self.disk.file, _reason(error))
+            return None
+
+    def store(self, data: bytes | None) -> None:
+        """Begin to write `data`, or for None to delete the file. While the disk is busy, only the newest is kept."""
+        self._data = data
+        self._asked += 1
+        if self._asked == self._done + 1:
+            self._session.spawn(self._write_all, is_vital=False)
+
+    async def flush(self) -> None:
+        """Wait for the earlier calls of `store`, even if the caller is cancelled."""
+        asked = self._asked
+        with anyio.move_on_after(_DISK_S_MAX, shield=True):
+            while self._done < asked:
+                await self._moved.wait()
+
+    async def _write_all(self) -> None:
+        while self._done < (asked := self._asked):
+            try:
+                with anyio.CancelScope(shield=True):  # A client that closes still writes the last value.
+                    await self._on_disk(partial(self.disk.write, self._data))
+                self._problem = ""
+            except (OSError, ValueError) as error:
+                if (problem := _reason(error)) != self._problem:
+                    self._problem = problem
+                    _log.warning(
+                        "the setting of %s cannot write its cache %s (%s), so a start in an outage would find an old"
+                        " value, or none; name a file in a folder where this program may write",
+                        self._path,
+                        self.disk.file,
+                        problem,
+                    )
+            self._done = asked
+            self._moved.notify()
+
+    async def _on_disk[T](self, function: Callable[[], T]) -> T:
+        def call() -> T:
+            self._is_disk_busy = True
+            try:
+                return function()
+            finally:
+                self._is_disk_busy = False
+
+        if not self._is_disk_busy:  # A write that hangs must not end after a newer one.
+            with anyio.move_on_after(_DISK_S_MAX):
+                return await in_thread(call)
+        raise TimeoutError("the disk does not answer")
+
+
+def _reason(error: OSError | ValueError) -> str:
+    return getattr(error, "strerror", None) or str(error)
