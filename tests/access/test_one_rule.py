@@ -1,20 +1,22 @@
 """No tool lets the public read or write what the parent keeps from it, unless the user names that ACL."""
 
 import json
+import os
+import re
 
 import pytest
 import trio
 
+from tests import documented
 from tests.waiting import until
 from tests.web.in_process import OWNER, live_web_ui
+from tools.harness.servers.under_test import CHECKOUT
 from zkstore.cli.main import main
 from zkstore.client import OPEN_ACL, READ_ACL, Acl, connect, digest_acl
 from zkstore.control.folders.following import Follower, Task
 from zkstore.control.folders.versions import Versions
 from zkstore.model.acl import ALL
 from zkstore.model.record import acl_of
-
-pytestmark = pytest.mark.trio
 
 QUOTAS = "/zookeeper/quota"
 LOGIN = "ops:pw"
@@ -114,6 +116,7 @@ ASKS = {
 """The parents below which each tool writes nothing until the user has chosen an ACL."""
 
 
+@pytest.mark.trio
 @pytest.mark.parametrize("has_login", [True, False], ids=["login", "no login"])
 @pytest.mark.parametrize("kind", ["open", "read-only", "closed"])
 @pytest.mark.parametrize("tool", ASKS)
@@ -131,3 +134,15 @@ async def test_a_new_znode_gets_its_parents_acl_or_the_tool_asks(tool, kind, has
             assert tools.created() == user + READ_ACL
         else:
             assert tools.created() == acl
+
+
+@pytest.mark.thorough
+@pytest.mark.interop
+def test_the_readmes_commands_work_with_a_login_and_a_strict_umask(tmp_path, monkeypatch):
+    text = re.sub("(?s)## (Kill the leader|If you run).*?(?=\n## )", "", (CHECKOUT / "README.md").read_text())
+    monkeypatch.setenv("ZKSTORE_AUTH", f"digest:{LOGIN}")
+    umask = os.umask(0o077)
+    try:
+        documented.run(text, tmp_path)
+    finally:
+        os.umask(umask)

@@ -14,6 +14,7 @@ from tools.harness.in_use.replay import SYSTEM, Tree, Znode, is_within, parent_o
 from tools.harness.in_use.task import Asked, Outcome
 from tools.harness.in_use.users import ALICE, ANYONE, BOB, SHOP_ACL, SUPER, Acls, for_kazoo
 from zkstore.model.acl import ADMIN, ALL, CREATE, DELETE, OPEN_ACL, READ, WRITE
+from zkstore.model.public import opens
 
 _PERMISSIONS: Final = {CREATE: "create", DELETE: "delete", READ: "read", WRITE: "write", ADMIN: "admin"}
 _QUOTAS: Final = f"{SYSTEM}/quota"
@@ -313,7 +314,10 @@ def web_import(operator: Operator) -> Outcome:
         _mishap(operator)
     wanted = _relocated(in_file, source, operator.top)
     fields = {"path": operator.top}
-    takes_file_acls = operator.rng.random() < 0.3
+    live = ensemble.replay.tree
+    # Import refuses to write a closed value into a znode that a mishap has opened, and advises the file's ACLs.
+    would_publish = any(path in live and opens(live[path].acl, znode.acl) & READ for path, znode in wanted.items())
+    takes_file_acls = operator.rng.random() < 0.3 or would_publish
     operator.user = user = operator.rng.choice([operator.user, SUPER])
     if takes_file_acls:
         fields["file_acls"] = "true"
