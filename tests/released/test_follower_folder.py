@@ -14,6 +14,8 @@ from tools.bench import programs
 from zkstore.client import connect_blocking
 from zkstore.testing.servers import Server
 
+_RELEASE = "3ff02fdb"
+
 
 @pytest.mark.heavy
 def test_a_reader_meets_no_gap_and_no_name_keeps_its_digest(
@@ -21,7 +23,7 @@ def test_a_reader_meets_no_gap_and_no_name_keeps_its_digest(
 ) -> None:
     live, home = tmp_path / "live", tmp_path / ".live.zkstore"
     follow = [sys.executable, "-m", "zkstore", "follow", "--server", zk_server.address, "/shop", str(live)]
-    released = programs.environment_for(released_code("0.11.0"))
+    released = programs.environment_for(released_code(_RELEASE))
     is_over = Event()
 
     def keep_reading() -> set[str]:
