@@ -55,12 +55,19 @@ async def exists(client: Operations, path: str) -> bool:
         return True
 
 
+async def acl_of(client: Operations, path: str) -> tuple[Acl, ...]:
+    """Return a znode's ACL, or `UNREADABLE`. Raises NoNodeError."""
+    try:
+        return (await client.get_acl(path))[0]
+    except NoAuthError:
+        return UNREADABLE
+
+
 async def acl_below(client: Operations, parent: str) -> tuple[Acl, ...]:
     """Return the ACL to send in the creates of new znodes below `parent`, which exists. Raises AclNeededError."""
-    try:
-        acl, _ = await client.get_acl(parent)
-    except NoAuthError:
-        raise AclNeededError(parent, f"you may not read {parent}") from None
+    acl = await acl_of(client, parent)
+    if acl == UNREADABLE:
+        raise AclNeededError(parent, f"you may not read {parent}")
     if not any(map(acls.is_hidden, acl)):
         return acl
     same = _with_auth(acl, await _identities(client))

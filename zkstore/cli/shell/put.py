@@ -10,7 +10,7 @@ from zkstore.cli.shell.syntax import FILE, Command, CommandLine, UsageError, che
 from zkstore.client import new_acls
 from zkstore.client.chroot import parent_of
 from zkstore.client.operations import Operations
-from zkstore.errors import ClientError, NoAuthError, NodeExistsError, NoNodeError
+from zkstore.errors import ClientError, NodeExistsError, NoNodeError
 from zkstore.model.acl import Acl
 from zkstore.model.public import is_public
 
@@ -26,8 +26,11 @@ async def _put(shell: Shell, line: CommandLine) -> CommandResult:
     tries_left = _TRIES_MAX
     while True:
         with suppress(NoNodeError):
-            if acl is not None:
-                await _refuse_to_publish(shell, path, acl)
+            if acl is not None and not is_public(acl) and is_public(await new_acls.acl_of(shell.client, path)):
+                raise ClientError(
+                    f"{path} exists, and everybody may read it; nothing was written. --acl is only for new znodes, so"
+                    " first close this one with `zkstore shell setAcl`"
+                )
             await shell.client.set(path, data)
             return CommandResult(value={"path": path, "created": []})
         try:
@@ -38,17 +41,6 @@ async def _put(shell: Shell, line: CommandLine) -> CommandResult:
                 raise
         else:
             return CommandResult(notice=f"Created {path}", value={"path": path, "created": created})
-
-
-async def _refuse_to_publish(shell: Shell, path: str, wanted: tuple[Acl, ...]) -> None:
-    """Raise ClientError if everybody may read the existing znode, whose new value the user wants to be private."""
-    with suppress(NoAuthError):
-        acl, _ = await shell.client.get_acl(path)
-        if is_public(acl) and not is_public(wanted):
-            raise ClientError(
-                f"{path} exists, and everybody may read it; nothing was written. --acl is only for new znodes, so"
-                " first close this one with `zkstore shell setAcl`"
-            )
 
 
 async def _create(client: Operations, path: str, data: bytes, given: tuple[Acl, ...] | None) -> list[str]:

@@ -15,9 +15,9 @@ from zkstore.cli.shell.znodes import subtree
 from zkstore.client import new_acls
 from zkstore.client.chroot import parent_of
 from zkstore.client.operations import Operations
-from zkstore.errors import ClientError, NoAuthError, NodeExistsError, NoNodeError, NotEmptyError
+from zkstore.errors import ClientError, NodeExistsError, NoNodeError, NotEmptyError
 from zkstore.model.acl import WRITE
-from zkstore.model.public import public_perms
+from zkstore.model.public import opens
 
 _ROOT: Final = "/zookeeper/quota"
 _LIMITS: Final = "zookeeper_limits"
@@ -107,17 +107,9 @@ async def _setquota(shell: Shell, line: CommandLine) -> CommandResult:
 
     stats, _ = await client.get(stats_path)
     warnings = _warnings(quota, _numbers(stats))
-    if not await _is_open(client, _ROOT) and await _is_open(client, limits_path):
+    if opens(await new_acls.acl_of(client, limits_path), await new_acls.acl_of(client, _ROOT)) & WRITE:
         warnings.append(f"[Warning]: anybody can change this quota; to protect it too, run `setAcl -R {_ROOT} ACL`")
     return CommandResult(value=quota._asdict(), notice="\n".join(warnings))
-
-
-async def _is_open(client: Operations, path: str) -> bool:
-    try:
-        acl, _ = await client.get_acl(path)
-    except NoAuthError:
-        return False
-    return bool(public_perms(acl) & WRITE)
 
 
 def _one_limit(line: CommandLine) -> tuple[str, int]:

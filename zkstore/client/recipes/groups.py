@@ -13,6 +13,8 @@ from typing import Any, Final, NamedTuple, Self
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of, parent_of
 from zkstore.client.mistakes import AsyncOnly, NotOpenError
+from zkstore.client.parents import make_within
+from zkstore.client.recipes.mirror import Changes, Mirror
 from zkstore.client.recipes.mirror_copy import ChangeKind, LiveMapping, Znode
 from zkstore.client.recipes.protected import RecipeClient
 from zkstore.client.recipes.registration import Registration
@@ -27,7 +29,7 @@ from zkstore.client.recipes.service_formats import (
 )
 from zkstore.errors import ClientError, ConfigError
 from zkstore.model.acl import Acl
-lazy from zkstore.client.recipes.mirror import Changes, Mirror
+lazy from zkstore.client.operations import Operations
 
 _STATUSES: Final = ("STARTING", "ALIVE", "WARNING", "STOPPING", "STOPPED", "DEAD")
 _NO_CLASS: Final = (
@@ -279,7 +281,10 @@ class _Membership(Registration):
     anybody add children, so anybody could join a private group.
     """
 
-    _owns_parent = True
+    async def _make_parent(self, ops: Operations) -> None:
+        """Give a missing group the member's own ACL."""
+        group = parent_of(self._requested_path)
+        await make_within(ops, group, group, self._acl, container=self._cleanup)
 
 
 class _ServiceEntry(_Membership):

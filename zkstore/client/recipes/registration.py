@@ -21,7 +21,8 @@ import anyio
 from zkstore.client import arguments
 from zkstore.client.chroot import Chroot, child_of, parent_of
 from zkstore.client.mistakes import AsyncOnly
-from zkstore.client.parents import make_parents, make_within
+from zkstore.client.operations import Operations
+from zkstore.client.parents import make_parents
 from zkstore.client.recipes.mirror_sources import Notifier, while_worth_waiting
 from zkstore.client.recipes.protected import OneShotWatch, RecipeClient, children_or_empty, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
@@ -101,7 +102,6 @@ class Registration(AsyncOnly):
             await registration.update(b"busy")
     """
 
-    _owns_parent = False  # whether a missing parent gets the znode's own ACL
     _is_replaced_on_update = False  # whether new data needs a new sequential znode
 
     def __init__(
@@ -410,10 +410,7 @@ class Registration(AsyncOnly):
             # After making the parent, create the znode even if it is no longer wanted, because a server never deletes a
             # container that has had no child.
             while (above := await ops.exists(parent)) is None:
-                if self._owns_parent:
-                    await make_within(ops, parent, parent, self._acl, container=self._cleanup)
-                else:
-                    await make_parents(ops, self._requested_path, self._acl, container=self._cleanup)
+                await self._make_parent(ops)
             self._attempt = _Attempt(lease.session_id, above.pzxid, data)
             writes = ops.transaction().delete(self._path) if replaces else ops.transaction()
             writes.create(self._requested_path, data, acl=self._acl, ephemeral=True, sequential=self._is_sequential)
@@ -432,6 +429,9 @@ class Registration(AsyncOnly):
                 await retry(partial(self._search, lease))
                 raise
             self._attempt = None
+
+    async def _make_parent(self, ops: Operations) -> None:
+        await make_parents(ops, self._requested_path, self._acl, container=self._cleanup)
 
     async def _search(self, lease: SessionLease) -> None:
         """Find out whether a create whose reply was lost has been applied, in this session or a former one."""

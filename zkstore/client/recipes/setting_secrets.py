@@ -4,6 +4,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
+from zkstore.client import new_acls
 from zkstore.client.chroot import Chroot, parent_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
@@ -95,9 +96,6 @@ async def _is_public_once_created(ops: Operations, path: str) -> bool:
 async def _is_public(ops: Operations, path: str) -> bool | None:
     """Return whether a znode is public, or None if it is missing."""
     try:
-        acl, _ = await ops.get_acl(path)
+        return is_public(await new_acls.acl_of(ops, path))
     except NoNodeError:
         return None
-    except NoAuthError:  # Everybody may read the ACL of a public znode.
-        return False
-    return is_public(acl)

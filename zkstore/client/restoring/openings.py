@@ -9,8 +9,8 @@ from collections.abc import Iterable, Mapping
 from enum import Enum
 
 from zkstore import errors
+from zkstore.client import new_acls
 from zkstore.client.client import Client
-from zkstore.client.new_acls import UNREADABLE
 from zkstore.client.restoring import interim_acls, pipelining, planner
 from zkstore.client.restoring.planner import Plan, StepVerb, own_acl
 from zkstore.model.acl import READ, WRITE, Acl, is_hidden
@@ -47,12 +47,9 @@ async def read_acls(client: Client, paths: list[bytes]) -> Acls:
 
     async def read(path: str) -> tuple[Acl, ...] | None:
         try:
-            acl, _ = await client.get_acl(path)
-        except errors.NoAuthError:
-            return UNREADABLE
+            return interim_acls.lasting(await new_acls.acl_of(client, path))
         except errors.NoNodeError:
             return None
-        return interim_acls.lasting(acl)
 
     found = pipelining.pipelined([path.decode() for path in paths], read)
     return {path.encode(): acl async for path, acl in found if acl is not None}
