@@ -4,3 +4,8 @@
 lazy from zkstore.testing.servers import Ensemble, Server, ServerFailedError
 
 __all__ = ["Ensemble", "Server", "ServerFailedError"]
+
+
+def __dir__() -> list[str]:
+    """Leave out the lazy names. freezegun reads every name that a module lists, which would import the whole server."""
+    return [name for name in globals() if name not in __all__]

@@ -92,6 +92,13 @@ def test_writes_overlap():
         with ThreadPoolExecutor() as pool:
             assert sum(pool.map(write, [3, 9, 27, 81])) == 120
 """
+_ONLY_FREEZING = """
+import sys, freezegun, zkstore.testing.pytest_plugin
+with freezegun.freeze_time("2020-01-01"):
+    assert "zkstore.testing.servers" not in sys.modules
+from zkstore.testing import *
+assert Server.__name__ == "Server"
+"""
 _GREEN = """
 from zkstore.client import connect_blocking
 
@@ -119,6 +126,11 @@ def test_a_forked_worker_keeps_nothing_of_a_server_alive(tmp_path: Path) -> None
 @pytest.mark.heavy
 def test_a_frozen_clock_stops_neither_the_server_nor_the_blocking_client(tmp_path: Path) -> None:
     assert "3 passed" in (output := pytest_in(tmp_path, _FROZEN)), output
+
+
+@pytest.mark.thorough
+def test_a_suite_that_only_freezes_the_clock_imports_no_server() -> None:
+    subprocess.run([sys.executable, "-c", _ONLY_FREEZING], check=True, timeout=DEADLINE_S)
 
 
 @pytest.mark.heavy
