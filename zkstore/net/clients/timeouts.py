@@ -16,9 +16,6 @@ DRAIN_MS: Final = 2_000
 """How long a client may take to read the last replies of an ended connection."""
 
 
-# Looking up an enum member is slow, and a sweep needs these for each client.
-
-
 class Timeouts:
     """The timeouts of one port. `drop` closes a socket, and `log_end` logs why an ended connection is closed."""
 

@@ -113,9 +113,6 @@ class ConnectionStage(Enum):
     ENDING = "ending"  # the last messages are being sent; further input is discarded
 
 
-_ENDING: Final = ConnectionStage.ENDING  # Looking up an enum member is slow.
-
-
 class PeerGoneError(Exception):
     """The other side closed the connection, or it was lost. This error never leaves the package."""
 
@@ -221,7 +218,7 @@ class PeerConnection:
             raise PeerGoneError(f"it was lost: {error.strerror or error}") from None
         if not data:
             raise PeerGoneError("the other side has closed it")
-        if self.stage is _ENDING:
+        if self.stage is ConnectionStage.ENDING:
             return ()
         if self.may_be_plain:
             self.may_be_plain = False
@@ -310,7 +307,7 @@ class PeerConnection:
         if self._unsent or outbox.unsent_bytes:
             can_send = self._unsent or tls is None or tls.is_established
             return (0 if self.is_paused else IN) | (OUT if can_send else 0)
-        if self.stage is _ENDING:
+        if self.stage is ConnectionStage.ENDING:
             self._shut(socket.SHUT_WR)
         return 0 if self.is_paused else IN
 
@@ -329,7 +326,7 @@ class PeerConnection:
     @compiled
     def is_over(self) -> bool:
         """Whether the connection will deliver no more messages."""
-        return self.stage is _ENDING or self.reason is not None or self.socket.fileno() < 0
+        return self.stage is ConnectionStage.ENDING or self.reason is not None or self.socket.fileno() < 0
 
     def fail(self, reason: str) -> None:
         """Fail the connection immediately. The next `receive` reports `reason`."""
@@ -346,7 +343,7 @@ class PeerConnection:
 
     def end(self, deadline_s: float) -> None:
         """Send what is queued, then shut down the sending side. Closing immediately could lose messages in flight."""
-        self.stage = _ENDING
+        self.stage = ConnectionStage.ENDING
         self.is_paused = False
         self.deadline_s = deadline_s
         self.flush()
