@@ -170,6 +170,24 @@ async def test_a_copy_of_such_a_znode_needs_a_choice_only_below_another_parent(l
     assert not (await browser.order("preview/copy", path="/team/news", target="/team/new", moves=True))["openings"]
 
 
+@pytest.mark.parametrize("acl", [OPS, OPS + READ_ACL], ids=["closed", "read-only"])
+@pytest.mark.parametrize("way", ["--at", "--deleted"])
+async def test_a_restore_of_such_a_znode_needs_a_choice_only_below_another_parent(live, acl, way):
+    for parent in ("/team", "/prod"):
+        await live.client.create(parent, acl=acl)
+    await live.client.create("/team/news")
+    before = now(live)
+    await live.client.delete("/team/news")
+    words = ["--subtree", "/team/news", way, before if way == "--at" else f"{now(live)}..{now(live)}", "--as"]
+
+    assert await run(live, restore.main, *words, "/prod/news") == 1
+    assert await live.client.exists("/prod/news") is None
+    assert await run(live, restore.main, *words, "/prod/news", "--keep-acls") == 0
+    assert live.stored_acl("/prod/news") == acl
+    assert await run(live, restore.main, *words, "/team/copy") == 0
+    assert live.stored_acl("/team/copy") == OPEN_ACL
+
+
 async def test_a_kept_acl_does_not_publish_a_value_that_everybody_could_only_write():
     drop_box = znode((*APP, Acl(WRITE, "world", "anyone")), b"secret")
     read_only = OPS + READ_ACL
