@@ -39,6 +39,7 @@ def run(capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.
     ("typed", "way"),
     [
         ("init localhost --out one", "did you mean --output?"),
+        ("pull /shop config", "`follow PATH DIR --once`"),
         ("clients", "`top --clients`"),
         ("prune snaps", "Delete nothing in a data directory"),
         ("snapshot list", "zkstore inspect DIR snapshots"),
@@ -109,3 +110,10 @@ def test_a_test_server_accepts_synonyms_and_explains_what_it_lacks() -> None:
 def test_a_failed_scrub_of_a_directory_says_how_to_name_a_server(run: Run) -> None:
     Path("127.0.0.1:1").mkdir()  # This name needs no look-up.
     assert "name the server as HOST:PORT" in run("scrub --compact 127.0.0.1:1", 1)
+
+
+def test_a_diff_of_a_folder_of_files_leads_to_a_preview_of_push(run: Run) -> None:
+    Path("config").mkdir()
+    Path("config/app.conf").touch()
+    assert "run `zkstore push config /no/such/folder`, which writes nothing" in run("diff config /no/such/folder", 2)
+    assert "push" not in run("diff apache /no/such/folder", 2)

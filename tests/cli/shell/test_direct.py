@@ -44,6 +44,15 @@ def test_put_creates_a_deep_key_in_one_txn_and_then_sets_it(run, tmp_path):
     assert run("get /a/b/c --raw") == "x\ny\n"
 
 
+def test_put_with_a_version_writes_only_over_that_version(run):
+    assert "Node does not exist" in run("put /a 1 --version 0", 1)
+    run("put /a 1")
+    run(f"put /a 2 --version {json.loads(run('get /a --json'))['stat']['version']}")
+    assert "/a does not have version 0, so nothing was written" in run("put --version 0 /a 3", 1)
+    assert "at least 0" in run("put /a 3 --version -1", 2)
+    assert run("get /a --raw") == "2"
+
+
 def test_put_names_a_missing_chroot(run, server):
     assert "the chroot /none does not exist" in run(f"put /a 1 --server {server.address}/none", 1)
 

@@ -25,6 +25,7 @@ _SUGGESTIONS: Final = {
     **dict.fromkeys(("balance", "shed"), "rebalance"),
     "flock": "lock",
     **dict.fromkeys(("upload", "upconfig"), "push"),
+    **dict.fromkeys(("pull", "download", "downconfig"), "`follow PATH DIR --once`"),
     "completion": "--completion",
     **dict.fromkeys(("rejoin", "resync", "wipe"), "reset"),
     **dict.fromkeys(("compact", "compaction", "defrag", "vacuum"), "`scrub --compact`"),
@@ -198,7 +199,9 @@ _MISSING_OPTIONS: Final[dict[str, dict[tuple[str, ...], str]]] = {
     "undo": {("dry-run", "preview"): _PREVIEW},
     "push": {
         ("dry-run", "preview", "diff"): _PREVIEW,
-        ("f", "force"): "if somebody else has written a file, it refuses, and offers an --overwrite ZXID",
+        ("f", "force"): "if somebody else has written a file, it refuses, and offers --merge or --overwrite ZXID",
+        ("ignore", "skip"): "--exclude GLOB leaves files and znodes alone",
+        ("check",): "--exit-code lets a preview exit with 1 if something differs",
     },
 }
 """For each command, the options that have no equivalent, and the nearest way."""

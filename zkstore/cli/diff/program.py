@@ -24,7 +24,7 @@ from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.client import connect_string
 from zkstore.client.restoring import logins, subtrees
 from zkstore.common.progress import CountReport
-from zkstore.errors import ConfigError, StorageError
+from zkstore.errors import ConfigError, DirectoryUnusableError, StorageError
 from zkstore.model import zxid as zxids
 from zkstore.model.paths import ROOT, is_reserved
 from zkstore.offline import any_source
@@ -108,7 +108,10 @@ def main(arguments: list[str]) -> int:
             # With only one directory to read, a single --log-directory belongs to it.
             if first.name == second.name or _is_server(options.a):
                 second_log = second_log or first_log
-            before = _open(first, first_log, path, options, stack, report)
+            try:
+                before = _open(first, first_log, path, options, stack, report)
+            except DirectoryUnusableError as error:
+                raise _with_push_advice(error, first, second, options.path) from None
             after = _open(second, second_log, path, options, stack, report)
             if not (before.has_path or after.has_path):
                 raise StorageError(f"there is no {path_text(path)} in {before.name}, and none in {after.name}")
@@ -117,6 +120,17 @@ def main(arguments: list[str]) -> int:
             return _print(before, after, path, options, screen, report)
 
     return conclude("diff", compare, failure_code=2)
+
+
+def _with_push_advice(error: StorageError, first: _Place, second: _Place, path: str) -> StorageError:
+    """Name the command that compares a folder of files with znodes, if the user seems to want that."""
+    is_znode = second.name.startswith("/") and not Path(second.name).exists()
+    if not Path(first.name).is_dir() or not (is_znode or _is_server(second.name)):
+        return error
+    target = quote(second.name) if is_znode else f"{quote(path)} --server {quote(second.name)}"
+    command = f"zkstore push {quote(first.name)} {target}"
+    way = f"To compare a folder of files with znodes, run `{command}`, which writes nothing"
+    return type(error)(error.message, where=error.where, advice=". ".join(filter(None, [error.advice, way])))
 
 
 def _places(parser: Parser, options: argparse.Namespace) -> tuple[_Place, _Place]:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from zkstore.cli.common import put_back
 from zkstore.cli.common.acl_format import acl_text, acl_value
-from zkstore.cli.common.data_difference import data_difference
+from zkstore.cli.common.data_difference import SHOWN_LINES_MAX, data_difference
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.screen import Screen, data_value, origin_text, origin_value, path_text, preview, time_text
 from zkstore.cli.inspect.arguments import path_of
@@ -22,6 +22,7 @@ from zkstore.common.durations import duration_text
 from zkstore.consensus.membership import parse
 from zkstore.errors import ConfigError, StorageError
 from zkstore.history import deletions
+from zkstore.model import listing
 from zkstore.model import zxid as zxids
 from zkstore.model.forgetting import ForgetTarget
 from zkstore.model.integers import hex_text, parse_long
@@ -184,6 +185,8 @@ def _detail(version: ZnodeVersion) -> Iterator[str]:
     if version.what in (ChangeKind.CREATED, ChangeKind.FOUND):
         if version.data:
             yield f"+ {preview(version.data)}"
+    elif version.what is ChangeKind.DATA and listing.is_listing(version.data):
+        yield from _listing_difference(version.was, version.data)
     elif version.what is ChangeKind.DATA:
         yield from data_difference(version.was, version.data)
     elif version.what is ChangeKind.ACL:
@@ -191,6 +194,22 @@ def _detail(version: ZnodeVersion) -> Iterator[str]:
         yield f"+ {acl_text(version.acl)}"
     elif version.what is ChangeKind.DELETED and version.was:
         yield f"- {preview(version.was)}"
+
+
+def _listing_difference(was: bytes | None, now: bytes | None) -> Iterator[str]:
+    """Show how a pushed folder's names have changed. The rest of a listing is push's own business."""
+    try:
+        old, new = listing.decode("", was) if was else frozenset[str](), listing.decode("", now)
+    except listing.ListingVersionError:
+        old = new = None
+    if old is None or new is None:
+        yield from data_difference(was, now)
+        return
+    yield "  a pushed folder's listing; each file has a history of its own"
+    lines = [f"{'+' if name in new else '-'} {preview(name.encode())}" for name in sorted(old ^ new)]
+    yield from lines[:SHOWN_LINES_MAX]
+    if more := len(lines[SHOWN_LINES_MAX:]):
+        yield f"  and {more:,} more"
 
 
 def _time(time_ms: int | None) -> str:

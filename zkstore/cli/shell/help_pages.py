@@ -70,7 +70,11 @@ PAGES: Final[Mapping[str, HelpPage]] = {
     "put": HelpPage(
         "set a znode, or create it",
         "put /app/db/host db1.example.com",
-        {**_FILE, "--acl": "the ACL of new znodes, as scheme:id:perms,...; an existing znode keeps its own"},
+        {
+            **_FILE,
+            "--acl": "the ACL of new znodes, as scheme:id:perms,...; an existing znode keeps its own",
+            "--version": "write only over this version, as `get --json` shows it, and create nothing",
+        },
         "Missing parents are created in the same txn. New znodes get the ACL of their\n"
         "parent; where that may be more open than you expect, --acl is required.",
     ),

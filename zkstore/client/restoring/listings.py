@@ -1,16 +1,44 @@
-"""Keeps an undo from passing off a program's value as a pushed one. This module does no I/O.
+"""Fits an undo to the listings of pushed folders. This module does no I/O.
 
-`zkstore push` replaces a file unasked if its folder's listing names it, and is not older than it. A listing that an
-undo writes is as new as any file. So it must leave out each file whose value somebody else has written.
+`zkstore push` replaces a file unasked if listing 1 names it, and is not older than it. A listing that an undo writes is
+as new as any file. So it must leave out each file whose value somebody else has written.
+
+Listing 2 needs no such change, because its header shows that no push has written it there. But each push to a folder
+gives it a new header, which must not keep an earlier push from being undone.
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 
-from zkstore.client.chroot import child_of
+from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.restoring import planner
 from zkstore.client.restoring.planner import Plan, RecordChange, StepVerb
 from zkstore.model import listing
 from zkstore.model.record import acl_of, data_of, stat_of
+
+
+def with_same_names(plan: Plan) -> list[str]:
+    """Return the folders that the plan gives another listing of the same names."""
+    return [
+        path
+        for path, (_, current, wanted) in _with_new_values(plan).items()
+        if _has_later_listing(current) and (found := _parse(path, current)) and (other := _parse(path, wanted))
+        if found.marks.keys() == other.marks.keys()
+    ]
+
+
+def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> Plan:
+    """Return the plan without a write of each listing that was rewritten since. `live` has those of `with_same_names`.
+
+    The undone files then count as somebody else's, because they are newer than their listing.
+    """
+    values = {}
+    for path, (_, current, _) in _with_new_values(plan).items():
+        now = live.get(path)
+        if now and current and listing.is_listing(data_of(now)) and data_of(now) != data_of(current):
+            values[path] = data_of(current)
+    steps = [step for step in plan.steps if step.verb is not StepVerb.SET or step.path not in values]
+    return _with_wanted_values(plan, values)._replace(steps=steps)
 
 
 def paths_to_read(plan: Plan) -> list[str]:
@@ -26,23 +54,32 @@ def without_others_files(plan: Plan, live: Mapping[str, bytes | None]) -> Plan:
 
     def is_pushed(path: str, folder: RecordChange) -> bool:
         if path in written:
-            return _is_pushed(written[path].wanted, folder.wanted)
-        return path in live and _is_pushed(live[path], folder.current)
+            file = written[path].wanted
+            # The first push of listing 2 must not come back by itself after its undo, any more than a later one.
+            if _has_later_listing(folder.current) and not listing.is_listing(file and data_of(file)):
+                return False
+            return _is_pushed(path, file, folder.wanted)
+        return path in live and _is_pushed(path, live[path], folder.current)
 
     values = {}
-    records = {}
     for path, folder in written.items():
         names = _names(path, folder.wanted)
         pushed = {name for name in names if is_pushed(child_of(path, name), folder)}
-        if folder.wanted is not None and pushed != names:
+        if pushed != names:
             values[path] = listing.encode(pushed)
-            records[folder.path] = planner.with_content(folder.wanted, values[path], acl_of(folder.wanted))
     if not values:
         return plan
-
-    changes = [each._replace(wanted=records.get(each.path, each.wanted)) for each in plan.changes]
     steps = [step._replace(data=values.get(step.path, step.data)) if step.data else step for step in plan.steps]
-    return plan._replace(changes=changes, steps=steps)
+    return _with_wanted_values(plan, values)._replace(steps=steps)
+
+
+def _with_wanted_values(plan: Plan, values: Mapping[str, bytes | None]) -> Plan:
+    def changed(each: RecordChange) -> RecordChange:
+        if each.wanted is None or (path := each.path.decode()) not in values:
+            return each
+        return each._replace(wanted=planner.with_content(each.wanted, values[path], acl_of(each.wanted)))
+
+    return plan._replace(changes=list(map(changed, plan.changes))) if values else plan
 
 
 def _with_new_values(plan: Plan) -> dict[str, RecordChange]:
@@ -50,13 +87,27 @@ def _with_new_values(plan: Plan) -> dict[str, RecordChange]:
     return {change.path.decode(): change for change in plan.changes if change.path in paths}
 
 
+def _parse(path: str, folder: bytes | None) -> listing.Listing | None:
+    with suppress(listing.ListingVersionError):
+        return listing.parse(path, folder and data_of(folder))
+    return None
+
+
 def _names(path: str, folder: bytes | None) -> frozenset[str]:
+    found = _parse(path, folder)
+    return frozenset(found.marks if found and found.is_version_1 else ())
+
+
+def _has_later_listing(folder: bytes | None) -> bool:
     data = folder and data_of(folder)
-    return (listing.decode(path, data) if listing.is_version_1(data) else None) or frozenset()
+    return listing.is_listing(data) and not listing.is_version_1(data)
 
 
-def _is_pushed(file: bytes | None, folder: bytes | None) -> bool:
+def _is_pushed(path: str, file: bytes | None, folder: bytes | None) -> bool:
     """Judge by two records of one moment. A missing file and a subfolder stay listed: they have no value to lose."""
     if file is None or listing.is_listing(data_of(file)):
         return True
-    return folder is not None and listing.is_listing(data_of(folder)) and stat_of(file).mzxid <= stat_of(folder).mzxid
+    found = _parse(parent_of(path), folder)
+    if folder is None or found is None:
+        return False
+    return found.is_pushed(path.rpartition("/")[2], data_of(file), stat_of(file), stat_of(folder))

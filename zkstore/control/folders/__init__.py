@@ -2,7 +2,10 @@
 
 `model.listing` and `reports` are the two stored formats.
 
-For a push, `local_folder` reads the files, `push_plan` decides the writes, `push_acls` who may read them, `pushing`
-sends them, and `arrival` waits for the followers. For a follower, `contents` decides the files, `versions` keeps them
-on disk, `following` applies each new state, and `report_group` keeps its report.
+For a push, `local_folder` reads the files, and `tree_reading` the znodes, into a `pushed_tree`. `globs` selects among
+both. `push_plan` decides the writes, and `push_acls` who may read them. `push_txn` makes them a txn, `pushing` sends
+it, and `arrival` waits for the followers.
+
+For a follower, `contents` decides the files, `versions` keeps them on disk, `following` applies each new state, and
+`report_group` keeps its report.
 """

@@ -3,99 +3,17 @@
 import os
 import re
 import shlex
-import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, make_digest_acl
 
+from tests.cli.push.steps import AS_OPS, BRIEFLY, OPS, WAIT, before_commit, offered, write
 from tests.interop.processes import ServerProcess
-from tests.offline.backup.apache_server import ApacheServer, require_apache
-from tests.waiting import DEADLINE_S
 from zkstore.cli import push as push_command
 from zkstore.cli.main import main
-from zkstore.client.transaction import Transaction
-from zkstore.control.folders import arrival, local_folder, pushing
-from zkstore.control.folders.reports import Report
+from zkstore.control.folders import arrival, local_folder, pushing, tree_reading
 from zkstore.errors import ConnectionLossError
-
-OPS = make_digest_acl("ops", "pw", all=True)
-AS_OPS = ("--auth", "digest:ops:pw")
-
-
-@pytest.fixture(scope="module", params=["zkstore", pytest.param("apache", marks=pytest.mark.heavy)])
-def hosts(request, tmp_path_factory):
-    home = tmp_path_factory.mktemp("push")
-    if request.param == "apache":
-        require_apache()
-    server = ApacheServer(home) if request.param == "apache" else ServerProcess(home / "data")
-    server.start()
-    yield server.hosts
-    server.kill() if request.param == "apache" else server.close()
-
-
-@pytest.fixture(autouse=True)
-def usual_umask():
-    before = os.umask(0o022)
-    yield
-    os.umask(before)
-
-
-@pytest.fixture
-def chroot():
-    return f"/{uuid.uuid4()}"
-
-
-@pytest.fixture
-def program(hosts, chroot):
-    client = KazooClient(hosts, auth_data=[("digest", "ops:pw")])
-    client.start(DEADLINE_S)
-    client.create(chroot)
-    client.chroot = chroot
-    yield client
-    client.stop()
-    client.close()
-
-
-@pytest.fixture
-def folder(tmp_path):
-    write(tmp_path / "config", {"limit": b"5\n", "nginx/site.conf": b"listen 80;\nroot /a;\n"})
-    return tmp_path / "config"
-
-
-@pytest.fixture
-def push(hosts, chroot, program, folder, capsys):
-    def run(*flags, code=0, source=folder, path="/shop"):
-        try:
-            result = main(["push", str(source), path, "--server", hosts + chroot, *map(str, flags)])
-        except SystemExit as leaving:
-            result = leaving.code
-        said = "".join(capsys.readouterr())
-        assert result == code, said
-        return said
-
-    return run
-
-
-def write(folder, files):
-    for name, data in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_bytes(data)
-
-
-def offered(said):
-    return re.search(r"(--overwrite) (0x\w+)", said).groups()
-
-
-def before_commit(monkeypatch, action, times=1):
-    """Replace the first commits by `await action(commit)`."""
-    commit, calls = Transaction.commit, iter(range(times))
-
-    async def replaced(self):
-        return await (commit(self) if next(calls, None) is None else action(lambda: commit(self)))
-
-    monkeypatch.setattr(Transaction, "commit", replaced)
 
 
 def test_a_preview_shows_lines_and_writes_nothing_and_apply_shows_only_names(push, program, folder):
@@ -116,7 +34,7 @@ def test_files_are_stored_byte_for_byte_in_one_txn_with_their_parents(push, prog
     for name, data in files.items():
         stored, stat = program.get(f"/teams/shop/{name}")
         assert (stored, stat.czxid) == (data, program.exists("/teams").czxid)
-    assert program.get("/teams/shop/nginx")[0] == b"zkstore folder\nsite.conf\n"
+    assert program.get("/teams/shop/nginx")[0] == b'zkstore pushed\n{"czxid":0,"version":1}\nsite.conf\n'
     assert program.get("/teams/shop/none")[0] == b"zkstore folder\n"
     assert not program.exists("/teams/shop/.git")
 
@@ -183,7 +101,7 @@ def test_without_listings_a_folders_value_stays_and_a_changed_file_needs_overwri
     [
         ("/shop/limit", {"ephemeral": True}, "/shop/limit is ephemeral"),
         ("/shop/limit/below", {}, "/shop/limit is a folder on the server"),
-        ("/shop/closed", {"acl": [OPS]}, "you may not read /shop/closed"),
+        ("/shop/limit", {"acl": [OPS]}, "you may not read /shop/limit"),
         ("/shop/nginx", {"value": b"zkstore folder 2\n"}, "format version 2"),
     ],
 )
@@ -197,7 +115,9 @@ def test_some_targets_are_refused_even_with_overwrite(push, program, path, optio
 @pytest.mark.parametrize(
     ("make", "reason"),
     [
-        (lambda path: path.symlink_to("limit"), "odd is a link"),
+        (lambda path: path.symlink_to("limit"), "odd is a link, which push does not follow; push a copy from `cp -rL`"),
+        (lambda path: path.with_name("..data").symlink_to("nginx"), "config/..data instead"),
+        (lambda path: write(path, {"/".join(["d" * 203] * 5) + "/f": b""}), "is too long for `zkstore follow`"),
         (os.mkfifo, "odd is a socket, a pipe or a device"),
         (lambda path: path.write_bytes(b"zkstore folder\n"), "odd would be taken for a folder's listing"),
         (lambda path: path.write_bytes(bytes(1_000_001)), "odd has 1,000,001 bytes"),
@@ -209,6 +129,30 @@ def test_odd_files_are_refused_by_name(push, program, folder, make, reason):
     make(folder / "odd")
     assert reason in push("--apply", code=1)
     assert not program.exists("/shop")
+
+
+def test_the_longest_path_that_a_follower_takes_is_pushed(push, folder):
+    write(folder, {"/".join(["d" * 204] * 5): b""})
+    push("--apply")
+
+
+def test_an_executable_file_is_pushed_with_a_word_on_its_mode(push, folder):
+    (folder / "limit").chmod(0o755)
+    assert "to run /shop/limit, follow with --mode 700" in push("--apply")
+    assert push("--apply") == "nothing differs\n"
+
+
+def test_the_size_limit_counts_each_login_behind_auth(push, program, folder):
+    write(folder, {f"many/{number}": b"" for number in range(100)})
+    flags = ("--apply", "--acl", "auth::cdrwa", "--max-bytes", 25_000, *AS_OPS)
+    assert "with your logins in place of each `auth`" in push(*flags, "--auth", "digest:ci:pw", code=1)
+    assert not program.exists("/shop")
+    push(*flags)
+
+
+def test_a_folder_that_the_pusher_may_create_but_not_write_is_pushed(push):
+    push("--apply", "--acl", "world:anyone:cr")
+    assert push("--apply") == "nothing differs\n"
 
 
 def test_a_source_that_is_no_filled_folder_is_refused(push, folder, tmp_path):
@@ -365,15 +309,14 @@ def test_a_write_between_the_plan_and_the_txn_is_not_claimed(push, program, fold
 def test_a_programs_subtrees_that_come_and_go_below_the_path_do_not_hinder_a_push(push, program, folder, monkeypatch):
     push("--apply")
     write(folder, {"limit": b"6"})
-    read_tree = pushing.read_tree
+    read = tree_reading.read
 
-    async def read_during_a_job(client, top):
+    async def read_during_a_job(*arguments):
         program.create("/shop/jobs/one/state", makepath=True)
-        tree = await read_tree(client, top)
-        program.delete("/shop/jobs/one", recursive=True)
-        return tree
+        await read(*arguments)
+        program.delete("/shop/jobs", recursive=True)
 
-    monkeypatch.setattr(pushing, "read_tree", read_during_a_job)
+    monkeypatch.setattr(tree_reading, "read", read_during_a_job)
     push("--apply")
     assert program.get("/shop/limit")[0] == b"6"
 
@@ -387,7 +330,7 @@ def test_after_a_lost_reply_the_push_is_applied_once(push, program, monkeypatch,
 
     before_commit(monkeypatch, lose_reply)
     assert "create /shop/limit" in push("--apply")
-    assert program.exists("/shop").version == 0
+    assert program.exists("/shop").version == 1
 
 
 def test_after_five_lost_replies_the_outcome_is_called_unknown(push, monkeypatch):
@@ -427,24 +370,6 @@ def test_pushes_at_the_same_time_leave_one_whole_folder(hosts, chroot, program, 
 
 
 # --- waiting for followers ------------------------------------------------------------------------
-
-
-WAIT = ("--apply", "--report", "/followers", "--wait")
-BRIEFLY = ("--timeout", "1s")
-
-
-@pytest.fixture
-def report(program, chroot):
-    def send(host, path="/shop", *, behind=0, problem="", **options):
-        zxid = (program.exists(path) or program.exists("/shop")).mzxid - behind
-        data = Report((chroot + path).rstrip("/"), zxid, problem, host).encode()
-        if program.exists(f"/followers/{host}"):
-            program.set(f"/followers/{host}", data)
-        else:
-            program.create(f"/followers/{host}", data, ephemeral=True, **options)
-
-    program.create("/followers")
-    return send
 
 
 def test_followers_of_the_path_or_of_a_part_that_did_not_change_count(push, report, folder):
@@ -527,6 +452,19 @@ def test_each_host_is_named_with_its_error_once_all_have_reported(push, report, 
     assert "web2 (/followers/web2): the disk is full" in said
 
 
-@pytest.mark.parametrize("flags", ["--wait 1", "--report /g", "--timeout 1s", "--no-listing --delete", "--overwrite x"])
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--wait 1",
+        "--report /g",
+        "--timeout 1s",
+        "--no-listing --delete",
+        "--overwrite x",
+        "--no-listing --merge a",
+        "--apply --exit-code",
+        "--exclude ../a",
+        "--merge /",
+    ],
+)
 def test_options_that_could_do_nothing_are_wrong_usage(push, flags):
     assert "usage: zkstore push DIR PATH" in push(*flags.split(), code=2)

@@ -1,0 +1,128 @@
+"""What `zkstore push` says of a plan: its writes, what still differs after them, and why it is refused."""
+
+import shlex
+from collections.abc import Iterator, Set
+from typing import Final
+
+from zkstore.cli.common import terminal
+from zkstore.cli.common.acl_format import acl_text
+from zkstore.cli.common.data_difference import data_difference
+from zkstore.cli.common.screen import Screen
+from zkstore.cli.common.terminal import counted
+from zkstore.cli.shell.formatting import local_time
+from zkstore.client.chroot import parent_of
+from zkstore.control.folders import globs
+from zkstore.control.folders.push_plan import Conflict, Kept, Plan, Step, Verb
+from zkstore.control.folders.pushing import Prepared, Push
+from zkstore.model import listing
+from zkstore.model import zxid as zxids
+
+_NAMED_MAX: Final = 10
+
+
+def differs(plan: Plan) -> bool:
+    """Return whether the znodes differ from the folder, other than in kept files and in listings."""
+    return bool(plan.unpushed or plan.released) or not all(map(_only_concerns_listing, plan.writes))
+
+
+def print_preview(push: Push, prepared: Prepared) -> None:
+    screen = Screen()
+    shown = _shown_writes(prepared.plan)
+    for step in shown:
+        line = _step_text(push, step)
+        if step.path in prepared.access.acls and parent_of(step.path) not in prepared.access.acls:
+            line += f"  (ACL {acl_text(tuple(dict.fromkeys(prepared.access.acls[step.path])))})"
+        screen.line(line)
+        if step.old is not None and step.verb is Verb.SET and step.data is not None:
+            screen.difference(data_difference(step.old.data, step.data))
+    if prepared.plan.writes and not shown:
+        screen.line("no file changes, and only listings need an update")
+    screen.finish()
+
+
+def print_outcome(push: Push, prepared: Prepared, executables: Set[str], *, is_applied: bool) -> None:
+    """Print the rest of a plan that is not refused."""
+    plan = prepared.plan
+    for path in prepared.access.stay_public:
+        _warn(f"everybody may still read {path}, because --acl is only for new znodes")
+    if written := [step.path for step in plan.writes if step.path in executables]:
+        more = f" and {counted(len(written) - 1, 'other file')}" if written[1:] else ""
+        _warn(f"a znode has no executable bit, so to run {written[0]}{more}, follow with --mode 700")
+    applied = [_step_text(push, step) for step in _shown_writes(plan)] if is_applied else []
+    remaining = list(_remaining_differences(plan))
+    if not plan.writes:
+        last = "nothing to write" if remaining else "nothing differs"
+    elif is_applied:
+        last = f"pushed to {push.top} in one txn"
+    else:
+        last = "nothing was written; to make these changes, add --apply"
+    for line in (*applied, *remaining, last):
+        terminal.print_text(line)
+
+
+def print_refusal(push: Push, prepared: Prepared) -> None:
+    plan, offer = prepared.plan, prepared.access.offer
+    for line in _remaining_differences(plan):
+        terminal.print_text(line)
+    offers = [f"to publish it as it is, add --acl {shlex.quote(acl_text(offer))}"] if offer else []
+    for reason in (*plan.refusals, *offers, *map(_conflict_text, plan.conflicts)):
+        _warn(reason)
+    if mergeable := [
+        conflict.path for conflict in plan.conflicts if conflict.may_merge and conflict.path not in push.closed
+    ]:
+        named = [globs.only(push.top, path, push.wanted) for path in mergeable] if len(mergeable) <= _NAMED_MAX else []
+        flags = " ".join(f"--merge {shlex.quote(pattern)}" for pattern in named or ["GLOB"])
+        _warn(f"to leave such a file as it is on the servers, unless it is a secret, add {flags}")
+    if plan.conflicts:
+        zxid = zxids.text(max(conflict.zxid for conflict in plan.conflicts))
+        _warn(f"to keep such a change, make it in the folder too; to discard it, add --overwrite {zxid}")
+    _warn("refused")
+
+
+def _warn(text: str) -> None:
+    terminal.print_error(f"zkstore push: {text}")
+
+
+def _shown_writes(plan: Plan) -> list[Step]:
+    return [step for step in plan.writes if step.data is None or not _only_concerns_listing(step)]
+
+
+def _only_concerns_listing(step: Step) -> bool:
+    was = step.old and step.old.data
+    return step.verb is Verb.SET and (listing.is_listing(was) or (not was and listing.is_listing(step.data)))
+
+
+def _step_text(push: Push, step: Step) -> str:
+    """Name a write. A folder's path ends with a slash."""
+    if step.old is not None and step.verb is Verb.DELETE:
+        is_folder = listing.is_listing(step.old.data)
+    else:
+        is_folder = not isinstance(push.wanted.get(step.path), bytes)
+    if is_folder and step.verb is Verb.SET:
+        return f"replace the value of {step.path} by a listing" if step.data else f"remove the listing of {step.path}"
+    return f"{step.verb.value} {step.path}{'/' if is_folder else ''}"
+
+
+def _remaining_differences(plan: Plan) -> Iterator[str]:
+    yield from map(_kept_text, plan.kept)
+    for path in plan.released:
+        yield f"keep {path}, which somebody else has changed; it has left the folder, so it is no longer push's"
+    for path in plan.unpushed[:_NAMED_MAX]:
+        yield f"{path} is on the servers, but was not pushed"
+    if more := len(plan.unpushed[_NAMED_MAX:]):
+        yield f"and {more:,} more; --exclude GLOB hides those that you expect"
+
+
+def _kept_text(kept: Kept) -> str:
+    if kept.time_ms is None:
+        text = f"keep {kept.path} deleted, as somebody else left it"
+    else:
+        text = f"keep {kept.path}, as somebody else wrote it on {local_time(kept.time_ms)}"
+    if kept.is_compared:
+        return text
+    return f"{text}; it is new to --merge, so push cannot tell whether your file has changed too"
+
+
+def _conflict_text(conflict: Conflict) -> str:
+    when = "" if conflict.time_ms is None else f" on {local_time(conflict.time_ms)}"
+    return f"{conflict.path} {conflict.text}{when}"
