@@ -249,6 +249,22 @@ async def test_acls_of_a_long_list_are_copied_and_changed(tmp_path: Path) -> Non
         assert (await browser.order("acl", **order))["kind"] == "NoAuth"
 
 
+async def test_a_push_can_be_undone_although_a_later_one_has_rewritten_its_listing(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path / "data") as live:
+        client, trees = live.client, live.web_ui.app.trees
+        marks = dict.fromkeys("ab", listing.NO_MARK)
+        await client.create("/shop", listing.encode_version_2(marks, listing.Header(0, 1)))
+        await client.transaction().create("/shop/a", b"old").create("/shop/b", b"old").commit()
+        for name in marks:
+            value = listing.encode_version_2(marks, listing.Header.after_write(await client.exists("/shop")))
+            await client.transaction().set(f"/shop/{name}", b"new").set("/shop", value).commit()
+
+        pushed = hex((await client.get("/shop/a"))[1].mzxid)
+        plan = await trio.to_thread.run_sync(LiveUndo(trees, HistoryAccess((SUPER,)), b"/").of_txn, pushed)
+        await undo_review.carry_out(client, plan)
+        assert [(await client.get(path))[0] for path in ("/shop", "/shop/a", "/shop/b")] == [value, b"old", b"new"]
+
+
 async def test_an_undone_listing_leaves_out_the_file_that_a_program_has_written(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path / "data") as live:
         client, trees = live.client, live.web_ui.app.trees

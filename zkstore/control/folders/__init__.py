@@ -6,6 +6,7 @@ For a push, `local_folder` reads the files, and `tree_reading` the znodes, into 
 both. `push_plan` decides the writes, and `push_acls` who may read them. `push_txn` makes them a txn, `pushing` sends
 it, and `arrival` waits for the followers.
 
-For a follower, `contents` decides the files, `versions` keeps them on disk, `following` applies each new state, and
-`report_group` keeps its report.
+For a follower, `contents` decides the files, and `settling` when they are due. `following` is the loop. `applying`
+takes the steps on the host: `programs` runs the check and the command, `versions` keeps the files on disk as `copies`,
+and `layouts` links to them. `reporting` tells the log and the group, which `report_group` joins.
 """

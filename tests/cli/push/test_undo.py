@@ -1,0 +1,83 @@
+"""`zkstore push` after an undo, and the history of a pushed folder."""
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from tests.cli.push.steps import offered, write
+from zkstore.cli.main import main
+from zkstore.client import connect_blocking
+from zkstore.model import listing
+from zkstore.testing.servers import Server
+
+PUSH = "push config /shop --apply"
+
+
+@pytest.fixture
+def server(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with Server(tmp_path / "data", history_enabled="true") as server:
+        monkeypatch.setenv("ZKSTORE_SERVER", server.address)
+        yield server
+
+
+@pytest.fixture
+def client(server):
+    with connect_blocking(server.address) as client:
+        yield client
+
+
+@pytest.fixture
+def run(server, capsys):
+    def run(line, code=0, **files):
+        write(Path("config"), files)
+        result = main(shlex.split(line))
+        said = "".join(capsys.readouterr())
+        assert result == code, said
+        return said
+
+    return run
+
+
+@pytest.fixture
+def undo_write_of(run, server, client):
+    return lambda path: run(f"undo data --txn {client.exists(path).mzxid:#x} --to {server.address} --apply")
+
+
+@pytest.mark.parametrize("flags", ["", "--merge a"])
+def test_an_undone_push_does_not_come_back_by_itself(run, undo_write_of, flags):
+    for data in (b"1", b"bad"):
+        run(f"{PUSH} {flags}", a=data)
+    undo_write_of("/shop/a")
+    assert "rewritten by an undo" in run(f"{PUSH} {flags}", 1)
+    for data in (b"1", b"2"):
+        run(f"{PUSH} {flags}", a=data)
+
+
+def test_a_push_can_be_undone_after_a_later_one_to_the_same_folder(run, client, undo_write_of):
+    run(PUSH, a=b"1", b=b"1")
+    run(PUSH, a=b"bad")
+    run(PUSH, b=b"2")
+    undo_write_of("/shop/a")
+    assert [client.get(f"/shop/{name}")[0] for name in "ab"] == [b"1", b"2"]
+    run(PUSH, 1)
+
+
+def test_the_undo_of_a_folders_first_listing_2_claims_neither_the_undone_nor_a_kept_file(run, client, undo_write_of):
+    client.transaction().create("/shop", listing.encode("ab")).create("/shop/a", b"1").create("/shop/b", b"1").commit()
+    client.set("/shop/b", b"program")
+    run(f"{PUSH} --merge b", a=b"bad", b=b"1")
+    undo_write_of("/shop/a")
+    said = run(PUSH, 1)
+    assert "/shop/a has another value" in said
+    assert "/shop/b has another value" in said
+    run(f"{PUSH} {' '.join(offered(said))}")
+
+
+def test_a_folders_history_shows_the_names_that_came_and_went(run):
+    run(PUSH, a=b"1")
+    Path("config/a").unlink()
+    run(f"{PUSH} --delete", b=b"1")
+    lines = [line.strip() for line in run("inspect data history /shop").splitlines()]
+    assert lines[-3:] == ["a pushed folder's listing; each file has a history of its own", "- a", "+ b"]
