@@ -20,6 +20,7 @@ from zkstore.client import Client, connect_blocking
 from zkstore.client.history import History
 from zkstore.control import local_servers
 from zkstore.errors import ConnectionLossError
+from zkstore.model import listing
 from zkstore.model.acl import digest_id
 from zkstore.offline.inspection.overlay import Overlay
 from zkstore.testing.servers import Server
@@ -381,32 +382,42 @@ def pushed(server: ServerProcess, client: KazooClient, tmp_path: Path, capsys: C
     return Pushed(server, tmp_path, capsys)
 
 
-def assert_only_the_programs_value_is_protected(pushed: Pushed, client: KazooClient) -> None:
-    refusal = pushed.push(ours="3", shared="1")
-    assert ("/app/shop/shared" in refusal, "/app/shop/ours" in refusal) == (True, False), refusal
+def assert_the_programs_value_is_protected(pushed: Pushed, client: KazooClient) -> None:
+    assert "/app/shop/shared" in pushed.push(ours="1", shared="1")
     assert client.get("/app/shop/shared")[0] == b"program"
-    assert not pushed.push(ours="3", shared="program")
+    assert not pushed.push(ours="1", shared="program")
+    assert not pushed.push(ours="3", shared="3")
 
 
 def test_a_programs_value_stays_protected_when_an_earlier_push_is_undone(pushed: Pushed, client: KazooClient) -> None:
     assert not pushed.push(ours="2", shared="1", new="1")
     client.set("/app/shop/shared", b"program")
     pushed.undo("--txn", hex(client.exists("/app/shop/new").czxid))
-    assert_only_the_programs_value_is_protected(pushed, client)
+    assert_the_programs_value_is_protected(pushed, client)
 
 
 def test_a_programs_value_is_protected_again_when_its_overwrite_is_undone(pushed: Pushed, client: KazooClient) -> None:
     zxid = client.set("/app/shop/shared", b"program").mzxid
     assert not pushed.push("--overwrite", hex(zxid), ours="1", shared="1", new="1")
     pushed.undo("--subtree", "/app/shop", "--since", hex(zxid))
-    assert_only_the_programs_value_is_protected(pushed, client)
+    assert_the_programs_value_is_protected(pushed, client)
 
 
 def test_a_programs_value_stays_protected_when_a_deletion_is_undone(pushed: Pushed, client: KazooClient) -> None:
     zxid = client.set("/app/shop/shared", b"program").mzxid
     client.delete("/app/shop", recursive=True)
     pushed.undo("--subtree", "/app/shop", "--deleted", f"{zxid + 1:#x}..{client.last_zxid:#x}")
-    assert_only_the_programs_value_is_protected(pushed, client)
+    assert_the_programs_value_is_protected(pushed, client)
+
+
+def test_listing_1_comes_back_from_a_deletion_without_the_programs_file(pushed: Pushed, client: KazooClient) -> None:
+    client.set("/app/shop", listing.encode(["ours", "shared"]))
+    zxid = client.set("/app/shop/shared", b"program").mzxid
+    client.delete("/app/shop", recursive=True)
+    pushed.undo("--subtree", "/app/shop", "--deleted", f"{zxid + 1:#x}..{client.last_zxid:#x}")
+    refusal = pushed.push(ours="3", shared="1")
+    assert ("/app/shop/shared" in refusal, "/app/shop/ours" in refusal) == (True, False), refusal
+    assert not pushed.push(ours="3", shared="program")
 
 
 def test_an_undone_push_leaves_the_old_listing_if_nobody_else_has_written(pushed: Pushed, client: KazooClient) -> None:
@@ -414,12 +425,13 @@ def test_an_undone_push_leaves_the_old_listing_if_nobody_else_has_written(pushed
     assert not pushed.push("--delete", shared="1", new="1")
     pushed.undo("--subtree", "/app/shop")
     assert client.get("/app/shop")[0] == before
+    assert not pushed.push(ours="1", shared="1")
     assert not pushed.push(ours="3", shared="3")
 
 
 def test_a_push_does_not_replace_an_undone_value_unasked(pushed: Pushed) -> None:
     assert not pushed.push(ours="2", shared="1")
     pushed.undo("--subtree", "/app/shop")
-    assert "/app/shop/ours was written by somebody else" in pushed.push(ours="2", shared="1")
+    assert "/app/shop had its listing rewritten by an undo" in pushed.push(ours="2", shared="1")
     assert not pushed.push(ours="1", shared="1")
     assert not pushed.push(ours="3", shared="1")
