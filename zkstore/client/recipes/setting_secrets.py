@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from typing import Protocol
 
 from zkstore.client import new_acls
 from zkstore.client.chroot import Chroot, parent_of
@@ -22,16 +23,19 @@ from zkstore.model.public import is_public
 _log = logging.getLogger(__name__)
 
 
+class SettingClient(RecipeClient, Protocol):
+    """The part of `Client` that a setting needs."""
+
+    async def _has_login(self) -> bool: ...
+
+
 class SecretGuard:
     """Judges the writes of one setting. `acl` is the one that the user has given to it or to its client, if any."""
 
-    def __init__(
-        self, client: RecipeClient, path: str, acl: tuple[Acl, ...] | None, has_login: Callable[[], Awaitable[bool]]
-    ) -> None:
+    def __init__(self, client: SettingClient, path: str, acl: tuple[Acl, ...] | None) -> None:
         self._client = client
         self._path = path
         self._acl = acl
-        self._has_login = has_login
         self._has_warned = False
 
     async def check(self, *, is_new: bool) -> None:
@@ -55,7 +59,7 @@ class SecretGuard:
             )
 
     async def _expects_privacy(self) -> bool:
-        return await self._has_login() if self._acl is None else not is_public(self._acl)
+        return await self._client._has_login() if self._acl is None else not is_public(self._acl)
 
     async def _ask(self, question: Callable[[Operations], Awaitable[bool]]) -> bool:
         return await in_any_session(self._client, lambda ops: retry(lambda: question(ops), waits_for_room=False))
