@@ -69,6 +69,18 @@ def test_nothing_below_a_pushed_file_counts() -> None:
     assert contents_of(znodes, "/t", is_file=False) == Contents({b"a": b"1", b"a.b": b"2"})
 
 
+def test_a_pushed_folder_that_has_lost_its_listing_stays_a_folder() -> None:
+    znodes = subtree({"/t": listing.encode("d"), "/t/d": None, "/t/d/e": b"", "/t/d/e/hotfix": b"1"})
+    assert contents_of(znodes, "/t", is_file=False) == Contents({b"d": None, b"d/e": None, b"d/e/hotfix": b"1"})
+
+
+def test_an_empty_pushed_file_stays_a_file_under_a_lock() -> None:
+    znodes = subtree({"/t": listing.encode("a"), "/t/a": b"", "/t/a/locks": b"", "/t/a/locks/1": b"web1"})
+    data, stat = znodes["/t/a/locks/1"]
+    znodes["/t/a/locks/1"] = Znode(data, stat._replace(ephemeral_owner=7))
+    assert contents_of(znodes, "/t", is_file=False) == Contents({b"a": b""})
+
+
 @pytest.mark.parametrize("hidden", ["/t/a", "/t/added", "/t/d/b"])
 def test_an_unreadable_file_is_not_taken_for_a_deleted_one(hidden: str) -> None:
     znodes = subtree({"/t": listing.encode("a"), "/t/a": b"", "/t/added": b"", "/t/d": b"", "/t/d/b": b""})
