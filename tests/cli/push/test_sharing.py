@@ -34,6 +34,20 @@ def test_a_refusal_says_when_and_offers_a_merge_that_keeps_only_that_file(push, 
     assert b"sha256" not in program.get("/shop/nginx")[0]
 
 
+def test_a_glob_does_not_publish_the_digest_of_a_closed_znode(push, program, folder):
+    write(folder, {"flags.json": b"{}", "db.json": b"123456"})
+    push("--apply")
+    program.set_acls("/shop/db.json", [OPS])
+    assert "/shop/db.json is closed" in push("--apply", "--merge", "*.json", *AS_OPS, code=1)
+    assert b"sha256" not in program.get("/shop")[0]
+    push("--apply", "--merge", "flags.json", *AS_OPS)
+
+    write(folder, {"new.json": b"654321"})
+    assert "/shop/new.json is closed" in push("--apply", "--merge", "new*", "--acl", "auth::cdrwa", *AS_OPS, code=1)
+    program.set_acls("/shop", [OPS])
+    push("--apply", "--merge", "*.json", "--acl", "auth::cdrwa", *AS_OPS)
+
+
 def test_a_shared_file_follows_the_one_side_that_has_changed_it(push, program, folder):
     push(*MERGE)
     write(folder, {"limit": b"6"})

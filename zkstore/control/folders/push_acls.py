@@ -1,6 +1,6 @@
 """Decides the ACLs of a push's new znodes, and keeps it from publishing a closed file. Existing ACLs never change."""
 
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import NamedTuple
 
 from zkstore.client import new_acls
@@ -56,6 +56,23 @@ async def decide(
         reason = "--acl is only for new znodes, and everybody may read all of these; close them first, with"
         return Access(new, [f"{reason} `zkstore shell setAcl -R`, or leave out --acl"])
     return Access(new, stay_public=[path for path in changed if is_public(written[path])])
+
+
+async def digest_refusals(
+    client: Client, steps: Sequence[Step], shared: Iterable[str], new: Mapping[str, tuple[Acl, ...]]
+) -> list[str]:
+    """Refuse to put the digest of a closed znode into a public listing. Each of `shared` exists, or is in `new`."""
+    written = {step.path for step in steps if step.verb in (Verb.CREATE, Verb.SET)}
+    listed = [path for path in shared if parent_of(path) in written]
+    acls = {**new, **await _read(client, set(map(parent_of, listed)) - new.keys())}
+    listed = [path for path in listed if is_public(acls[parent_of(path)])]
+    acls |= await _read(client, set(listed) - new.keys())
+    return [
+        f"{path} is closed, but everybody could test guesses against its digest in {parent_of(path)};"
+        " give a --merge that does not match it, or close the folder too"
+        for path in listed
+        if not is_public(acls[path])
+    ]
 
 
 async def _of_new_znodes(
