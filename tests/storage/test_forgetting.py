@@ -19,6 +19,7 @@ from zkstore.errors import DiskFullError, StorageError
 from zkstore.model import record as records_
 from zkstore.model.forget_requests import ForgetRequest
 from zkstore.model.forgetting import ForgetTarget, placeholder
+from zkstore.model.trials import offer_path
 from zkstore.model.txns import CLOSE_SESSION, MULTI, CloseSessionTxn, MultiTxn, Txn
 from zkstore.storage.checked_json import ShutdownMarker
 from zkstore.storage.forgetting import forget, forget_offline
@@ -131,6 +132,25 @@ def test_earlier_incarnations_descendants_and_parts_of_a_multi_are_erased(tmp_pa
     forget_offline(root, None, forget_request(b"/app", with_subtree=True))
     assert [number for number in range(5) if holding(root, b"secret %d" % number)] == [4]
     assert [number for number in range(5) if holding(root, b"today %02d" % number)] == [1, 2, 4]
+    assert findings(root) == []
+
+
+def test_the_values_that_trials_have_offered_are_erased_with_their_file(tmp_path: Path) -> None:
+    root = tmp_path / "data"
+    offers = [offer_path("/hosts", "trial-1", file).encode() for file in ("/app/db", "/app/db2", "/app/new")]
+    make(
+        root,
+        open_session(),
+        *map(create, (b"/app", PATH, b"/hosts", b"/hosts/trials")),
+        "snapshot",
+        *(create(path, b"secret %d" % number, owner=SESSION) for number, path in enumerate(offers)),
+        "snapshot",
+        CloseSessionTxn(CLOSE_SESSION, SESSION, 0, 0, tuple(offers)),
+        "snapshot",
+    )
+    for path, left in ((PATH, [1, 2]), (b"/app/new", [1])):  # The second has never been written.
+        assert forget_offline(root, None, forget_request(path)).versions == 1
+        assert [number for number in range(3) if holding(root, b"secret %d" % number)] == left
     assert findings(root) == []
 
 

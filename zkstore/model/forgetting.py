@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from zkstore.model import record as records_
-from zkstore.model import txns
+from zkstore.model import trials, txns
 
 SCRATCH: Final = b"/zookeeper/forget-"
 """The prefix of scratch znodes, which hold random data.
@@ -42,6 +42,7 @@ class ForgetTarget(NamedTuple):
     """The target of an erasure: one znode, and optionally its subtree.
 
     Under /zookeeper, only scratch znodes are erased. The others stay, because other state depends on their data.
+    The values that trials have offered for a znode are erased with its own.
     """
 
     path: bytes
@@ -51,11 +52,17 @@ class ForgetTarget(NamedTuple):
         """Return whether the erasure applies to this path."""
         if path == _OWN or path.startswith(_OWN + b"/"):
             return path.startswith(SCRATCH)
+        if self._names(path):
+            return True
+        file = trials.offered_file(path)
+        return file is not None and self._names(file)
+
+    def _names(self, path: bytes) -> bool:
         return path == self.path or (self.with_subtree and path.startswith(self.path.rstrip(b"/") + b"/"))
 
     def may_occur_in(self, content: bytes) -> bool:
         """Return whether these raw bytes could mention a covered znode. This is a quick prefilter."""
-        return self.path in content or SCRATCH in content
+        return self.path in content or SCRATCH in content or trials.offer_suffix(self.path) in content
 
 
 class _ChangeId(NamedTuple):
