@@ -14,4 +14,6 @@ the rule in `unknown_keys`.
 
 `registration` maintains one ephemeral znode. `groups` builds groups and service discovery on it and on the mirror, with
 the formats of `service_formats`.
+
+`member` takes part in deploys, for `zkstore follow` and for a setting. `report_group` decides the ACLs of its report.
 """

@@ -1,0 +1,161 @@
+"""A member of a group on real servers: its report, its turn, and the offers that it accepts."""
+
+from contextlib import asynccontextmanager
+
+import anyio
+import pytest
+
+from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401
+from tests.client.recipes.mirror_steps import run
+from tests.client.recipes.offering import give_turn, offer, push, reports
+from tests.waiting import until
+from zkstore.client import READ_ACL
+from zkstore.client.recipes.member import AbstainError, Member, Readings
+from zkstore.model import trials
+from zkstore.model.reports import Kind, Verdict
+from zkstore.model.trials import Change, Step
+
+# ruff: noqa: F811
+
+
+@asynccontextmanager
+async def running(client, path="/t", said=None):
+    member = Member(client, path, "/hosts", ([] if said is None else said).append, kind=Kind.FOLLOWER, folder="/live")
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(member.run)
+        yield member
+        tasks.cancel_scope.cancel()
+
+
+async def turn_of(member, writer, step=Step.CHECK):
+    zxid = await give_turn(writer, member.report.id, step)
+    await until(lambda: member.open_turn and member.open_turn.zxid == zxid)
+    return member.open_turn
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+def test_a_member_reads_its_part_of_an_offer_and_answers_each_step(address, backend):
+    async def main():
+        async with clients(address) as (writer, reader, _), running(reader) as member:
+            await push(writer, "/t", {"a": b"1", "old": b"1"})
+            await push(writer, "/u", {"a": b"1"})
+            changes = {"/t/a": b"2", "/t/old": Change.GONE, "/t/new": Change.FOLDER, "/t/new/b": b"", "/u/a": b"2"}
+            await offer(writer, changes, label="two")
+            for step in Step:
+                turn = await turn_of(member, writer, step)
+                assert turn.value.step is step
+                offered = await member.read_offer(turn)
+                assert (offered.pushed.label, offered.values) == ("two", {"/t/a": b"2", "/t/new/b": b""})
+                assert offered.changes == {
+                    "/t/a": Change.FILE,
+                    "/t/old": Change.GONE,
+                    "/t/new": Change.FOLDER,
+                    "/t/new/b": Change.FILE,
+                }
+                lease = await reader.session_lease()
+                member.answer(turn, Verdict.PASSED)
+                assert member.open_turn is None
+                assert await member.is_stored_in(lease)
+                assert [each.answer.turn_zxid for each in await reports(writer)] == [turn.zxid]
+            await writer.delete(trials.turn_path("/hosts", member.report.id))
+            await until(lambda: member.turn is None)
+
+    run(main, backend)
+
+
+@pytest.mark.parametrize(
+    ("flaw", "reason"),
+    [
+        ("no proof", "not from the txn that last wrote its folder"),
+        ("proof too high", "not from the txn that last wrote its folder"),
+        ("later value", "was changed later"),
+        ("later record", "not from the txn that last wrote its folder"),
+        ("no value", "is missing"),
+        ("closed", "may not read the offer of /t/sub/a"),
+        ("other session", "not from the session that holds the trial"),
+        ("ended", "has ended"),
+        ("later turn", "needs a newer zkstore"),
+    ],
+)
+def test_a_member_abstains_from_an_offer_that_it_cannot_verify(shared, flaw, reason):
+    async def main():
+        async with clients(shared.address) as (writer, reader, _), running(reader) as member:
+            await push(writer, "/t", {})
+            await push(writer, "/t/sub", {"a": b"1"})
+            folders = {"no proof": [], "proof too high": ["/t"]}.get(flaw)
+            trial = await offer(writer, {"/t/sub/a": b"2"}, folders=folders)
+            record = trials.record_path("/hosts", trial)
+            value = trials.offer_path("/hosts", trial, f"{writer._chroot.prefix}/t/sub/a")
+            await give_turn(reader if flaw == "other session" else writer, member.report.id, Step.CHECK, trial)
+            match flaw:
+                case "later value":
+                    await writer.set(value, b"3")
+                case "later record":
+                    await writer.set(record, (await writer.get(record))[0])
+                case "no value":
+                    await writer.delete(value)
+                case "closed":
+                    await writer.set_acl(value, CLOSED)
+                case "ended":
+                    await writer.delete(record)
+                case "later turn":
+                    await writer.set(trials.turn_path("/hosts", member.report.id), b'{"version": 2}')
+            await until(lambda: member.turn and (member.turn.value is None) == (flaw == "later turn"))
+            with pytest.raises(AbstainError, match=reason):
+                await member.read_offer(member.turn)
+
+    run(main, "trio")
+
+
+@pytest.mark.parametrize("kind", ["stream", "persistent", "one-shot"], indirect=True)
+def test_a_new_session_repeats_the_reading_and_never_stores_an_answer_that_was_taken_back(address, shared):
+    async def main():
+        async with clients(address) as (writer, reader, dialler), running(reader) as member:
+            await push(writer, "/t", {"a": b"1"})
+            await offer(writer, {"/t/a": b"2"})
+            turn = await turn_of(member, writer)
+            async with reader.mirror("/t") as mirror, writer.mirror("/hosts") as group:
+                await mirror.sync()
+                readings, lease = Readings(mirror), await reader.session_lease()
+                first = await anext(readings)
+                assert await member.is_stored_in(lease)
+                changes = group.changes()
+                await dialler.cut()
+                shared.expire(lease.session_id)
+                member.answer(turn, Verdict.PASSED)
+                dialler.mend()
+                assert not await member.is_stored_in(lease)
+                member.answer(turn, Verdict.FAILED, "it has lost its session")
+                second = await anext(readings)
+                assert second.snapshot.znodes == first.snapshot.znodes
+                assert first.session_id == lease.session_id != second.session_id == reader.session_id
+                async for change in changes:
+                    assert b"passed" not in (change.znode.data or b"")
+                    if b"failed" in (change.znode.data or b""):
+                        break
+
+    run(main, "trio")
+
+
+def test_a_refused_report_is_not_waited_for(shared):
+    async def main():
+        async with clients(shared.address) as (writer, reader, _):
+            await writer.create("/hosts", acl=READ_ACL)
+            said = []
+            async with running(reader, said=said) as member:
+                assert not await member.is_stored_in(await reader.session_lease())
+                assert "cannot report in /hosts" in said[0]
+
+    run(main, "trio")
+
+
+def test_a_file_has_the_version_of_its_folder_only_while_it_is_unchanged(shared):
+    async def main():
+        async with clients(shared.address) as (writer, reader, _), running(reader, "/t/a") as member:
+            await push(writer, "/t", {"a": b"1"}, "one")
+            state = {"/t/a": await writer.get("/t/a")}
+            assert (await member.read_version(state)).label == "one"
+            await push(writer, "/t", {"a": b"2"}, "two")
+            assert await member.read_version(state) is None
+
+    run(main, "trio")

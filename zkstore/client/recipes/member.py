@@ -1,0 +1,345 @@
+"""A member's side of a deploy: it keeps a report in its group, hears of its turn, and reads what a push offers.
+
+`model.trials` describes a trial's znodes. A member watches only its own turn and its own report, so its requests do not
+grow with the group. What it does in its turn is its owner's business: a follower's, or a setting's.
+
+Paths in this module's arguments and results are the client's, without its chroot.
+"""
+
+import secrets
+import socket
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Final, NamedTuple, Protocol
+
+import anyio
+import anyio.lowlevel
+
+from zkstore.client.chroot import Chroot, parent_of
+from zkstore.client.operations import Operations
+from zkstore.client.recipes import report_group
+from zkstore.client.recipes.mirror import Mirror
+from zkstore.client.recipes.mirror_copy import MirrorSnapshot
+from zkstore.client.recipes.mirror_sources import Notifier
+from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
+from zkstore.client.recipes.registration import Registration
+from zkstore.client.session_lease import SessionLease
+from zkstore.client.transaction import in_batches
+from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
+from zkstore.model import listing, trials
+from zkstore.model.pushed_versions import Listings, PushedVersion, Znodes, ancestors, is_within
+from zkstore.model.reports import Answer, Kind, Report, Verdict
+from zkstore.model.stat import Stat
+from zkstore.model.trials import Change, Record, Turn
+
+_REFUSED_RETRY_S: Final = 5.0  # No server says when a client that it has refused may come back.
+_TEXT_CHARACTERS_MAX: Final = 500
+_READS_IN_FLIGHT_MAX: Final = 100
+_VERSION_WAIT_S: Final = 1.0
+
+
+class MemberClient(RecipeClient, Protocol):
+    """The part of `Client` that a member needs."""
+
+    @property
+    def _chroot(self) -> Chroot: ...
+
+    def mirror(self, path: str) -> Mirror: ...
+
+
+class OwnTurn(NamedTuple):
+    """A member's turn.
+
+    Attributes:
+        zxid: its mzxid, which is new for each step.
+        owner: the pusher's session. All steps of one trial have the same, and no other trial has.
+        value: the trial and the step. It is None if this release cannot read them, and `read_offer` then abstains.
+    """
+
+    zxid: int
+    owner: int
+    value: Turn | None
+
+
+class Offer(NamedTuple):
+    """What a push would change at and below a member's path.
+
+    Attributes:
+        owner: as in `OwnTurn`.
+        pushed: the version that a follower runs once it has switched to this.
+        changes: what each changed path would be.
+        values: the new value of each FILE.
+    """
+
+    owner: int
+    pushed: PushedVersion
+    changes: Mapping[str, Change]
+    values: Mapping[str, bytes]
+
+
+class AbstainError(ClientError):
+    """A member cannot read an offer, or cannot tell that a pusher has made it. The text is fit for its answer."""
+
+
+class Member:
+    """One member of `group`, which follows `path`. `say` gets a line whenever the servers refuse it in a new way.
+
+    Run `run` in a task of its own, and call the other methods from the same loop. Only the async ones wait for a
+    server, so reporting never delays the files. The owner's loop is:
+
+        note_attempt, note_runs     after each state of `Readings`
+        read_offer, answer          when there is an `open_turn`
+        clear_answer                when `turn` is None again, and it has synced and applied its path
+
+    Attributes:
+        report: the newest report, which the servers may not have yet.
+        turn: the member's turn, or None. It stays as it is while no server answers.
+        moved: notified when `turn` changes, and when the servers store or refuse a report.
+    """
+
+    def __init__(
+        self, client: MemberClient, path: str, group: str, say: Callable[[str], None], *, kind: Kind, folder: str = ""
+    ) -> None:
+        self._client = client
+        self._chroot = client._chroot
+        self._path = path
+        self._group = group
+        self._say = say
+        on_server = self._chroot.to_server(path).decode()
+        self.report = Report(on_server, 0, "", socket.gethostname(), secrets.token_hex(8), kind, folder)
+        self.turn: OwnTurn | None = None
+        self.moved = Notifier()
+        self._is_stored = False
+        self._refusal = ""
+        self._storing: anyio.CancelScope | None = None
+
+    async def run(self) -> None:
+        """Report and watch the turn until cancelled, across sessions. Raises ZkStoreError once the client has ended."""
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._keep_reporting)
+            await self._watch_turn()
+
+    # --- the report -------------------------------------------------------------------------------
+
+    def note_attempt(self, zxid: int, problem: str, session_id: int) -> None:
+        """Report an attempt to apply the path; see `Report`. `session_id` is that of the attempt's `Reading`."""
+        self._set(self.report._replace(zxid=zxid, problem=problem[:_TEXT_CHARACTERS_MAX], session_id=session_id))
+
+    def note_runs(self, version: PushedVersion | None) -> None:
+        """Report the version that the host runs now. A state that it has refused changes nothing about that."""
+        self._set(self.report._replace(runs=version))
+
+    def answer(self, turn: OwnTurn, verdict: Verdict, reason: str = "", *, was_failing: bool = False) -> None:
+        """Answer a turn, or correct the answer. Each step's answer must say `was_failing` again."""
+        self._set(self.report._replace(answer=Answer(turn.zxid, verdict, reason[:_TEXT_CHARACTERS_MAX], was_failing)))
+
+    def clear_answer(self) -> None:
+        """Report that the member follows its path again. A push waits for that, after its commit or its stop."""
+        self._set(self.report._replace(answer=None))
+
+    async def is_stored_in(self, lease: SessionLease) -> bool:
+        """Wait until the servers have the newest report. Return False if they refuse it, or the session ends first.
+
+        Take the lease before you change the report. After False, the report may have been stored all the same.
+        """
+        undo = lease.on_end(self.moved.notify)
+        try:
+            while not (self._is_stored or self._refusal or lease.is_over):
+                await self.moved.wait()
+        finally:
+            undo()
+        return self._is_stored and not lease.is_over
+
+    def _set(self, report: Report) -> None:
+        if report != self.report:
+            self.report, self._is_stored = report, False
+            # A write that waits for the next session must not store an answer that has been taken back since.
+            if self._storing is not None:
+                self._storing.cancel()
+
+    async def _keep_reporting(self) -> None:
+        while True:
+            try:
+                await self._client.session_lease()
+                await report_group.join(self._client, self._group, self.report.encode(), self._keep_stored)
+            except RequestError as error:
+                if str(error) != self._refusal:
+                    self._say(f"cannot report in {self._group}: {error}; still trying")
+                self._is_stored, self._refusal = False, str(error)
+                self.moved.notify()
+            await anyio.sleep(_REFUSED_RETRY_S)
+
+    async def _keep_stored(self, registration: Registration) -> None:
+        while True:
+            report = self.report
+            with anyio.CancelScope() as self._storing:
+                await registration.update(report.encode())
+                self._is_stored, self._refusal = report is self.report, ""
+                self.moved.notify()
+                await anyio.sleep_forever()
+
+    async def read_version(self, znodes: Znodes) -> PushedVersion | None:
+        """Return the version of a state of the path, for `note_runs`. Call this before you apply the state.
+
+        A pushed folder needs no request. A file's version is in its parent's listing. It is None if that is unreadable,
+        if the file has changed again, or if no server answers within a second.
+        """
+        path = self._path
+        found = Listings(znodes).version_at(path)
+        if found is not None or path not in znodes or path == "/":
+            return found
+
+        async def read(ops: Operations) -> PushedVersion | None:
+            parent = await ops.get(parent_of(path))
+            now = await ops.exists(path) if listing.is_listing(parent[0]) else None
+            if now is None or now.mzxid != znodes[path][1].mzxid:
+                return None
+            return Listings({parent_of(path): parent, path: znodes[path]}).version_at(path)
+
+        with anyio.move_on_after(_VERSION_WAIT_S), suppress(ClientError, RequestError):
+            return await in_any_session(self._client, lambda ops: retry(partial(read, ops)))
+        return None
+
+    # --- the turn ---------------------------------------------------------------------------------
+
+    @property
+    def open_turn(self) -> OwnTurn | None:
+        """The turn, unless the member has answered its present step."""
+        answer = self.report.answer
+        return None if self.turn and answer and answer.turn_zxid == self.turn.zxid else self.turn
+
+    async def _watch_turn(self) -> None:
+        path = trials.turn_path(self._group, self.report.id)
+        while True:
+            await self._client.session_lease()
+            with suppress(RequestError):  # It may not read the turn. The push then names it as silent.
+                async with self._client.mirror(path) as mirror:
+                    async for snapshot in mirror.snapshots():
+                        self.turn = _turn_of(*snapshot.znodes[path]) if path in snapshot.znodes else None
+                        self.moved.notify()
+            await anyio.sleep(_REFUSED_RETRY_S)
+
+    async def read_offer(self, turn: OwnTurn) -> Offer:
+        """Read and verify this member's part of the offer, across lost sessions. Raises AbstainError.
+
+        Read it once for each trial, and keep it: a later write of a listing, such as the commit, voids the proof.
+        """
+        try:
+            return await in_any_session(
+                self._client, lambda ops: retry(partial(self._read_offer, ops, turn)), is_patient=True
+            )
+        except NoNodeError:
+            raise AbstainError("the trial has ended") from None
+        except NoAuthError:
+            raise AbstainError("it may not read the trial, or the folder of a changed file") from None
+        except RequestError as error:
+            raise AbstainError(f"it cannot read the offer: {error}") from None
+
+    async def _read_offer(self, ops: Operations, turn: OwnTurn) -> Offer:
+        if turn.value is None:
+            raise AbstainError("its turn is damaged, or needs a newer zkstore")
+        await ops.sync()  # A new session may be on a server that lags.
+        data, made = await ops.get(trials.record_path(self._group, turn.value.trial))
+        if made.ephemeral_owner != turn.owner:
+            raise AbstainError("its turn is not from the session that holds the trial")
+        try:
+            record = Record.decode(data)
+        except ValueError as error:
+            raise AbstainError(str(error)) from None
+
+        own = {path: change for path, change in record.changes.items() if is_within(path, self.report.path)}
+        if not own:
+            raise AbstainError("the trial changes none of its files")
+        to_user = {path: self._chroot.to_user(path.encode()) for path in own}
+        await _verify(ops, list(to_user.values()), made)
+        files = {
+            trials.offer_path(self._group, turn.value.trial, path): to_user[path]
+            for path, change in own.items()
+            if change is Change.FILE
+        }
+        changes = {to_user[path]: change for path, change in own.items()}
+        return Offer(turn.owner, record.pushed, changes, await _read_values(ops, files, made))
+
+
+def _turn_of(data: bytes | None, stat: Stat) -> OwnTurn | None:
+    if not stat.ephemeral_owner:  # Nothing would ever end it.
+        return None
+    try:
+        return OwnTurn(stat.mzxid, stat.ephemeral_owner, Turn.decode(data))
+    except ValueError:
+        return OwnTurn(stat.mzxid, stat.ephemeral_owner, None)
+
+
+async def _verify(ops: Operations, changed: list[str], record: Stat) -> None:
+    """Require that the txn which wrote the record also wrote the nearest existing znode above each changed path."""
+    stats: dict[str, Stat | None] = {}
+    for path in changed:
+        stat = None
+        for folder in ancestors(path):
+            if folder not in stats:
+                stats[folder] = await ops.exists(folder)
+            if (stat := stats[folder]) is not None:
+                break
+        if stat is None or stat.mzxid != record.mzxid:
+            raise AbstainError(f"the offer of {path} is not from the txn that last wrote its folder")
+
+
+async def _read_values(ops: Operations, files: Mapping[str, str], record: Stat) -> dict[str, bytes]:
+    """Return the offered value of each file, given the files by the paths of their offers."""
+    values = {}
+    for batch in in_batches(list(files), len, _READS_IN_FLIGHT_MAX):
+        found = await ops._get_each(batch)
+        for offer in batch:
+            match found.get(offer):
+                case NoAuthError():
+                    raise AbstainError(f"it may not read the offer of {files[offer]}")
+                case (data, stat) if stat.mzxid == record.mzxid:
+                    values[files[offer]] = data or b""
+                case _:
+                    raise AbstainError(f"the offer of {files[offer]} is missing, or was changed later")
+    return values
+
+
+class Reading(NamedTuple):
+    """A state of a member's path, and the session that has read it."""
+
+    snapshot: MirrorSnapshot
+    session_id: int
+
+
+class Readings:
+    """Iterates as `Mirror.snapshots` does, but also repeats an unchanged state once a new session has read it.
+
+    A report counts only in the session that read its state, so the member must note it again then. Cancelling a wait
+    for the next one loses nothing.
+    """
+
+    def __init__(self, mirror: Mirror) -> None:
+        self._mirror = mirror
+        self._last: Reading | None = None
+        mirror.snapshots()  # With other servers, this makes the mirror notice unreadable znodes.
+
+    def __aiter__(self) -> Readings:
+        return self
+
+    def take(self) -> Reading | None:
+        """Return the next one if it is there, without waiting. Use this to get the newest after `Mirror.sync`."""
+        mirror, last = self._mirror, self._last
+        if mirror.zxid < 0 or not mirror.is_of_one_moment or mirror._lease is None:
+            return None
+        if last and last.session_id == mirror._lease.session_id and last.snapshot.znodes == mirror._znodes:
+            return None
+        self._last = Reading(MirrorSnapshot(mirror.snapshot(), mirror.zxid), mirror._lease.session_id)
+        return self._last
+
+    async def __anext__(self) -> Reading:
+        mirror = self._mirror
+        await anyio.lowlevel.checkpoint()
+        while not mirror._is_closed:
+            if reading := self.take():
+                return reading
+            await mirror._moved.wait()
+        if mirror._failure is not None:
+            raise mirror._failure
+        raise StopAsyncIteration
