@@ -96,7 +96,7 @@ KEYWORDS: Final = {
     "basics": "watches transaction multi chroot acl",
     "recipes": "lock election queue semaphore counter",
     "recipes-details": "barrier",
-    "folders": "push follow confd",
+    "folders": "push follow hosts confd",
     "sharing": "mirror discovery",
     "frameworks": "django fastapi celery gunicorn gevent",
     "test-servers": "testing test pytest fixture failpoint",

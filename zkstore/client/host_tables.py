@@ -1,0 +1,148 @@
+"""Reads a subtree and a group, and has `model.hosts` judge them. This needs only the right to read.
+
+The arguments are the client's paths. The tables have the servers' paths, which include any chroot.
+"""
+
+import math
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+import anyio
+
+from zkstore.client.chroot import parent_of
+from zkstore.client.client import Client
+from zkstore.client.recipes.mirror import Mirror
+from zkstore.client.recipes.mirror_copy import Znode
+from zkstore.client.recipes.mirror_sources import Notifier
+from zkstore.client.recipes.protected import children_or_empty
+from zkstore.errors import ClientError, NoAuthError, NoNodeError
+from zkstore.model import hosts, trials
+from zkstore.model.hosts import Arrival, Group, Patience, Progress, Subtree, Table
+from zkstore.model.pushed_versions import Listings, Znodes, ancestors
+
+
+async def remembered_group(client: Client, path: str) -> str | None:
+    """Return the group that the nearest readable listing at or above `path` names, or None.
+
+    Raises ClientError if that group is outside the client's chroot.
+    """
+    for folder in (path, *ancestors(path)):
+        if group := Listings(await _read_if_possible(client, folder)).group_at(folder):
+            if not client._chroot.contains(group.encode()):
+                raise ClientError(f"the hosts of {path} report in {group}, outside the chroot; connect without it")
+            return client._chroot.to_user(group.encode())
+    return None
+
+
+async def read_table(client: Client, path: str, group: str) -> Table:
+    """Judge the hosts of `path` once. While one is late, this takes up to `hosts.GRACE_S`. Raises as `watch` does."""
+    async with watch(client, path, group) as tables:
+        table = await anext(tables)
+        with anyio.move_on_after(hosts.GRACE_S):
+            while any(row.progress is Progress.LATE and not row.is_in_trial for row in table.rows):
+                table = await anext(tables)
+            return table
+        return await tables.judge()
+
+
+@asynccontextmanager
+async def watch(client: Client, path: str, group: str) -> AsyncIterator[LiveTables]:
+    """Follow the hosts of `path`. It and `group` need not exist. Raises NoAuthError if one of them is unreadable.
+
+    async with watch(client, "/shop", "/hosts") as tables:
+        async for table in tables:
+            show(table.lines())
+    """
+    async with client.mirror(path) as tree, client.mirror(group) as members:
+        # One notifier for both, so that a single task can wait for either without a task group.
+        tree._moved = members._moved = Notifier()
+        await tree.sync()
+        await members.sync()
+        yield LiveTables(client, tree, members)
+
+
+class LiveTables:
+    """Iterates over the table of a subtree's hosts: the present one, and then the newest whenever it differs.
+
+    A slow reader skips tables. Cancelling a wait for the next one loses nothing.
+    """
+
+    def __init__(self, client: Client, tree: Mirror, members: Mirror) -> None:
+        self._client = client
+        self._tree = tree
+        self._members = members
+        self._patience = Patience()
+        self._judged: tuple[dict[str, Znode], dict[str, Znode]] = ({}, {})
+        self._subtree: Subtree | None = None
+        self._last: Table | None = None
+
+    def __aiter__(self) -> LiveTables:
+        return self
+
+    async def __anext__(self) -> Table:
+        while (table := await self.judge()) == self._last:
+            with anyio.CancelScope(deadline=self._patience.next_due_s or math.inf):
+                while self._judged == (self._tree._znodes, self._members._znodes):
+                    self._tree._check_open()
+                    self._members._check_open()
+                    await self._tree._moved.wait()
+        self._last = table
+        return table
+
+    async def judge(self) -> Table:
+        """Return the present table."""
+        tree, members = self._tree.snapshot(), self._members.snapshot()
+        subtree = self._subtree
+        if subtree is None or tree != self._judged[0]:
+            path = self._tree.path
+            above = await _read_if_possible(self._client, parent_of(path))
+            subtree = subtree_of(self._client, path, above | tree, await self._client.retry(self._tree.unreadable))
+        table = subtree.judge(await _group_of(self._client, self._members.path, members))
+        self._subtree, self._judged = subtree, (tree, members)
+        return self._patience.apply(table, anyio.current_time())
+
+
+def subtree_of(client: Client, top: str, znodes: Znodes, skipped: list[str]) -> Subtree:
+    """Make a `Subtree` from the client's paths."""
+    on_server = [_on_server(client, path) for path in skipped]
+    return Subtree(_on_server(client, top), _by_server_paths(client, znodes), on_server)
+
+
+async def wait_for_arrival(client: Client, subtree: Subtree, group: str, count: int, timeout_s: float) -> Arrival:
+    """Wait until it is final whether at least `count` members have applied `subtree`, or the time is over."""
+    arrival = Arrival(late=[f"{group} could not be read in time"])
+    with anyio.move_on_after(timeout_s):
+        async with client.mirror(group) as mirror:
+            await mirror.sync()
+            while True:
+                members = mirror.snapshot()
+                arrival = subtree.judge(await _group_of(client, group, members)).arrival()
+                if arrival.is_final(count):
+                    break
+                while members == mirror._znodes:
+                    mirror._check_open()
+                    await mirror._moved.wait()
+    return arrival
+
+
+async def _group_of(client: Client, path: str, znodes: Znodes) -> Group:
+    group = Group(_on_server(client, path), _by_server_paths(client, znodes))
+    place = trials.place_of(path)
+    if group.unreadable_count() and place not in znodes:
+        names = await client.retry(children_or_empty, client, path)
+        return group._replace(hides_trials=place.rpartition("/")[2] in names)
+    return group
+
+
+async def _read_if_possible(client: Client, path: str) -> dict[str, Znode]:
+    with suppress(NoNodeError, NoAuthError):
+        return {path: Znode(*await client.retry(client.get, path))}
+    return {}
+
+
+def _on_server(client: Client, path: str) -> str:
+    return client._chroot.to_server(path).decode()
+
+
+def _by_server_paths(client: Client, znodes: Znodes) -> Znodes:
+    return {_on_server(client, path): znode for path, znode in znodes.items()} if client._chroot.prefix else znodes
