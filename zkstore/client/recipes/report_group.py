@@ -11,7 +11,6 @@ from zkstore.client.operations import Operations
 from zkstore.client.parents import acl_of_parents
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.client.recipes.registration import Registration
-from zkstore.client.session_lease import SessionLease
 from zkstore.errors import InvalidAclError, NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model.acl import CREATE, OPEN_ACL, READ, READ_ACL, WRITE, Acl, is_hidden
 from zkstore.model.public import public_perms
@@ -23,7 +22,7 @@ async def join(client: RecipeClient, group: str, data: bytes, keep: Callable[[Re
     """Be a member of `group` while `keep` runs. Raises RequestError."""
 
     async def acl_of(path: str) -> tuple[Acl, ...]:
-        return await in_any_session(client, lambda ops: retry(lambda: _acl_of(ops, path)))
+        return await in_any_session(client, lambda ops: retry(lambda: new_acls.acl_of(ops, path)))
 
     await in_any_session(client, lambda ops: retry(lambda: make_group(ops, group)))
     of_group = await acl_of(group)
@@ -63,7 +62,7 @@ async def make_group(client: Operations, group: str) -> None:
     try:
         missing = [*await new_acls.missing_parents(client, group), group]
         parent = parent_of(missing[0])
-        if public_perms(await _acl_of(client, parent)) & (READ | CREATE) == READ | CREATE:
+        if public_perms(await new_acls.acl_of(client, parent)) & (READ | CREATE) == READ | CREATE:
             with suppress(InvalidAclError):  # Without a login, nothing sets this follower apart from other clients.
                 return await create(_OWN, acl_of_parents(_OWN))
         acl = await new_acls.acl_below(client, parent)
@@ -78,23 +77,9 @@ async def make_group(client: Operations, group: str) -> None:
         ) from None
 
 
-async def _acl_of(client: Operations, path: str) -> tuple[Acl, ...]:
-    try:
-        return (await client.get_acl(path))[0]
-    except NoAuthError:
-        return new_acls.UNREADABLE
-
-
 class _Member(Registration):
     """A report. A plain member would bring back a deleted group, and even the chroot, with the report's own ACL."""
 
     @override
-    async def _create(self, lease: SessionLease, data: bytes, *, replaces: bool = False) -> None:
-        await make_group(lease.client, parent_of(self._requested_path))
-        await super()._create(lease, data, replaces=replaces)
-
-    @property
-    @override
-    def _owns_parent(self) -> bool:  # type: ignore[override]
-        """`Registration` asks this only before it makes the group, which has then just been deleted again."""
-        raise NoNodeError(parent_of(self._requested_path))
+    async def _make_parent(self, ops: Operations) -> None:
+        await make_group(ops, parent_of(self._requested_path))

@@ -8,8 +8,8 @@ from typing import Final
 import anyio
 
 from zkstore.client import Client
+from zkstore.client.recipes import report_group
 from zkstore.client.recipes.registration import Registration
-from zkstore.control.folders import report_group
 from zkstore.control.folders.reports import Report
 from zkstore.errors import RequestError
 
