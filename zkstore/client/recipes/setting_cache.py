@@ -23,6 +23,7 @@ from zkstore.client.recipes.mirror_sources import Notifier
 from zkstore.client.recipes.setting_threads import in_thread
 from zkstore.client.session.session import Session
 from zkstore.common import system
+from zkstore.model.pushed_versions import PushedVersion
 
 _MAGIC: Final = b"zkstore setting cache "
 _FIRST_LINE: Final = _MAGIC + b"1\n"
@@ -44,8 +45,12 @@ class CacheFile:
 
     def read(self) -> bytes | None:
         """Return the stored bytes, or None if there is no file. Raises OSError, or ValueError with the reason."""
+        return self.read_with_version()[0]
+
+    def read_with_version(self) -> tuple[bytes | None, PushedVersion | None]:
+        """Like `read`, but also return the push that the bytes come from, if a reporting setting has noted it."""
         if (status := self._status()) is None:
-            return None
+            return None, None
         with self.file.open("rb") as file:
             is_strangers = os.fstat(file.fileno()).st_uid not in (0, os.geteuid())
             if is_strangers and self.file.parent.stat().st_mode & stat.S_IWOTH:
@@ -63,24 +68,25 @@ class CacheFile:
             raise ValueError("it is damaged")
         if (servers, path) != (self._servers, self._path):
             raise ValueError(f"it is for {path!r} on {servers}, not for {self._path!r} on {self._servers}")
-        return data
+        return data, PushedVersion.from_json(header.get("pushed"))
 
-    def write(self, data: bytes | None) -> None:
+    def write(self, data: bytes | None, version: PushedVersion | None = None) -> None:
         """Store `data` atomically and durably. None deletes the file, if it is this znode's. Raises like `read`."""
         try:
-            old = self.read()
+            old, old_version = self.read_with_version()
         except OSError, ValueError:
-            old = None
+            old, old_version = None, None
         if data is None:
             if old is not None:
                 self.file.unlink(missing_ok=True)
                 self._sync_folder()
             return
         status = self._status()
-        if old == data and status is not None and not status.st_mode & 0o077:
+        if old == data and version in (None, old_version) and status is not None and not status.st_mode & 0o077:
             return
         self.file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        header = json.dumps({"servers": self._servers, "path": self._path, "crc32": crc32(data)})
+        pushed = {} if version is None else {"pushed": version.to_json()}
+        header = json.dumps({"servers": self._servers, "path": self._path, "crc32": crc32(data)} | pushed)
         draft = self.file.with_name(f".{self.file.name}.{os.urandom(8).hex()}.draft")
         try:
             with open(draft, "xb", opener=partial(os.open, mode=0o600)) as file:
@@ -131,6 +137,7 @@ class SettingCache:
         self._session = session
         self._path = path
         self._data: bytes | None = None  # what the file should hold
+        self.version: PushedVersion | None = None  # the push that the loaded or stored data comes from, if known
         self._asked = self._done = 0  # how many calls of `store` there were, and how many are dealt with
         self._moved = Notifier()
         self._is_disk_busy = False
@@ -139,23 +146,27 @@ class SettingCache:
     async def load[T](self, decode: Callable[[bytes], T]) -> T | None:
         """Return what `decode` makes of the stored bytes, or None if there are no good ones."""
 
-        def read() -> bytes | None:
+        def read() -> tuple[bytes | None, PushedVersion | None]:
             self.disk.remove_old_drafts()
-            return self.disk.read()
+            return self.disk.read_with_version()
 
         try:
-            data = await self._on_disk(read)
+            data, self.version = await self._on_disk(read)
             return None if data is None else decode(data)
         except (OSError, ValueError) as error:
             _log.warning("the setting of %s ignores its cache %s: %s", self._path, self.disk.file, _reason(error))
             return None
 
-    def store(self, data: bytes | None) -> None:
+    def store(self, data: bytes | None, version: PushedVersion | None = None) -> None:
         """Begin to write `data`, or for None to delete the file. While the disk is busy, only the newest is kept."""
-        self._data = data
+        self._data, self.version = data, version
         self._asked += 1
         if self._asked == self._done + 1:
             self._session.spawn(self._write_all, is_vital=False)
+
+    def store_version(self, version: PushedVersion) -> None:
+        """Note the push that the data of the last `store` comes from, so that a restarted program can report it."""
+        self.store(self._data, version)
 
     async def flush(self) -> None:
         """Wait for the earlier calls of `store`, even if the caller is cancelled."""
@@ -168,7 +179,7 @@ class SettingCache:
         while self._done < (asked := self._asked):
             try:
                 with anyio.CancelScope(shield=True):  # A client that closes still writes the last value.
-                    await self._on_disk(partial(self.disk.write, self._data))
+                    await self._on_disk(partial(self.disk.write, self._data, self.version))
                 self._problem = ""
             except (OSError, ValueError) as error:
                 if (problem := _reason(error)) != self._problem:
