@@ -159,3 +159,27 @@ def test_a_file_has_the_version_of_its_folder_only_while_it_is_unchanged(shared)
             assert await member.read_version(state) is None
 
     run(main, "trio")
+
+
+def test_the_reports_and_turns_of_others_cost_a_member_no_request(shared, monkeypatch):
+    async def main():
+        async with clients(shared.address) as (writer, reader, _), running(reader) as member:
+            await push(writer, "/t", {"a": b"1"})
+            await offer(writer, {"/t/a": b"2"})
+            await turn_of(member, writer)
+            assert await member.is_stored_in(await reader.session_lease())
+            sent, request = [], reader._session.request
+
+            def counted(opcode, *rest, **options):
+                sent.append(opcode)
+                return request(opcode, *rest, **options)
+
+            monkeypatch.setattr(reader._session, "request", counted)
+            for number in range(50):
+                await writer.create("/hosts/member_", member.report.encode(), ephemeral=True, sequential=True)
+                await give_turn(writer, f"other{number}", Step.CHECK)
+            await turn_of(member, writer, Step.SWITCH)
+            await reader.sync()
+            assert 1 <= len(sent) <= 4
+
+    run(main, "trio")
