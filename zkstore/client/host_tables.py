@@ -19,6 +19,7 @@ from zkstore.errors import ClientError, NoAuthError, NoNodeError
 from zkstore.model import hosts, trials
 from zkstore.model.hosts import Arrival, Group, Patience, Progress, Subtree, Table
 from zkstore.model.pushed_versions import Listings, Znodes, ancestors
+from zkstore.model.reports import Report
 
 
 async def remembered_group(client: Client, path: str) -> str | None:
@@ -26,11 +27,17 @@ async def remembered_group(client: Client, path: str) -> str | None:
 
     Raises ClientError if that group is outside the client's chroot.
     """
+    group = await stored_group(client, path)
+    if group and not client._chroot.contains(group.encode()):
+        raise ClientError(f"the hosts of {path} report in {group}, outside the chroot; connect without it")
+    return group and client._chroot.to_user(group.encode())
+
+
+async def stored_group(client: Client, path: str) -> str | None:
+    """Return the same group as the listing names it, with any chroot."""
     for folder in (path, *ancestors(path)):
         if group := Listings(await _read_if_possible(client, folder)).group_at(folder):
-            if not client._chroot.contains(group.encode()):
-                raise ClientError(f"the hosts of {path} report in {group}, outside the chroot; connect without it")
-            return client._chroot.to_user(group.encode())
+            return group
     return None
 
 
@@ -112,17 +119,55 @@ async def wait_for_arrival(client: Client, subtree: Subtree, group: str, count: 
     """Wait until it is final whether at least `count` members have applied `subtree`, or the time is over."""
     arrival = Arrival(late=[f"{group} could not be read in time"])
     with anyio.move_on_after(timeout_s):
-        async with client.mirror(group) as mirror:
-            await mirror.sync()
-            while True:
-                members = mirror.snapshot()
-                arrival = subtree.judge(await _group_of(client, group, members)).arrival()
-                if arrival.is_final(count):
-                    break
-                while members == mirror._znodes:
-                    mirror._check_open()
-                    await mirror._moved.wait()
+        async with watch_group(client, group) as live:
+            while not (arrival := subtree.judge(live.now).arrival()).is_final(count):
+                await live.wait()
     return arrival
+
+
+@asynccontextmanager
+async def watch_group(client: Client, group: str) -> AsyncIterator[LiveGroup]:
+    """Follow a group, which need not exist. Raises NoAuthError if it is unreadable."""
+    async with client.mirror(group) as mirror:
+        live = LiveGroup(client, mirror)
+        await live.sync()
+        yield live
+
+
+class LiveGroup:
+    """A group with its trials. `now` and its `members` change only in `sync` and `wait`, which may be cancelled."""
+
+    now: Group
+    members: dict[str, Report]
+
+    def __init__(self, client: Client, mirror: Mirror) -> None:
+        self._client = client
+        self._mirror = mirror
+        self._seen: dict[str, Znode] = {}
+        self._is_woken = False
+
+    async def sync(self) -> None:
+        """Catch up with all that was committed before this call."""
+        await self._mirror.sync()
+        await self._look()
+
+    async def wait(self) -> None:
+        """Wait until the group has changed, or `wake` was called."""
+        while self._seen == self._mirror._znodes and not self._is_woken:
+            self._mirror._check_open()
+            await self._mirror._moved.wait()
+        self._is_woken = False
+        await self._look()
+
+    def wake(self) -> None:
+        """End the present or the next `wait`."""
+        self._is_woken = True
+        self._mirror._moved.notify()
+
+    async def _look(self) -> None:
+        znodes = self._mirror.snapshot()
+        self.now = await _group_of(self._client, self._mirror.path, znodes)
+        self._seen, self.members = znodes, self.now.members()
 
 
 async def _group_of(client: Client, path: str, znodes: Znodes) -> Group:

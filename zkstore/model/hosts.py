@@ -6,18 +6,22 @@ on. A member that follows an unrelated path does not count either way. All paths
 
 from collections import Counter
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
-from functools import cache
+from functools import cache, lru_cache
 from typing import Final, NamedTuple
 
 from zkstore.model import trials
 from zkstore.model.pushed_versions import Listings, PushedVersion, Znodes, is_within
 from zkstore.model.reports import Kind, Report, head_count, newest_zxid
 from zkstore.model.stat import Stat
+from zkstore.model.trials import Record
 
 GRACE_S: Final = 2.0
 """How long a member may be late before it is behind. A program may write into the subtree all the time."""
+
+_REPORTS_CACHED: Final = 4096
 
 
 class Progress(Enum):
@@ -129,10 +133,40 @@ class Group(NamedTuple):
             return 0
         return max(0, self.znodes[self.path][1].num_children - len(self.children()) - self.hides_trials)
 
+    def members(self) -> dict[str, Report]:
+        """Return the valid reports by their ids, or by their paths if they have none, the longest member first.
+
+        A member that has given up a session has two reports until that one expires. The newer one counts.
+        """
+        found = {}
+        for path in sorted(self.children(), key=lambda path: self.znodes[path][1].czxid):
+            data, stat = self.znodes[path]
+            if stat.ephemeral_owner and (report := _report_or_none(data)):
+                found[report.id or path] = report
+        return found
+
+    def records(self) -> list[tuple[Record, Stat]]:
+        """Return the valid records of the pushes that run a trial here, or wait for one."""
+        prefix = trials.record_path(self.path, "")
+        found = []
+        for path, (data, stat) in self.znodes.items():
+            if path.startswith(prefix) and trials.is_record_name(path.removeprefix(prefix)) and stat.ephemeral_owner:
+                with suppress(ValueError):
+                    found.append((Record.decode(data), stat))
+        return found
+
     def has_turn(self, report: Report) -> bool:
         if self.hides_trials:
             return report.answer is not None
         return bool(report.id) and trials.turn_path(self.path, report.id) in self.znodes
+
+
+@lru_cache(maxsize=_REPORTS_CACHED)  # A pusher looks at all reports whenever one has changed.
+def _report_or_none(data: bytes | None) -> Report | None:
+    try:
+        return Report.decode(data)
+    except ValueError:
+        return None
 
 
 class Table(NamedTuple):
