@@ -114,6 +114,10 @@ def test_a_site_that_opens_the_page_keeps_no_hold_of_it() -> None:
     assert _answer("/", {}).headers["Cross-Origin-Opener-Policy"] == "same-origin"
 
 
+def test_no_comment_is_left_to_swallow_the_lines_that_are_joined_to_it() -> None:
+    assert not re.search(r"\s//", _text(_answer("/web/page.js", {})))
+
+
 def test_the_page_is_small() -> None:
     """This is what a browser downloads."""
     assert sum(len(_answer(path, {}, accept_encoding="gzip").content) for path in ("/", "/web/page.js")) < 60_000

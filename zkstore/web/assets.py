@@ -40,6 +40,12 @@ _IDLE_TEXT: Final = re.compile(r"^ *(?://.*|/\*.*\*/)?\n|^ +|(?<=[;{,]) // .*", 
 _CSS_PADDING: Final = re.compile(r"\s?([{};])\s")
 """Matches braces and semicolons with the spaces around them. No CSS string contains a brace or a semicolon."""
 
+_CSS_SEPARATOR: Final = re.compile(r'("[^"]*")|([:,]) |;(?=\})')
+"""Matches a space after a colon or a comma, and a block's last semicolon. Its groups are what stays."""
+
+_IDLE_LINE_BREAK: Final = re.compile(r"(?<=[;{,(\[])\n|\n(?=[})\]])")
+"""Matches the line breaks that cannot end a statement. The script must have no comments left."""
+
 _GZIP: Final = 31
 """zlib's `wbits` for gzip with the largest window."""
 
@@ -116,8 +122,8 @@ def _accepts_gzip(request: Request) -> bool:
     return "gzip" in request.headers.get("accept-encoding", "")
 
 
-def _gzip(content: bytes) -> bytes:
-    packer = zlib.compressobj(wbits=_GZIP)
+def _gzip(content: bytes, level: int = zlib.Z_DEFAULT_COMPRESSION) -> bytes:
+    packer = zlib.compressobj(level, wbits=_GZIP)
     return packer.compress(content) + packer.flush()
 
 
@@ -125,10 +131,10 @@ def _gzip(content: bytes) -> bytes:
 def _code() -> tuple[bytes, bytes]:
     """Return the bundle of all modules and their CSS, both uncompressed and gzipped."""
     css = _IDLE_TEXT.sub("", "".join(map(_read, _STYLES)))
-    style = json.dumps(_CSS_PADDING.sub(r"\1", css))
-    modules = _IDLE_TEXT.sub("", script("main"))
+    style = json.dumps(_CSS_SEPARATOR.sub(r"\1\2", _CSS_PADDING.sub(r"\1", css)))
+    modules = _IDLE_LINE_BREAK.sub("", _IDLE_TEXT.sub("", script("main")))
     code = (_read("prelude.js").replace('"{style}"', style) + modules).encode()
-    return code, _gzip(code)
+    return code, _gzip(code, zlib.Z_BEST_COMPRESSION)
 
 
 @cache
