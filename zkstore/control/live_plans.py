@@ -19,6 +19,7 @@ from zkstore.history.deleted_records import DeletedRecords
 from zkstore.model import paths
 from zkstore.model import record as records_
 from zkstore.model.paths import parent_of
+from zkstore.model.trial_listing import is_rewrite
 
 _CHANGED_ADVICE: Final = (
     "See `zkstore inspect SOURCE history`; a newer --since, or --txn, may still work. --merge undoes the other znodes"
@@ -245,8 +246,12 @@ def _resumes_restore(plan: Plan) -> bool:
 
 
 def _is_unmodified_copy(path: bytes, current: bytes, wanted: bytes | None) -> bool:
-    """Return whether the live znode looks as if a restore had made it, and nobody had set its data since."""
-    if wanted is None or not planner.is_partly_restored(current, wanted):
+    """Return whether the live znode looks as if a restore had made it, and only trials had set its data since."""
+    if wanted is None:
+        return False
+    if is_rewrite(records_.data_of(wanted), records_.data_of(current)):
+        return planner.own_acl(current) == planner.own_acl(wanted) and not planner.is_same_znode(current, wanted)
+    if not planner.is_partly_restored(current, wanted):
         return False
     if path == paths.ROOT:  # The root always exists, so a restore changes it and does not create it.
         return True

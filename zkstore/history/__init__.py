@@ -4,6 +4,7 @@
     copy_check      whether a caller may copy a whole past tree
     deletes         the deletes in the log, and which of them are routine
     deletions       deletes, grouped by session and subtree
+    deploys         which txns are a push, and which belong to its trial
     floods          many deletions, folded into one row or warning
     deleted_records what each znode of a deletion held
     undo            the writes that would undo a change

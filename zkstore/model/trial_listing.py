@@ -13,6 +13,7 @@ from typing import Final
 from zkstore.model import listing
 from zkstore.model.listing import Header, Listing
 from zkstore.model.pushed_versions import ancestors
+from zkstore.model.record import data_of, stat_of
 from zkstore.model.stat import Stat
 
 _NO_VERSION: Final = -1
@@ -58,6 +59,20 @@ def is_rewrite(before: bytes | None, after: bytes | None) -> bool:
     if new.header is None or (new.header.zxid is None and new.header.version != _NO_VERSION):
         return False
     return old.marks == new.marks and _notes(old) == _notes(new)
+
+
+def is_only_rewritten(before: bytes | None, after: bytes | None) -> bool:
+    """Like `is_rewrite`, for two records of a folder. Their Stats also reveal a push that was undone in between."""
+    if before is None or after is None or not is_rewrite(data_of(before), data_of(after)):
+        return False
+    old, new = stat_of(before), stat_of(after)
+    is_later_version = (old.czxid, old.ctime_ms) == (new.czxid, new.ctime_ms) and old.mzxid < new.mzxid
+    return is_later_version and _bound(before) == _bound(after)
+
+
+def _bound(folder: bytes) -> int | None:
+    found = listing.parse("", data_of(folder))
+    return found.pushed_zxid(stat_of(folder)) if found and found.marks else None
 
 
 def _notes(found: Listing) -> tuple[object, ...]:

@@ -118,7 +118,7 @@ def _blame(source: Source, path: bytes, up_to_zxid: int, screen: Screen) -> int:
 
     rows = [("WHAT", "ZXID", "TIME", "WHO")]
     for aspect, version in sorted(by_aspect.items(), key=lambda item: item[1].zxid):
-        word = aspect
+        word = f"{aspect} (a trial's rewrite)" if version.is_trials_rewrite else aspect
         if version.child:
             verb = "created" if version.what is ChangeKind.CHILD_CREATED else "deleted"
             word = f"children ({verb} {path_text(version.child)})"
@@ -185,6 +185,8 @@ def _detail(version: ZnodeVersion) -> Iterator[str]:
     if version.what in (ChangeKind.CREATED, ChangeKind.FOUND):
         if version.data:
             yield f"+ {preview(version.data)}"
+    elif version.is_trials_rewrite:
+        yield "  a push began a trial, which rewrites the listing and changes no file"
     elif version.what is ChangeKind.DATA and listing.is_listing(version.data):
         yield from _listing_difference(version.was, version.data)
     elif version.what is ChangeKind.DATA:

@@ -15,6 +15,7 @@ from zkstore.client.restoring import planner
 from zkstore.client.restoring.planner import Plan, RecordChange, StepVerb
 from zkstore.model import listing
 from zkstore.model.record import acl_of, data_of, stat_of
+from zkstore.model.trial_listing import is_only_rewritten
 
 
 def with_same_names(plan: Plan) -> list[str]:
@@ -28,13 +29,16 @@ def with_same_names(plan: Plan) -> list[str]:
 
 
 def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> Plan:
-    """Return the plan without a write of each listing that was rewritten since. `live` has those of `with_same_names`.
+    """Return the plan without a write of each listing that was replaced since. `live` has those of `with_same_names`.
 
-    The undone files then count as somebody else's, because they are newer than their listing.
+    The undone files then count as somebody else's, because they are newer than their listing. A trial's rewrite
+    replaces nothing.
     """
     values = {}
     for path, (_, current, _) in _with_new_values(plan).items():
         now = live.get(path)
+        if is_only_rewritten(current, now):
+            continue
         if now and current and listing.is_listing(data_of(now)) and data_of(now) != data_of(current):
             values[path] = data_of(current)
     steps = [step for step in plan.steps if step.verb is not StepVerb.SET or step.path not in values]

@@ -14,6 +14,7 @@ from zkstore.model import record
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.stat import Stat
+from zkstore.model.trial_listing import is_only_rewritten
 
 
 class ChangedSinceError(errors.StorageError):
@@ -82,7 +83,7 @@ async def verify_unchanged(
 
         changed = _changed_error(path, why, advice)
         try:
-            live = subtrees.with_known_digests(await subtrees.record(client, path), change.wanted)
+            live = subtrees.with_known_digests(await subtrees.record(client, path), change.wanted or change.current)
         except errors.NoAuthError:
             if conflicts is None:
                 raise changed from None
@@ -146,7 +147,7 @@ def _difference(stat: Stat | None, expected: Stat | None) -> str | None:
 
 
 def is_left_by_earlier_run(live: bytes | None, change: RecordChange) -> bool:
-    """Return whether an interrupted execution of `change` could have left the record `live`."""
+    """Return whether an interrupted execution of `change` could have left the record `live`, or else a trial."""
     _, expected, wanted = change
     if live is None:
         return wanted is None
@@ -154,7 +155,9 @@ def is_left_by_earlier_run(live: bytes | None, change: RecordChange) -> bool:
         return True
     if expected is None or not planner.is_same_znode(live, expected):
         return False
-    has_old_value = record.stat_of(live).version == record.stat_of(expected).version
+    has_old_value = record.stat_of(live).version == record.stat_of(expected).version or is_only_rewritten(
+        expected, live
+    )
     if wanted is None:
         return has_old_value and own_acl(live) == own_acl(expected)
     has_new_value = record.data_of(live) == record.data_of(wanted)

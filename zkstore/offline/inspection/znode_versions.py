@@ -16,6 +16,7 @@ from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, ROOT, name_of, parent_of
 from zkstore.model.sessions import closing_session_id
+from zkstore.model.trial_listing import is_rewrite
 from zkstore.model.txns import (
     CLOSE_SESSION,
     CREATE_SESSION,
@@ -90,6 +91,11 @@ class ZnodeVersion(NamedTuple):
     ends_session: bool = False
     child: bytes = b""
     ending: str | None = None
+
+    @property
+    def is_trials_rewrite(self) -> bool:
+        """Whether a trial has rewritten a listing. Equal bytes prove nothing, since anybody may write those."""
+        return self.what is ChangeKind.DATA and self.was != self.data and is_rewrite(self.was, self.data)
 
 
 class SessionLifetime(NamedTuple):

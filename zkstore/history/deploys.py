@@ -1,0 +1,161 @@
+"""Recognises the txns of a deploy: the push itself, and the writes of its trial, which change no file.
+
+Undo looks through a trial's writes, and the web UI hides them. So a name alone proves nothing here: a value must fit
+too, and whatever the history cannot tell counts as an ordinary write. `model.trials` describes a trial's znodes.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from typing import Final
+
+from zkstore.errors import StorageError
+from zkstore.history.past import History, PastTree
+from zkstore.model import listing, trial_listing, trials
+from zkstore.model.listing import Header
+from zkstore.model.paths import name_of, parent_of
+from zkstore.model.record import data_of, stat_of
+from zkstore.model.reports import Report
+from zkstore.model.txns import CloseSessionTxn, CreateTxn, DeleteTxn, MultiTxn, SetDataTxn, Txn, parts_of
+
+RECORD_PATH_PART: Final = b"/trials/trial-"
+"""A segment of the log without these bytes has no offer."""
+
+_NEARBY_TXNS: Final = 2048  # A report's previous value is looked for at least this far back.
+
+type Write = tuple[Txn, bytes]
+"""A part of a txn, and one of the paths that it changes."""
+
+
+def pushed_header(part: Txn) -> Header | None:
+    """Return the listing's header if this is a push's write of one. An undo's or a trial's is not."""
+    if isinstance(part, SetDataTxn):
+        with suppress(listing.ListingVersionError):
+            found = listing.parse("", part.data)
+            if found and found.header and found.header.zxid is None and found.header.version == part.version:
+                return found.header
+    return None
+
+
+def is_offer(txn: Txn) -> bool:
+    """Return whether a txn writes its session's record together with other znodes, as the one with the offers does."""
+    return isinstance(txn, MultiTxn) and any(
+        isinstance(part, CreateTxn | SetDataTxn)
+        and _is_record(part.path, txn.session_id)
+        and is_trial_znode(part.path, part.data, txn.session_id)
+        for part in txn.changes
+    )
+
+
+def is_trial_znode(path: bytes, data: bytes | None, owner: int) -> bool:
+    """Return whether an ephemeral of the session `owner` is the record, an offer or a turn of that session's trial."""
+    if not owner or not _is_trial_path(path):
+        return False
+    trial = trials.record_name(owner)
+    with suppress(ValueError):
+        if _is_record(path, owner):
+            return bool(trials.Record.decode(data))
+        if trials.offered_file(path) is not None:
+            return name_of(path).startswith(f"{trial}.".encode())
+        return trials.Turn.decode(data).trial == trial
+    return False
+
+
+def _is_trial_path(path: bytes) -> bool:
+    return trials.is_trial_path(path.decode(errors="replace"))
+
+
+def _is_record(path: bytes, session_id: int) -> bool:
+    return name_of(path) == trials.record_name(session_id).encode() and _is_trial_path(path)
+
+
+def may_be_trials(txn: Txn, writes: list[Write]) -> bool:
+    """Return False if `without_trials` would keep some of the writes. This reads no tree."""
+    return is_offer(txn) or all(_is_trial_path(path) for _, path in writes)
+
+
+def without_trials(zxid: int, txn: Txn, writes: list[Write], tree_at: Callable[[int], PastTree]) -> list[Write]:
+    """Return those of a txn's `writes` that are no pusher's writes for a trial."""
+    if isinstance(txn, CloseSessionTxn):
+        places = {parent_of(path) for path in txn.paths if _is_record(path, txn.session_id)}
+        return [(part, path) for part, path in writes if parent_of(path) not in places or not _is_trial_path(path)]
+
+    def is_trials(part: Txn, path: bytes, old: bytes | None) -> bool:
+        if isinstance(part, CreateTxn):
+            return is_trial_znode(path, part.data, part.owner)
+        if isinstance(part, SetDataTxn) and is_trial_znode(path, part.data, txn.session_id):
+            return True
+        if old is None:
+            return False
+        if isinstance(part, DeleteTxn):
+            return is_trial_znode(path, data_of(old), stat_of(old).ephemeral_owner)
+        with suppress(listing.ListingVersionError):
+            return isinstance(part, SetDataTxn) and part.data == trial_listing.rewritten("", data_of(old), stat_of(old))
+        return False
+
+    has_rewrites = is_offer(txn)
+    doubtful = {
+        path
+        for part, path in writes
+        if (isinstance(part, DeleteTxn) if _is_trial_path(path) else has_rewrites and isinstance(part, SetDataTxn))
+    }
+    before: dict[bytes, bytes | None] = {}
+    with suppress(StorageError):  # The log may reach further back than the oldest tree.
+        before = tree_at(zxid - 1).get_many(sorted(doubtful)) if doubtful else {}
+    return [(part, path) for part, path in writes if not is_trials(part, path, before.get(path))]
+
+
+def report_in(path: bytes, data: bytes | None) -> Report | None:
+    """Return the report in a znode's value, or None if this is no host's report."""
+    if b"member_" in name_of(path):
+        with suppress(ValueError):
+            return Report.decode(data)
+    return None
+
+
+class RoutineReports:
+    """Tells which of the hosts' reports only answer a deploy. It keeps what it has read, so use it for one query."""
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+        self._is_deploy = cache(self._read_is_deploy)
+        self._replaced = cache(self._read_replaced)
+
+    def is_routine_write(self, zxid: int, part: Txn) -> bool:
+        """Apply `is_routine` to a part of the txn `zxid`."""
+        if not isinstance(part, SetDataTxn) or (new := report_in(part.path, part.data)) is None:
+            return False
+        if new.answer is not None:
+            return True
+        replaced = self._replaced(parent_of(part.path), zxid // _NEARBY_TXNS)
+        return self.is_routine(replaced.get((zxid, part.path)), new)
+
+    def is_routine(self, old: Report | None, new: Report) -> bool:
+        """Return whether a report begins or ends an answer, or only says that its host has seen a push or an offer.
+
+        A host's first attempt is news, and so is a problem that comes or goes. `old` is None if it is not known.
+        """
+        if new.answer is not None:
+            return True
+        if old is None:
+            return not new.problem and self._is_deploy(new.zxid)
+        if old.answer is not None:
+            return new.problem in ("", old.problem)
+        return new.problem == old.problem and old.zxid > 0 and self._is_deploy(new.zxid)
+
+    def _read_is_deploy(self, zxid: int) -> bool:
+        info = self._history.info
+        found = self._history.txns(zxid - 1, zxid) if info.start.zxid < zxid <= info.end.zxid else ()
+        return any(is_offer(txn) or any(map(pushed_header, parts_of(txn))) for _, txn in found)
+
+    def _read_replaced(self, group: bytes, block: int) -> dict[tuple[int, bytes], Report | None]:
+        """Map each write of a report in one block of zxids to the report that it replaced."""
+        after_zxid = max(self._history.info.start.zxid, (block - 1) * _NEARBY_TXNS)
+        last: dict[bytes, Report | None] = {}
+        replaced = {}
+        for zxid, txn in self._history.txns(after_zxid, (block + 1) * _NEARBY_TXNS, containing=group):
+            for part in parts_of(txn):
+                if isinstance(part, CreateTxn | SetDataTxn) and parent_of(part.path) == group:
+                    replaced[zxid, part.path] = last.get(part.path)
+                    last[part.path] = report_in(part.path, part.data)
+        return replaced
