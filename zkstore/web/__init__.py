@@ -5,6 +5,7 @@
                 deleted_znodes   deleted znodes that can be restored
                 undo_review      the writes that an undo would make
                 recipes          lock holders, election leaders and registered services
+                hosts            the version that each host of a pushed folder runs
                 largest_znodes   the znodes with the most data
                 server_status    the server, and its ensemble's health, size and load
                 session_table    the sessions, with their rates

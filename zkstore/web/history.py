@@ -5,13 +5,17 @@ from typing import Any, Final
 
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import DamageError, NoNodeError, StorageError
-from zkstore.history import walk
+from zkstore.history import deploys, walk
 from zkstore.history.past import in_both
+from zkstore.history.trees import CachedHistory
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model import zxid as zxids
+from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.model.integers import hex_text
-from zkstore.model.txns import MultiTxn, Txn
+from zkstore.model.json_values import encodable
+from zkstore.model.trial_listing import is_only_rewritten
+from zkstore.model.txns import MultiTxn, SetDataTxn, Txn, parts_of
 from zkstore.offline.inspection import txn_listing, znode_versions
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
@@ -141,6 +145,7 @@ def _version_value(reader: UserView, version: ZnodeVersion, origins: OriginNotes
         "version": version.version,
         "acl": values.acl_value(acls.redact(version.acl)),
         "ends_session": version.ends_session,
+        "is_trial": version.is_trials_rewrite,
         **values.data_value(version.data, _VERSION_BYTES_MAX),
     }
     if version.what is ChangeKind.FOUND:
@@ -161,11 +166,14 @@ def who(reader: UserView, zxid: int, session_id: int, origins: OriginNotes) -> d
 # --- txns ---------------------------------------------------------------------------------------------
 
 
-def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "") -> dict[str, Any]:
+def txns(
+    reader: UserView, below: bytes, before: str, count: int, after: str = "", *, has_trials: bool = False
+) -> dict[str, Any]:
     """Return the newest visible txns at or below a path, between the zxids `after` and `before` (both exclusive).
 
     `until` in the result is the newest zxid that was scanned. Fewer than `count` txns are returned if they contain very
-    many changes, because each change needs a permission check.
+    many changes, because each change needs a permission check. Without `has_trials`, what `history.deploys` recognises
+    as a trial's writes or as routine reports is left out.
     """
     back = walk.BackwardScan(reader.trees, before, _TXNS_SCANNED_MAX)
     until = back.last - 1
@@ -174,24 +182,30 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
     event_filter = None if reader.access.is_super else walk.BackwardEventFilter(reader.access, reader.trees, until)
 
     found: list[dict[str, Any]] = []
-    wanted: list[tuple[int, Txn, list[tuple[Txn, bytes]]]] = []
-    is_all = False
+    wanted: list[tuple[int, Txn, list[deploys.Write], str | None]] = []
+    reports = deploys.RoutineReports(CachedHistory(reader.trees))
+    is_all = has_hidden = False
     left = _CHANGES_LISTED_MAX
     for zxid, txn in back:
         if zxid <= after_zxid:
             is_all = True
             break
         visible = walk.visible_changes(zxid, walk.touched(txn, below), event_filter)
+        left -= len({path for _, path in visible})
+        shown = visible
+        if visible and not has_trials:
+            shown = deploys.without_trials(zxid, txn, visible, lambda at: reader.trees.partial_at(zxids.text(at)))
+            shown = [(part, path) for part, path in shown if not reports.is_routine_write(zxid, part)]
+            has_hidden |= len(shown) < len(visible)
+        if shown:
+            wanted.append((zxid, txn, shown, _deploy_label(zxid, txn, event_filter)))
         if event_filter is not None:
             event_filter.step_back(txn)
-        if visible:
-            left -= len({path for _, path in visible})
-            wanted.append((zxid, txn, visible))
         if len(wanted) >= count or left <= 0:
             break
 
-    origins = back.origins({txn.session_id for _, txn, _ in wanted})
-    for zxid, txn, changes in wanted:
+    origins = back.origins({txn.session_id for _, txn, *_ in wanted})
+    for zxid, txn, changes, label in wanted:
         found.append(
             {
                 "zxid": zxids.text(zxid),
@@ -201,6 +215,7 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
                     for part, path in changes[:_PATHS_PER_TXN_MAX]
                 ],
                 "count": len(changes),
+                **({} if label is None else {"deploy": label}),
                 **who(reader, zxid, txn.session_id, origins),
             }
         )
@@ -209,13 +224,23 @@ def txns(reader: UserView, below: bytes, before: str, count: int, after: str = "
         "before": zxids.text(back.last),
         "until": zxids.text(until),
         "is_all": is_all or back.is_exhausted,
+        "has_hidden": has_hidden,
     }
+
+
+def _deploy_label(zxid: int, txn: Txn, event_filter: walk.BackwardEventFilter | None) -> str | None:
+    """Return a push's label, or "" if it has none. Return None for other txns, and if its listings are hidden."""
+    for part in parts_of(txn):
+        header = deploys.pushed_header(part)
+        if header and isinstance(part, SetDataTxn) and (not event_filter or event_filter.is_visible(zxid, part.path)):
+            return shorten(encodable(header.label or ""), MESSAGE_CHARACTERS_MAX)
+    return None
 
 
 # --- differences --------------------------------------------------------------------------------------
 
 
-def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str, Any]:
+def changes(reader: UserView, below: bytes, since: str, until: str, *, has_trials: bool = False) -> dict[str, Any]:
     """Return the znodes at or below a path that differ between two points in time, found from the txns in between."""
     trees = reader.trees
     access = reader.access
@@ -227,6 +252,8 @@ def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str,
 
     found: list[dict[str, Any]] = []
     parents: dict[bytes, bool] = {}  # the cache of `may_discover`, which tests whether listing would reveal a path
+    reports = deploys.RoutineReports(CachedHistory(trees))
+    has_hidden = False
     is_cut = False  # whether a limit has cut the list of changes short
     paths = sorted_in_steps(walk.touched_paths(trees.source(), below, before.zxid, after.zxid))
     for path, old, new in in_both(before, after, paths):
@@ -235,11 +262,26 @@ def changes(reader: UserView, below: bytes, since: str, until: str) -> dict[str,
             continue
         if not access.is_super and not access.may_discover(after, path, trees.current_record, parents):
             continue
+        if not has_trials and _is_by_deploys(path, old, new, reports):
+            has_hidden = True
+            continue
         if len(found) == _CHANGES_MAX:
             is_cut = True
             break
         found.append({"path": values.text(path), "what": what, "was": _size(old), "size": _size(new)})
-    return {"since": zxids.text(before.zxid), "until": zxids.text(after.zxid), "changes": found, "is_cut": is_cut}
+    ends = {"since": zxids.text(before.zxid), "until": zxids.text(after.zxid)}
+    return {**ends, "changes": found, "is_cut": is_cut, "has_hidden": has_hidden}
+
+
+def _is_by_deploys(path: bytes, old: bytes | None, new: bytes | None, reports: deploys.RoutineReports) -> bool:
+    """Return whether two records differ only by what `txns` leaves out."""
+    sides = [(records_.data_of(each), records_.stat_of(each).ephemeral_owner) for each in (old, new) if each]
+    if all(deploys.is_trial_znode(path, data, owner) for data, owner in sides):
+        return True
+    if not old or not new or _difference(old, new) != "data" or records_.acl_of(old) != records_.acl_of(new):
+        return False
+    first, last = (deploys.report_in(path, data) if owner else None for data, owner in sides)
+    return reports.is_routine(first, last) if first and last else is_only_rewritten(old, new)
 
 
 def _difference(old: bytes | None, new: bytes | None) -> str | None:

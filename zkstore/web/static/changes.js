@@ -31,6 +31,7 @@ export class ChangesView {
   constructor() {
     this.element = h("section", { class: "pane wide", "aria-label": "Changes" });
     this.news = new TxnFeed(1000);
+    this.trials = h("a");
     this.noMatch = h("p", { class: "quiet box" }, "None of the listed changes matches. To search the whole history of a subtree, type its path and press Enter.");
     this.filter = h("input", {
       type: "search",
@@ -50,10 +51,16 @@ export class ChangesView {
     this.noMatch.hidden = !this.element.querySelector(".event") || Boolean(this.element.querySelector(".event:not([hidden])"));
   }
 
+  /** Show the link to the writes of trials once there are any. @param {{has_hidden: boolean}} found */
+  offerTrials(found) {
+    if (found.has_hidden) this.trials.hidden = false;
+  }
+
   /** Prepend the new txns to the list. @param {{zxid?: string}} facts */
   hear(facts) {
     return this.news.hear(facts, async (found, { list, path }) => {
       if (!found.is_all) return this.txns(list, path, ""); // too many for one response
+      this.offerTrials(found);
       if (found.txns.length) list.querySelector(":scope > p")?.remove();
       list.prepend(...found.txns.map(txnShown));
       this.sift();
@@ -64,11 +71,13 @@ export class ChangesView {
   async show(place) {
     this.news.known = null;
     this.filter.value = "";
+    const all = (this.news.all = place.tab === "all");
+    this.trials = h("a", { href: link({ tab: all ? "" : "all" }), hidden: !all }, `${all ? "Hide" : "Show"} trials and reports`);
     const list = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
     fill(
       this.element,
       crumbs(place.path),
-      h("div", { class: "title" }, h("h1", {}, place.at ? "What changed since then" : "Changes"), this.undoHour(place), this.filter),
+      h("div", { class: "title" }, h("h1", {}, place.at ? "What changed since then" : "Changes"), this.undoHour(place), this.trials, this.filter),
       this.noMatch,
       list,
     );
@@ -86,7 +95,8 @@ export class ChangesView {
 
   /** @param {HTMLElement} list @param {string} path @param {string} before */
   async txns(list, path, before) {
-    const found = await apiGet("txns", { path, before });
+    const found = await apiGet("txns", { path, before, all: String(this.news.all) });
+    this.offerTrials(found);
     list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
     list.append(...found.txns.map(txnShown));
     this.sift();
@@ -97,7 +107,8 @@ export class ChangesView {
 
   /** @param {HTMLElement} list @param {import("./router.js").Place} place */
   async between(list, place) {
-    const found = await apiGet("changes", { path: place.path, since: place.at });
+    const found = await apiGet("changes", { path: place.path, since: place.at, all: String(this.news.all) });
+    this.offerTrials(found);
     fill(
       list,
       h("p", { class: "quiet" }, `${found.is_cut ? "More than " : ""}${counted(found.changes.length, "znode differs", "znodes differ")} from ${found.since} to ${found.until}`),
@@ -133,6 +144,7 @@ export function txnShown(txn) {
     h(
       "div",
       {},
+      "deploy" in txn && h("strong", {}, `Deploy ${txn.deploy}`),
       txn.changes.slice(0, SHOWN).map(changeShown),
       txn.count > SHOWN
         ? h(

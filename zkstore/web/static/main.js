@@ -172,7 +172,7 @@ async function refreshAfterReconnect(wasAway) {
 /** Bring the view up to date after a doubt. Live updates do that for the tree and the history, unless the server was away. @param {boolean} wasAway */
 async function readAgain(wasAway) {
   await refreshAfterReconnect(wasAway);
-  const polled = [views.overview.refresher, views.servers.refresher, views.sessions.refresher, views.recipes.found, pane.use];
+  const polled = [views.overview.refresher, views.servers.refresher, views.sessions.refresher, views.recipes.found, pane.use, pane.hosts];
   if (!wasAway) await Promise.all(polled.filter((each) => each.element.isConnected).map((each) => each.renew()));
 }
 

@@ -10,10 +10,12 @@ export class Refresher {
    * @param {HTMLElement} element @param {() => Promise<any>} ask @param {(answer: any) => void} draw
    * @param {object} [how]
    * @param {number} [how.backoff] the pause after a request is at least this many times as long as the request
+   * @param {number} [how.pauseMs] the shortest pause after a request
    * @param {(answer: any) => any} [how.health] returns the part of an answer whose change is drawn whatever the user is doing
    */
-  constructor(element, ask, draw, { backoff = 5, health = () => null } = {}) {
+  constructor(element, ask, draw, { backoff = 5, pauseMs = PAUSE_MS, health = () => null } = {}) {
     this.backoff = backoff;
+    this.pauseMs = pauseMs;
     this.health = health;
     this.drawnHealth = "";
     this.element = element;
@@ -39,7 +41,7 @@ export class Refresher {
       if (turn === this.turn) throw error;
     } finally {
       const nowMs = performance.now();
-      if (turn === this.turn) this.nextMs = nowMs + Math.max(PAUSE_MS, this.backoff * (nowMs - beginMs));
+      if (turn === this.turn) this.nextMs = nowMs + Math.max(this.pauseMs, this.backoff * (nowMs - beginMs));
     }
   }
 

@@ -9,6 +9,8 @@ export class TxnFeed {
     /** The list, the znode that it covers, and its newest zxid. @type {{list: HTMLElement, path: string, zxid: string} | null} */
     this.known = null;
     this.isAsking = false;
+    /** Whether to include the writes of trials. */
+    this.all = false;
   }
 
   /**
@@ -20,7 +22,7 @@ export class TxnFeed {
     if (!known?.list.isConnected || this.isAsking || !zxid || BigInt(zxid) <= BigInt(known.zxid)) return;
     this.isAsking = true;
     try {
-      const found = await apiGet("txns", { path: known.path, after: known.zxid });
+      const found = await apiGet("txns", { path: known.path, after: known.zxid, all: String(this.all) });
       if (this.known !== known) return; // the user has navigated away
       known.zxid = found.until;
       await take(found, known);

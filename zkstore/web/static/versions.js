@@ -36,11 +36,11 @@ export async function versions(body, chosen) {
         type: "button",
         class: `version ${version.what.replace(" ", "-")}`,
         onclick: () => {
-          chosen.version = index ? version.zxid : "";
+          chosen.version = index || version.is_trial ? version.zxid : "";
           choose(index);
         },
       },
-      h("strong", {}, version.what === "data" ? `Version ${version.version}` : (DONE[version.what] ?? version.what)),
+      h("strong", {}, version.what === "data" ? `Version ${version.version}${version.is_trial ? ", by a trial" : ""}` : (DONE[version.what] ?? version.what)),
       h("time", { title: exactTime(version.time_ms) }, version.time_ms ? `${time(version.time_ms)} · ${ago(version.time_ms)}` : "before the history begins"),
       who(version),
     ),
@@ -62,7 +62,7 @@ export async function versions(body, chosen) {
           "div",
           { class: "actions" },
           h("a", { class: "button", href: link({ at: version.what === "deleted" ? before?.zxid : version.zxid, tab: "" }) }, "See the tree then"),
-          about.may_write && version.what !== "found"
+          about.may_write && version.what !== "found" && !version.is_trial
             ? button({ icon: "undo", text: "Undo this", onclick: doing(() => undo("Undo this change", { what: "txn", path, at: version.zxid })) })
             : null,
         ),
@@ -75,7 +75,7 @@ export async function versions(body, chosen) {
     h("div", { class: "versions" }, h("div", { class: "version-list", role: "group", "aria-label": "Versions" }, items), compared),
     isCut ? h("p", { class: "quiet" }, "There are older versions. ", h("code", {}, "zkstore inspect DIR history PATH"), " lists them all.") : null,
   );
-  await choose(Math.max(0, found.findIndex((/** @type {any} */ version) => version.zxid === chosen.version)));
+  await choose(Math.max(0, found.findIndex((/** @type {any} */ version) => (chosen.version ? version.zxid === chosen.version : !version.is_trial))));
 }
 
 /** Render a version's diff. @param {string} path @param {any} old the previous version, or null @param {any} version */

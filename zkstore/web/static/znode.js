@@ -9,6 +9,7 @@ import { editAcl } from "./edit_acl.js";
 import { edit } from "./edit_data.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
 import { FORMATS, recognise, show } from "./formats.js";
+import { HostsPanel } from "./hosts.js";
 import { panel } from "./recipes.js";
 import { here, link, ROOT_TAB } from "./router.js";
 import { copy, importFile, remove, undo } from "./subtrees.js";
@@ -40,6 +41,7 @@ export class ZnodePane {
     this.renewed = null;
     this.isRenewing = false;
     this.use = panel();
+    this.hosts = new HostsPanel();
     /** @type {import("./versions.js").Chosen} the user's selection, which is kept when the znode changes */
     this.chosen = { path: "/", format: "", version: "" };
   }
@@ -81,8 +83,9 @@ export class ZnodePane {
     await this.renewed?.(znode);
   }
 
-  /** Keep the recipe panel up to date. A znode with few children may become a lock or a service. @param {{zxid?: string}} facts */
+  /** Keep the panels up to date. A znode with few children may become a lock or a service. @param {{zxid?: string}} facts */
   hear(facts) {
+    this.hosts.hear(facts);
     const count = this.znode?.stat.num_children ?? 0;
     if (this.use.element.childElementCount || (count && count <= FEW_CHILDREN)) this.use.hear(facts);
   }
@@ -97,8 +100,13 @@ export class ZnodePane {
     const body = h("div", { class: "tab-body", role: "tabpanel" });
     const controls = () => /** @type {HTMLElement[]} */ ([...this.element.querySelectorAll(".actions > .button, .tabs a")]);
     const focused = controls().find((each) => each === document.activeElement)?.textContent;
-    fill(
-      this.element,
+    // The hosts stay in the page, because moving them would drop their focus and selection whenever a push arrives.
+    const hosts = this.hosts.element;
+    for (const each of [...this.element.children]) if (each !== hosts) each.remove();
+    if (!hosts.parentNode) this.element.append(hosts);
+    this.hosts.turnTo(znode.has_hosts && !tab ? znode.path : "");
+    hosts.after(body);
+    hosts.before(
       crumbs(place.path),
       h("div", { class: "title" }, h("h1", { tabindex: "-1", title: znode.path }, nameOf(znode.path)), tags(znode), this.actions(place, znode)),
       h(
@@ -114,7 +122,6 @@ export class ZnodePane {
           ),
         ),
       ),
-      body,
     );
     controls().find((each) => each.textContent === focused)?.focus();
     const draw = /** @type {Record<string, () => any>} */ ({
@@ -175,6 +182,7 @@ export class ZnodePane {
   /** @param {Place} place @param {{status: number, message: string}} error */
   drawMissing(place, error) {
     this.missing = place.at ? "" : place.path;
+    this.hosts.turnTo("");
     const isGone = error.status === 404;
     if (error.status === 403) {
       const why = closed(place.at && !about.sees_past ? "the past" : "this znode");

@@ -1,0 +1,134 @@
+"""Deploys in the web UI: the table of hosts, and their entries in Changes."""
+
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+import trio
+from kazoo.client import KazooClient
+from playwright.sync_api import Browser, Page, expect
+
+from tests.client.recipes import offering
+from tests.web.browsers import WebUiServer, confirm, open_page
+from zkstore.client import connect
+from zkstore.model.pushed_versions import PushedVersion
+from zkstore.model.reports import Report
+
+pytestmark = pytest.mark.heavy
+
+MARKUP = "<img src=x onerror=alert(1)>"
+SELECTED = "getSelection().toString()"
+
+
+def write(server: WebUiServer, act: Callable[..., Awaitable[Any]], *arguments: Any) -> None:
+    """Make one of a pusher's writes, in a session that then ends. Playwright has a loop in this thread already."""
+
+    async def run() -> None:
+        async with connect(server.hosts) as pusher:
+            await act(pusher, *arguments)
+
+    with ThreadPoolExecutor() as threads:
+        threads.submit(trio.run, run).result()
+
+
+def report(client: KazooClient, host: str = "web1", problem: str = "") -> None:
+    """Report that a host has tried the newest state."""
+    path, zxid = "/hosts/member_1", max(client.exists(each).mzxid for each in ("/shop", "/shop/a"))
+    data = Report("/shop", zxid, problem, host, "one", session_id=client.client_id[0], runs=PushedVersion("v1"))
+    if not client.exists(path):
+        client.create(path, ephemeral=True, makepath=True)
+    client.set(path, data.encode())
+
+
+@pytest.fixture(autouse=True)
+def pushed(server: WebUiServer, client: KazooClient) -> None:
+    write(server, offering.push, "/shop", {"a": b"1"}, "v1")
+    report(client)
+
+
+def open_hosts(browser: Browser, server: WebUiServer, path: str = "/shop", width: int = 1280) -> Page:
+    page = open_page(browser, f"{server.address}#/tree{path}", width=width, is_owner=False)
+    expect(page.locator(".hosts td")).to_have_text(["web1", "/shop", "current", "v1", ""])
+    return page
+
+
+@pytest.mark.parametrize("path", ["/shop", "/shop/a"])
+def test_an_edit_is_seen_to_arrive(browser: Browser, server: WebUiServer, client: KazooClient, path: str) -> None:
+    page = open_hosts(browser, server, path)
+    client.set("/shop/a", b"2")
+    expect(page.locator(".hosts .tag")).to_have_text("behind")
+    report(client)
+    expect(page.locator(".hosts .tag")).to_have_text("current")
+    client.delete("/hosts/member_1")
+    expect(page.locator(".hosts")).to_have_text("Hosts 0 in /hosts")
+
+
+def test_a_hosts_texts_stay_text_and_fit_a_phone(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
+    page = open_hosts(browser, server, width=375)
+    report(client, MARKUP, f"{MARKUP}\u202e{'x' * 200}")
+    expect(page.locator(".hosts td")).to_contain_text([MARKUP, "failed", f"{MARKUP}\\u202ex"])
+    assert page.locator(".hosts .scrolled").evaluate("each => each.scrollWidth <= each.clientWidth")
+
+
+def test_other_znodes_show_and_ask_nothing(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
+    page = open_hosts(browser, server)
+    page.get_by_role("treeitem", name="app").click()
+    expect(page.get_by_role("heading", name="app")).to_be_visible()
+    asked: list[str] = []
+    page.on("request", lambda request: asked.append(request.url))
+    for value in ("one", "two"):
+        client.set("/app", value.encode())
+        expect(page.locator(".value")).to_have_text(value)
+    expect(page.locator(".hosts")).to_be_hidden()
+    assert not [url for url in asked if "/api/hosts" in url]
+
+
+def test_focus_and_selection_outlast_a_push(browser: Browser, server: WebUiServer, client: KazooClient) -> None:
+    page = open_hosts(browser, server)
+    link = page.locator(".hosts").get_by_role("link", name="/shop")
+    link.focus()
+    write(server, offering.push, "/shop", {"a": b"2"}, "v2")
+    report(client)
+    expect(page.locator(".value")).to_contain_text("v2")
+    expect(page.locator(".hosts td")).to_contain_text(["current", "v2"])
+    expect(link).to_be_focused()
+
+    page.locator(".hosts td").first.select_text()
+    report(client, "renamed")
+    expect(page.locator(".hosts")).to_have_attribute("data-held", "The figures are paused while text is selected")
+    assert page.evaluate(SELECTED) == "web1"
+    page.evaluate("getSelection().removeAllRanges()")
+    expect(page.locator(".hosts td").first).to_have_text("renamed")
+
+
+def test_rows_that_cannot_be_updated_are_not_current(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    page = open_hosts(browser, server)
+    page.route("**/api/hosts?*", lambda route: route.abort())
+    report(client)
+    expect(page.locator(".hosts.is-stale")).to_be_visible()
+    expect(page.locator(".hosts").get_by_text("current")).to_be_hidden()
+    page.unroute("**/api/hosts?*")
+    expect(page.locator(".hosts").get_by_text("current")).to_be_visible()
+
+
+def test_a_deploy_is_one_entry_and_is_undone_after_a_failed_trial(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    client.create("/hosts/trials")
+    page = open_page(browser, f"{server.address}#/changes")
+    newest = page.locator(".event").first
+    expect(newest).to_contain_text("/hosts/trials")
+    write(server, offering.push, "/shop", {"a": b"2"}, MARKUP)
+    write(server, offering.offer, {"/shop/a": b"bad"})
+    report(client)
+    expect(newest).to_contain_text(f"Deploy {MARKUP}")
+    page.get_by_role("link", name="Show trials and reports").click()
+    expect(newest).to_contain_text("/hosts/member_1")
+    page.get_by_role("link", name="Hide trials and reports").click()
+    expect(newest).to_contain_text(f"Deploy {MARKUP}")
+    newest.get_by_role("button", name="Undo this").click()
+    confirm(page, "Make 2 writes")
+    assert client.get("/shop/a")[0] == b"1"

@@ -1,0 +1,141 @@
+"""The hosts of a pushed folder as JSON: the table of `zkstore hosts`, read from the tree with the user's rights."""
+
+from collections.abc import Hashable, Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from zkstore.errors import NoAuthError, NoNodeError, StorageError
+from zkstore.model import escaping, listing, trials
+from zkstore.model.hosts import Group, Patience, Subtree, Table
+from zkstore.model.paths import ancestors, join, parent_of
+from zkstore.model.pushed_versions import Listings
+from zkstore.model.record import data_of, stat_of
+from zkstore.model.stat import Stat
+from zkstore.web.reading import UserView
+
+_ZNODES_MAX: Final = 50_000
+_LINES_MAX: Final = 1000
+_WATCHERS_MAX: Final = 100
+_WATCHER_IDLE_S: Final = 60.0
+
+type _Znodes = dict[str, tuple[bytes | None, Stat]]
+
+
+def group_at(reader: UserView, path: bytes) -> str | None:
+    """Return the group that a push has named, if `path` is now a pushed folder or one of its files."""
+    nearest = dict(_listings_among(reader, (path, parent_of(path))))
+    text = path.decode(errors="replace")
+    if text not in nearest:
+        own = _readable(reader, path) if nearest else {}
+        if not own or not Listings(nearest | own).is_listed_file(text):
+            return None
+    return Listings(dict(_listings_among(reader, (path, *ancestors(path))))).group_at(text)
+
+
+def _listings_among(reader: UserView, paths: tuple[bytes, ...]) -> Iterator[tuple[str, tuple[bytes | None, Stat]]]:
+    return (each for path in paths for each in _readable(reader, path).items() if listing.is_listing(each[1][0]))
+
+
+def table(reader: UserView, path: bytes) -> Table | None:
+    """Judge the hosts of `path`, or return None if it has no group. Raises NoAuthError, NoNodeError, StorageError."""
+    reader.record(reader.trees.current(), path)
+    group = group_at(reader, path)
+    if group is None:
+        return None
+    # The server writes meanwhile. In this order, a host can only seem late for a moment, and never current too early.
+    members = _group(reader, group)
+    znodes, skipped = _readable(reader, parent_of(path)), []
+    pending = [path]
+    while pending:
+        each = pending.pop()
+        try:
+            znodes |= _read(reader, each)
+        except NoAuthError:
+            skipped.append(each.decode())
+        else:
+            pending += _children(reader, each)
+        _require_few(len(znodes) + len(skipped) + len(pending), path)
+    return Subtree(path.decode(), znodes, skipped).judge(members)
+
+
+def _group(reader: UserView, path: str) -> Group:
+    own = _read(reader, path.encode())
+    if not own:
+        return Group(path, {})
+    place = trials.place_of(path)
+    znodes: _Znodes = {}
+    hidden = []
+    for child in _children(reader, path.encode()):
+        try:
+            znodes |= _read(reader, child)
+        except NoAuthError:
+            hidden.append(child.decode())
+    # A member that has just come or gone must not count as unreadable.
+    data, stat = own[path]
+    znodes[path] = data, stat._replace(num_children=len(znodes) + len(hidden))
+    for child in _children(reader, place.encode()) if place in znodes else ():
+        if trials.offered_file(child) is None:
+            znodes |= _readable(reader, child)
+    return Group(path, znodes, hides_trials=place in hidden)
+
+
+def _children(reader: UserView, path: bytes) -> list[bytes]:
+    names = reader.trees.current().names(path)
+    _require_few(len(names), path)
+    return [join(path, name) for name in names]
+
+
+def _require_few(count: int, path: bytes) -> None:
+    if count > _ZNODES_MAX:
+        raise StorageError(
+            f"{path.decode()} has more than {_ZNODES_MAX:,} znodes, too many to judge its hosts here",
+            advice="Use `zkstore hosts`",
+        )
+
+
+def _read(reader: UserView, path: bytes) -> _Znodes:
+    """Return the znode, or nothing if it is missing. Raises NoAuthError."""
+    with suppress(NoNodeError):
+        record = reader.record(reader.trees.current(), path)
+        return {path.decode(): (data_of(record), stat_of(record))}
+    return {}
+
+
+def _readable(reader: UserView, path: bytes) -> _Znodes:
+    with suppress(NoAuthError):
+        return _read(reader, path)
+    return {}
+
+
+class Watchers:
+    """Remembers since when each host is late, from one request for a table to the next."""
+
+    def __init__(self) -> None:
+        self._by_key: dict[Hashable, tuple[float, Patience]] = {}
+
+    def value(self, key: Hashable, found: Table, now_s: float) -> dict[str, Any]:
+        """Return a table as JSON. Requests with the same `key` must be for the same path, with the same rights."""
+        seen_s, patience = self._by_key.pop(key, (now_s, Patience()))
+        if now_s - seen_s > _WATCHER_IDLE_S:
+            patience = Patience()
+        self._by_key[key] = now_s, patience
+        if len(self._by_key) > _WATCHERS_MAX:
+            del self._by_key[next(iter(self._by_key))]  # the oldest entry
+
+        found = patience.apply(found, now_s)
+        lines = found.lines()
+        return {
+            "group": found.group,
+            "lines": [
+                {name: _shortened(cell) for name, cell in line._asdict().items()} | {"state": line.state.value}
+                for line in lines[:_LINES_MAX]
+            ],
+            "line_count": len(lines),
+            "head_count": found.head_count,
+            "unreadable_count": found.unreadable_count,
+            "changes_soon": patience.next_due_s is not None,
+        }
+
+
+def _shortened(cell: object) -> object:
+    return escaping.shorten(cell, escaping.MESSAGE_CHARACTERS_MAX) if isinstance(cell, str) else cell
