@@ -41,6 +41,7 @@ def test_once_writes_a_file_and_runs_the_command_or_exits_with_1(zk_server: Serv
         (["a", "live"], "A path looks like"),
         (["/", "live", "--file"], "has no name"),
         (["/a", "live", "--check", ""], "--check is empty"),
+        (["/a", "live", "--health", " "], "--health is empty"),
         (["/a", "live", "--mode", "040"], "lets the owner read"),
         (["/a", "live", "--pause", "-1"], "not a number of seconds"),
         (["/a", "live", "--kill-after", "0"], "would kill every program"),

@@ -10,7 +10,8 @@ from tests.client.recipes.mirror_steps import run
 from tests.client.recipes.offering import give_turn, offer, push, reports
 from tests.waiting import until
 from zkstore.client import READ_ACL
-from zkstore.client.recipes.member import AbstainError, Member, Readings
+from zkstore.client.recipes.member import AbstainError, Member
+from zkstore.client.recipes.readings import Readings
 from zkstore.model import trials
 from zkstore.model.reports import Kind, Verdict
 from zkstore.model.trials import Change, Step

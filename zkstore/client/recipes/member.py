@@ -14,13 +14,11 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol
 
 import anyio
-import anyio.lowlevel
 
 from zkstore.client.chroot import Chroot, parent_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes import report_group
 from zkstore.client.recipes.mirror import Mirror
-from zkstore.client.recipes.mirror_copy import MirrorSnapshot
 from zkstore.client.recipes.mirror_sources import Notifier
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.client.recipes.registration import Registration
@@ -220,6 +218,14 @@ class Member:
                         self.moved.notify()
             await anyio.sleep(_REFUSED_RETRY_S)
 
+    async def is_trial_running(self, turn: OwnTurn, lease: SessionLease) -> bool:
+        """Ask the servers whether the turn is still there: `turn` may be stale after an outage. False if in doubt."""
+        with suppress(ClientError, RequestError):
+            await retry(lease.client.sync)
+            stat = await retry(partial(lease.client.exists, trials.turn_path(self._group, self.report.id)))
+            return stat is not None and stat.ephemeral_owner == turn.owner
+        return False
+
     async def read_offer(self, turn: OwnTurn) -> Offer:
         """Read and verify this member's part of the offer, across lost sessions. Raises AbstainError.
 
@@ -299,47 +305,3 @@ async def _read_values(ops: Operations, files: Mapping[str, str], record: Stat) 
                 case _:
                     raise AbstainError(f"the offer of {files[offer]} is missing, or was changed later")
     return values
-
-
-class Reading(NamedTuple):
-    """A state of a member's path, and the session that has read it."""
-
-    snapshot: MirrorSnapshot
-    session_id: int
-
-
-class Readings:
-    """Iterates as `Mirror.snapshots` does, but also repeats an unchanged state once a new session has read it.
-
-    A report counts only in the session that read its state, so the member must note it again then. Cancelling a wait
-    for the next one loses nothing.
-    """
-
-    def __init__(self, mirror: Mirror) -> None:
-        self._mirror = mirror
-        self._last: Reading | None = None
-        mirror.snapshots()  # With other servers, this makes the mirror notice unreadable znodes.
-
-    def __aiter__(self) -> Readings:
-        return self
-
-    def take(self) -> Reading | None:
-        """Return the next one if it is there, without waiting. Use this to get the newest after `Mirror.sync`."""
-        mirror, last = self._mirror, self._last
-        if mirror.zxid < 0 or not mirror.is_of_one_moment or mirror._lease is None:
-            return None
-        if last and last.session_id == mirror._lease.session_id and last.snapshot.znodes == mirror._znodes:
-            return None
-        self._last = Reading(MirrorSnapshot(mirror.snapshot(), mirror.zxid), mirror._lease.session_id)
-        return self._last
-
-    async def __anext__(self) -> Reading:
-        mirror = self._mirror
-        await anyio.lowlevel.checkpoint()
-        while not mirror._is_closed:
-            if reading := self.take():
-                return reading
-            await mirror._moved.wait()
-        if mirror._failure is not None:
-            raise mirror._failure
-        raise StopAsyncIteration

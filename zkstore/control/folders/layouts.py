@@ -67,6 +67,15 @@ class Layout:
         self._replace_links(version)
         sync_directory(self.link.parent)
 
+    def point_to_nothing(self) -> None:
+        """Durably remove the links, as before the first version."""
+        for link in self._links():
+            link.unlink(missing_ok=True)
+        sync_directory(self.link.parent)
+
+    def _links(self) -> list[Path]:
+        return [self.link]
+
     def _replace_links(self, version: Path) -> None:
         self._replace(self.link, version.relative_to(self.link.parent))  # Relative, so that a container can mount it.
 
@@ -103,6 +112,10 @@ class _FolderLayout(Layout):
             self._replace(self.folder / name, Path(_DATA, name))
         for name in linked - names:
             (self.folder / name).unlink(missing_ok=True)
+
+    @override
+    def _links(self) -> list[Path]:
+        return [self.link, *(self.folder / name for name in self._linked_names())]
 
     def _linked_names(self) -> set[str]:
         links = filter(Path.is_symlink, self.folder.iterdir())
