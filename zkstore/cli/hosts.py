@@ -13,7 +13,7 @@ from zkstore.cli.common.terminal import counted
 from zkstore.client import Client, host_tables
 from zkstore.client.chroot import Chroot
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError
-from zkstore.model import escaping, paths
+from zkstore.model import escaping
 from zkstore.model.hosts import Line, Table
 
 _EPILOG: Final = """\
@@ -106,13 +106,6 @@ def _complaints(table: Table, path: str, group: str, count: int) -> list[str]:
     return found
 
 
-def _znode_path(parser: Parser, word: str) -> str:
-    path = word.rstrip("/") or word[:1]
-    if reason := paths.invalid_reason(path.encode(errors="surrogatepass")):
-        parser.error(f"{word!r} is no znode's path: {reason}")
-    return path
-
-
 def _parse(arguments: list[str]) -> argparse.Namespace:
     parser = Parser("hosts", "Show which version each follower and program runs.", epilog=_EPILOG)
     parser.add_argument("path", metavar="PATH", help="a pushed folder, or a part of one")
@@ -129,7 +122,7 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
     server_options.add_arguments(parser, server_options.LOCALHOST, has_chroot=True)
 
     options = parser.parse(arguments)
-    options.path = _znode_path(parser, options.path)
+    options.path = parser.znode_path(options.path)
     if options.report is not None:
-        options.report = _znode_path(parser, options.report)
+        options.report = parser.znode_path(options.report)
     return options

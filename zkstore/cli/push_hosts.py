@@ -1,4 +1,4 @@
-"""The hosts' part of `zkstore push`: it runs the trial, waits until the hosts have applied the push, and tells of both."""
+"""The hosts' part of `zkstore push`: it runs the trial, waits until they have applied the push, and tells of both."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -88,13 +88,13 @@ class Deploy:
             subtree = await client.retry(pushing.read_subtree, client, push)
         if subtree:
             left_s = reading.deadline - anyio.current_time()
-            arrival = await host_tables.wait_for_arrival(client, subtree, hosts.group, hosts.count, left_s)
+            arrival = await host_tables.wait_for_arrival(client, subtree, hosts.group, hosts.count_min, left_s)
         self.applied = arrival.applied
-        if arrival.is_success(hosts.count):
+        if arrival.is_success(hosts.count_min):
             _say(f"applied by {counted(arrival.applied, 'follower')}")
             return True
         problems = [*arrival.failed, *arrival.late]
-        expected = counted(max(hosts.count, arrival.applied + len(problems)), "follower")
+        expected = counted(max(hosts.count_min, arrival.applied + len(problems)), "follower")
         summary = f"the servers have the folder, but {arrival.applied} of {expected} in {hosts.group} applied it"
         self._complain([*problems, *arrival.unrelated, summary])
         return False

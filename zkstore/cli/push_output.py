@@ -1,7 +1,8 @@
 """What `zkstore push` says of a plan: its writes, what still differs after them, and why it is refused."""
 
 import shlex
-from collections.abc import Iterator, Set
+import time
+from collections.abc import Iterator, Sequence, Set
 from typing import Final
 
 from zkstore.cli.common import terminal
@@ -11,10 +12,11 @@ from zkstore.cli.common.screen import Screen
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.shell.formatting import local_time
 from zkstore.client.chroot import parent_of
-from zkstore.control.folders import globs
+from zkstore.common.durations import duration_text
+from zkstore.control.folders import globs, pushing
 from zkstore.control.folders.push_plan import Conflict, Kept, Plan, Step, Verb
 from zkstore.control.folders.pushing import Prepared, Push
-from zkstore.model import listing
+from zkstore.model import escaping, listing
 from zkstore.model import zxid as zxids
 
 _NAMED_MAX: Final = 10
@@ -40,7 +42,9 @@ def print_preview(push: Push, prepared: Prepared) -> None:
     screen.finish()
 
 
-def print_outcome(push: Push, prepared: Prepared, executables: Set[str], *, is_applied: bool) -> None:
+def print_outcome(
+    push: Push, prepared: Prepared, executables: Set[str], untried: Sequence[str], *, is_applied: bool
+) -> None:
     """Print the rest of a plan that is not refused."""
     plan = prepared.plan
     for path in prepared.access.stay_public:
@@ -56,8 +60,40 @@ def print_outcome(push: Push, prepared: Prepared, executables: Set[str], *, is_a
         last = f"pushed to {push.top} in one txn"
     else:
         last = "nothing was written; to make these changes, add --apply"
-    for line in (*applied, *remaining, last):
+    unproven = [f"nobody has tried {path}" for path in untried]
+    for line in (*applied, *remaining, *unproven, *_replaced_text(push, prepared), last):
         terminal.print_text(line)
+
+
+def _replaced_text(push: Push, prepared: Prepared) -> Iterator[str]:
+    """Name the last push, for those who use labels."""
+    last = prepared.replaced
+    if last is None or not (last.label or push.stamp.label) or not pushing.changes_of(push, prepared):
+        return
+    name = escaping.escape_line(last.text) if last.label else "a push without a label"
+    age_ms = last.time_ms and max(0, time.time_ns() // 1_000_000 - last.time_ms)
+    yield f"this replaces {name}" + ("" if age_ms is None else f", from {duration_text(age_ms)} ago")
+
+
+def to_json(prepared: Prepared) -> dict[str, object]:
+    """Return a plan's part of `--json`. It has names, but no values."""
+    plan, last = prepared.plan, prepared.replaced
+    return {
+        "replaces": last and last.to_json(),
+        "changes": [{"verb": step.verb.value, "path": step.path} for step in _shown_writes(plan)],
+        "kept": [*(each.path for each in plan.kept), *plan.released],
+        "unpushed": plan.unpushed,
+    }
+
+
+def empty_json() -> dict[str, object]:
+    """Return the same fields for a push that has no final plan."""
+    return {"replaces": None, "changes": [], "kept": [], "unpushed": []}
+
+
+def reasons_of(plan: Plan) -> list[str]:
+    """Return why a plan is refused."""
+    return [*plan.refusals, *map(_conflict_text, plan.conflicts)]
 
 
 def print_refusal(push: Push, prepared: Prepared) -> None:

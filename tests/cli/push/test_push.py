@@ -12,8 +12,9 @@ from tests.cli.push.steps import AS_OPS, BRIEFLY, OPS, WAIT, before_commit, offe
 from tests.interop.processes import ServerProcess
 from zkstore.cli import push as push_command
 from zkstore.cli.main import main
-from zkstore.control.folders import arrival, local_folder, pushing, tree_reading
+from zkstore.control.folders import local_folder, pushing, tree_reading
 from zkstore.errors import ConnectionLossError
+from zkstore.model.hosts import Table
 
 
 def test_a_preview_shows_lines_and_writes_nothing_and_apply_shows_only_names(push, program, folder):
@@ -438,15 +439,15 @@ def test_each_host_is_named_with_its_error_once_all_have_reported(push, report, 
     push("--apply")
     report("web1", problem="the check failed")
     report("web2", behind=1)
-    judge = arrival.PushedState.judge
+    judge = Table.arrival
 
-    def judge_and_report(self, members):
-        verdict = judge(self, members)
+    def judge_and_report(self):
+        verdict = judge(self)
         if verdict.late:
             report("web2", problem="the disk is full")
         return verdict
 
-    monkeypatch.setattr(arrival.PushedState, "judge", judge_and_report)
+    monkeypatch.setattr(Table, "arrival", judge_and_report)
     said = push(*WAIT, 2, code=1)
     assert "web1 (/followers/web1): the check failed" in said
     assert "web2 (/followers/web2): the disk is full" in said
@@ -456,8 +457,9 @@ def test_each_host_is_named_with_its_error_once_all_have_reported(push, report, 
     "flags",
     [
         "--wait 1",
-        "--report /g",
-        "--timeout 1s",
+        "--report /g --wait 1",
+        "--no-listing --label v1",
+        "--label=",
         "--no-listing --delete",
         "--overwrite x",
         "--no-listing --merge a",

@@ -51,7 +51,7 @@ class Hosts(NamedTuple):
     """The group that tries a push, how many members it must have, and the time for each round."""
 
     group: str
-    count: int
+    count_min: int
     timeout_s: float
 
 
@@ -238,7 +238,7 @@ class Trial:
 
     async def _go_through_rounds(self, znodes: TrialZnodes, offered: Prepared) -> None:
         self.state = State.TRYING
-        rounds = self._rounds = Rounds(self._top, self._changed(offered), self._hosts.count)
+        rounds = self._rounds = Rounds(self._top, self._changed(offered), self._hosts.count_min)
         deadline_s = math.inf
         told: set[str] = set()
         while True:
@@ -306,7 +306,9 @@ class Trial:
     def _untried_files(self, prepared: Prepared) -> list[str]:
         untried = set(self._rounds.untried()) if self._rounds else self._changed(prepared)
         changes = pushing.changes_of(self._push, prepared)
-        return [path for path, kind in changes.items() if kind is not Change.FOLDER and self._on_server(path) in untried]
+        return [
+            path for path, kind in changes.items() if kind is not Change.FOLDER and self._on_server(path) in untried
+        ]
 
     async def _until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         with anyio.move_on_after(timeout_s):

@@ -115,7 +115,9 @@ class _Turns:
         return [each for key, each in self.asked.items() if key in members and key not in self.answers]
 
     def with_verdict(self, verdict: Verdict) -> list[Report]:
-        return [each for key, each in self.asked.items() if key in self.answers and self.answers[key].verdict is verdict]
+        return [
+            each for key, each in self.asked.items() if key in self.answers and self.answers[key].verdict is verdict
+        ]
 
     def objections(self, *, is_round_over: bool) -> list[str]:
         """Until a round is over, another member may still pass, and so excuse one that was failing before."""
