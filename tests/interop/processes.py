@@ -39,7 +39,7 @@ def fork_server(code: str) -> ForkServer:
     return made
 
 
-class _ForkedProcess(process.ServerProcess):
+class ForkedProcess(process.ServerProcess):
     """`zkstore ARGUMENTS`, forked so that it starts quickly. Waiting for its end fails the test at the deadline."""
 
     def __init__(self, arguments: Sequence[str], environ: Mapping[str, str], log_path: Path, **streams: Any) -> None:
@@ -59,12 +59,12 @@ def run_zkstore(*arguments: str, given: str = "") -> subprocess.CompletedProcess
     with TemporaryDirectory() as folder:
         stdin, stdout, stderr = (Path(folder) / name for name in ("in", "out", "errors"))
         stdin.write_text(given)
-        with _ForkedProcess(arguments, ENVIRONMENT, stderr, stdin=stdin, stdout=stdout) as command:
+        with ForkedProcess(arguments, ENVIRONMENT, stderr, stdin=stdin, stdout=stdout) as command:
             code = command.wait()
         return subprocess.CompletedProcess(arguments, code, stdout.read_text(), stderr.read_text())
 
 
-class ServerProcess(_ForkedProcess):
+class ServerProcess(ForkedProcess):
     """`zkstore serve` on one data directory. The first start picks a free port; later ones keep it.
 
     Attributes:

@@ -6,7 +6,7 @@ import pytest
 
 from zkstore.client import ClientError, Znode
 from zkstore.client.chroot import parent_of
-from zkstore.control.folders.contents import Contents, UnreadableError, contents_of
+from zkstore.control.folders.contents import Contents, Offered, UnreadableError, contents_of
 from zkstore.model import listing
 from zkstore.model.stat import Stat
 
@@ -88,3 +88,33 @@ def test_an_unreadable_file_is_not_taken_for_a_deleted_one(hidden: str) -> None:
     with pytest.raises(UnreadableError) as raised:
         contents_of(znodes, "/t", is_file=False)
     assert raised.value.folders == {parent_of(hidden)}
+
+
+@pytest.mark.parametrize(
+    ("values", "offered", "files"),
+    [
+        ({}, Offered({"/t": None, "/t/a": b"1"}), {b"a": b"1"}),
+        ({"/t": listing.encode([])}, Offered({"/t/a": b""}), {b"a": b""}),
+        ({"/t": b"", "/t/a": b""}, Offered({"/t/a/b": b"2"}), {b"a": None, b"a/b": b"2"}),
+        ({"/t": b"", "/t/a": b"", "/t/a/lock": b""}, Offered({"/t/a": b"2"}), {b"a": b"2"}),
+        ({"/t": b"", "/t/a": b"1", "/t/b": b"", "/t/b/c": b""}, Offered({}, frozenset({"/t/b"})), {b"a": b"1"}),
+        ({"/t": b"", "/t/" + "n" * 256: b""}, Offered({"/t/a": b"1"}, frozenset({"/t/" + "n" * 256})), {b"a": b"1"}),
+    ],
+)
+def test_an_offer_gives_the_files_of_its_push_even_if_the_present_state_is_refused(
+    values: dict[str, bytes | None], offered: Offered, files: dict[bytes, bytes | None]
+) -> None:
+    assert contents_of(subtree(values), "/t", is_file=False, offered=offered).files == files
+
+
+@pytest.mark.parametrize(
+    ("offered", "is_file", "problem"),
+    [
+        (Offered({}, frozenset({"/t"})), True, "would delete /t"),
+        (Offered({"/t/a": b"2"}), True, "leave out --file"),
+        (Offered({"/t": b"2"}), False, "add --file"),
+    ],
+)
+def test_an_offer_that_leaves_nothing_to_follow_is_refused(offered: Offered, is_file: bool, problem: str) -> None:
+    with pytest.raises(ClientError, match=problem):
+        contents_of(subtree({"/t": b"1"}), "/t", is_file=is_file, offered=offered)
