@@ -107,7 +107,8 @@ def test_each_block_of_the_readme_works_when_it_is_pasted_whole(shell: str, tmp_
     stop = re.findall(r"`([^`]+)` stops the servers", text)[0]
     stopped = "for n in 1 2 3; do flock local-ensemble/$n/lock true; done"
     shown = documented.paste(shell, [serve, *blocks, f"{stop}\n{stopped}\n"], tmp_path)
-    assert re.search(r"(?s)\b8\r\n.*applied by 1 follower.*/shop/threads", shown[1]), shown[1]
+    deploys = r"(?s)no file was written.*1 host went back.*applied by 2 followers.*current +v2.*/shop/threads"
+    assert re.search(deploys, shown[1]), shown[1]
     assert re.search(_PROOF, shown[2])
     assert "serves clients" not in shown[2], "the servers' logs go to files"
 

@@ -120,9 +120,18 @@ async def wait_for_arrival(client: Client, subtree: Subtree, group: str, count: 
     arrival = Arrival(late=[f"{group} could not be read in time"])
     with anyio.move_on_after(timeout_s):
         async with watch_group(client, group) as live:
-            while not (arrival := subtree.judge(live.now).arrival()).is_final(count):
+            while not (arrival := _arrival_of(client, subtree.judge(live.now))).is_final(count):
                 await live.wait()
     return arrival
+
+
+def _arrival_of(client: Client, table: Table) -> Arrival:
+    """Name the group and its reports as the user has, without the chroot."""
+    to_user = client._chroot.to_user
+    rows, unrelated = (
+        [row._replace(znode=to_user(row.znode.encode())) for row in some] for some in (table.rows, table.unrelated)
+    )
+    return Table(to_user(table.group.encode()), rows, unrelated, table.unreadable_count).arrival()
 
 
 @asynccontextmanager

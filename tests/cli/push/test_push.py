@@ -1,5 +1,6 @@
 """`zkstore push` against zkstore and Apache, beside a program that uses kazoo."""
 
+import json
 import os
 import re
 import shlex
@@ -35,7 +36,8 @@ def test_files_are_stored_byte_for_byte_in_one_txn_with_their_parents(push, prog
     for name, data in files.items():
         stored, stat = program.get(f"/teams/shop/{name}")
         assert (stored, stat.czxid) == (data, program.exists("/teams").czxid)
-    assert program.get("/teams/shop/nginx")[0] == b'zkstore pushed\n{"czxid":0,"version":1}\nsite.conf\n'
+    stored = program.get("/teams/shop/nginx")[0]
+    assert re.fullmatch(rb'zkstore pushed\n{"czxid":0,"version":1,"time_ms":\d+}\nsite.conf\n', stored)
     assert program.get("/teams/shop/none")[0] == b"zkstore folder\n"
     assert not program.exists("/teams/shop/.git")
 
@@ -374,7 +376,7 @@ def test_pushes_at_the_same_time_leave_one_whole_folder(hosts, chroot, program, 
 
 
 def test_followers_of_the_path_or_of_a_part_that_did_not_change_count(push, report, folder):
-    push("--apply")
+    push(*WAIT, 0)
     report("web1", "/shop/nginx")
     write(folder, {"limit": b"6"})
     assert "applied by 1 follower\n" in push(*WAIT, 1)
@@ -384,40 +386,40 @@ def test_followers_of_the_path_or_of_a_part_that_did_not_change_count(push, repo
 
 
 def test_a_push_that_changes_nothing_waits_for_the_current_state(push, report):
-    push("--apply")
+    push(*WAIT, 0)
     report("web1")
     report("web2", behind=1)
     assert "web2 (/followers/web2) has not applied it yet" in push(*WAIT, 1, *BRIEFLY, code=1)
 
 
 def test_a_follower_of_another_path_does_not_count(push, report):
-    push("--apply")
+    push(*WAIT, 0)
     report("web1", "/shopping")
     assert "/shopping, which is not part of this push" in push(*WAIT, 1, *BRIEFLY, code=1)
 
 
 def test_two_folders_can_share_a_group(push, report):
-    push("--apply")
+    push(*WAIT, 0)
     report("web1")
     report("mail1", "/mail", problem="the check failed")
     assert "applied by 1 follower\n" in push(*WAIT, 1)
 
 
 def test_a_follower_of_a_missing_part_fails_the_wait(push, report):
-    push("--apply")
+    push(*WAIT, 0)
     report("web1")
     report("web2", "/shop/gone")
-    assert "/shop/gone, which is not part of this push" in push(*WAIT, 1, code=1)
+    assert "/shop/gone, which does not exist" in push(*WAIT, 1, code=1)
 
 
 def test_a_report_from_before_a_wipe_does_not_count(push, report):
-    push("--apply")
+    push(*WAIT, 0)
     report("web1", behind=-1_000_000)
     assert "web1 (/followers/web1) has not applied it yet" in push(*WAIT, 1, *BRIEFLY, code=1)
 
 
 def test_an_unreadable_report_is_no_success(push, report):
-    push("--apply")
+    push(*WAIT, 0)
     report("web1")
     report("web2", acl=[OPS])
     assert "you may not read 1 of the reports" in push(*WAIT, 1, *BRIEFLY, code=1)
@@ -436,7 +438,7 @@ def test_the_timeout_also_ends_a_wait_whose_servers_left_right_after_the_push(fo
 
 
 def test_each_host_is_named_with_its_error_once_all_have_reported(push, report, monkeypatch):
-    push("--apply")
+    push(*WAIT, 0)
     report("web1", problem="the check failed")
     report("web2", behind=1)
     judge = Table.arrival
@@ -470,3 +472,48 @@ def test_each_host_is_named_with_its_error_once_all_have_reported(push, report, 
 )
 def test_options_that_could_do_nothing_are_wrong_usage(push, flags):
     assert "usage: zkstore push DIR PATH" in push(*flags.split(), code=2)
+
+
+# --- labels, the remembered group, and JSON -------------------------------------------------------
+
+
+def test_a_push_names_the_one_that_it_replaces_and_naming_a_group_keeps_that_label(push, folder):
+    push("--apply", "--label", "first")
+    push(*WAIT, 0)
+    assert push("--apply", "--label", "same files") == "nothing differs\napplied by 0 followers\n"
+    write(folder, {"nginx/site.conf": b"other"})
+    assert re.search(r"this replaces first, from [\d.]+ s ago\n", push())
+    assert "this replaces first" in push("--apply", "--label", "second")
+    write(folder, {"limit": b"6"})
+    assert "this replaces second" in push("--apply")
+
+
+def test_wait_needs_a_group_and_writes_nothing_without_one(push, program):
+    assert "--wait needs --report GROUP" in push("--apply", "--wait", 1, code=1)
+    assert not program.exists("/shop")
+
+
+def test_a_push_above_a_folder_keeps_the_group_of_that_folder(push, folder):
+    push("--apply")
+    push(*WAIT, 0, source=folder / "nginx", path="/shop/nginx")
+    write(folder, {"nginx/site.conf": b"other"})
+    push("--apply")
+    assert "applied by 0" in push("--apply", source=folder / "nginx", path="/shop/nginx")
+
+
+def test_json_is_alone_on_stdout_and_has_no_values(hosts, chroot, program, folder, capsys):
+    def told(*flags):
+        main(["push", str(folder), "/shop", "--server", hosts + chroot, "--json", *flags])
+        return json.loads(capsys.readouterr().out)
+
+    assert told("--apply", "--label", "first")["outcome"] == "written"
+    assert told()["outcome"] == "unchanged"
+    write(folder, {"limit": b"s3cret"})
+    preview = told()
+    assert (preview["outcome"], preview["changes"]) == ("previewed", [{"verb": "set", "path": "/shop/limit"}])
+    assert preview["replaces"]["label"] == "first"
+    assert "s3cret" not in str(preview)
+    program.set("/shop/limit", b"7")
+    refused = told("--apply")
+    assert refused["outcome"] == "refused"
+    assert "/shop/limit was written by somebody else" in refused["problems"][0]

@@ -214,7 +214,7 @@ def test_an_unreadable_znode_stops_a_push_only_if_it_is_pushed_and_not_excluded(
 
 
 def test_a_wait_ignores_locks_and_what_is_excluded_or_unreadable(push, program, report):
-    push("--apply")
+    push(*WAIT, 0)
     program.create("/shop/closed", acl=[OPS])
     program.create("/shop/own/state", makepath=True)
     program.set("/shop", program.get("/shop")[0])

@@ -22,7 +22,7 @@ def test_a_short_run_measures_each_number_of_followers() -> None:
     done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     rows = [line[2:-2].split(" | ") for line in done.stdout.splitlines()[2:]]
-    assert [(row[0], len(row)) for row in rows] == [("1", 5), ("2", 5)]
+    assert [(row[0], len(row)) for row in rows] == [("1", 8), ("2", 8)]
 
 
 def test_the_table_has_the_first_and_the_last_copy_and_the_cost_of_one() -> None:

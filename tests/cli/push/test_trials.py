@@ -1,0 +1,344 @@
+"""A push's trial on real followers, with logins and in a chroot, against zkstore and Apache."""
+
+import json
+import signal
+import subprocess
+import sys
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.exceptions import NoAuthError
+
+from tests.cli.push.fleet import Fleet, acl
+from tests.interop.processes import ServerProcess
+from tests.trials import require
+from tests.waiting import DEADLINE_S, wait_until
+from zkstore.model import trials
+
+pytestmark = pytest.mark.heavy
+
+REPORT = ("--report", "/hosts")
+NOT_BAD = "! grep -q bad live/site.conf"
+NGINX = """daemon off; pid nginx.pid; events {}
+http { access_log off; client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp;
+       scgi_temp_path tmp; server { listen unix:nginx.sock; include site.conf; } }"""
+
+
+@pytest.fixture
+def fleet(hosts, chroot, program, tmp_path):
+    """A fleet without hosts, whose first push, v1, has named the group."""
+    made = Fleet(hosts + chroot, program, tmp_path)
+    try:
+        made.push({"site.conf": "v1"}, *REPORT, "--wait", "0", "--label", "one").ends(0)
+        yield made
+    finally:
+        made.close()
+
+
+def all_run(followers, text):
+    wait_until(lambda: all(each.ran[-1] == text for each in followers), lambda: [each.ran for each in followers])
+
+
+def held_in_first_wave(fleet, followers, text, *options):
+    """Start a push, and return it with the follower that has switched, whose command waits for `release`."""
+    for each in followers:
+        each.hold()
+    push = fleet.push({"site.conf": text}, *options)
+    first = wait_until(lambda: next((each for each in followers if each.ran[-1] == text), None), lambda: push.said)
+    for each in followers:
+        if each is not first:
+            each.release()
+    return push, first
+
+
+def test_nginx_gets_a_good_push_in_waves_and_a_bad_one_stops_at_the_check_or_the_first_host(fleet):
+    require("nginx", "curl")
+
+    def served(home):
+        curl = ["curl", "-s", "--unix-socket", "nginx.sock", "localhost"]
+        return subprocess.run(curl, cwd=home, capture_output=True, text=True, check=False).stdout
+
+    def deploy(line):
+        return fleet.push({"site.conf": f"{line};", "nginx.conf": NGINX}, "--label", line.split()[-1])
+
+    deploy("return 200 good").ends(0, "nobody has tried /shop/app/site.conf", "this replaces one, from ")
+    homes = [fleet.home / f"web{number}" for number in range(3)]
+    for home in homes:
+        home.mkdir()
+        fleet.zkstore("follow", "/shop/app", str(home / "live"), "--once", user="web").ends(0)
+        fleet.spawn("nginx", "-p", str(home), "-c", "live/nginx.conf", "-e", "error.log", cwd=home)
+    wait_until(lambda: all(served(home) == "good" for home in homes))
+    nginx = 'nginx -e /dev/null -p "$PWD"'
+    # nginx reloads in the background, so the health check first waits for the answer that the file asks for.
+    curl = "curl -s -w ' %{http_code}' --unix-socket nginx.sock localhost"
+    health = f'until set -- $({curl}); grep -qF "$2 $1;" live/site.conf; do sleep 0.02; done; test $2 = 200'
+    checks = ("--check", f"{nginx} -tq -c nginx.conf", "--health", health)
+    followers = fleet.follow(3, *checks, then=f"{nginx} -c live/nginx.conf -s reload")
+
+    deploy("retrun 200 typo").ends(1, "the check failed", "no file was written")
+    assert [len(each.ran) for each in followers] == [1, 1, 1]
+    deploy("return 404 broken").ends(1, "health", "1 host went back")
+    assert sorted(len(each.ran) for each in followers) == [1, 1, 3]
+    wait_until(lambda: all(served(home) == "good" for home in homes))
+    assert fleet.stored() == "return 200 good;"
+
+    said = deploy("return 200 better").ends(0, "checking on 3 hosts", "this replaces good", "applied by 3 followers")
+    assert said.count("trying on") == 3
+    assert "nobody has tried" not in said
+    assert [each.ran.count("return 200 better;") for each in followers] == [1, 1, 1]
+    wait_until(lambda: all(served(home) == "better" for home in homes))
+    assert fleet.zkstore("hosts", "/shop/app", user="watcher").ends(0).count("better") == 3
+    assert fleet.admin.get_children("/hosts/trials") == []
+
+
+def test_if_the_last_host_fails_all_are_back_before_push_ends_and_json_tells_of_it(fleet):
+    followers = [*fleet.follow(2), *fleet.follow(1, name="last", then=NOT_BAD)]
+    said = fleet.push({"site.conf": "bad"}, "--json").ends(1, "3 hosts went back")
+    assert [each.ran for each in followers] == [["v1", "bad", "v1"]] * 3
+    told = json.loads(said[said.index("{\n") :])
+    assert (told["outcome"], len(told["waves"]), told["applied"]) == ("stopped", 3, None)
+    assert "last0" in told["problems"][0]
+    assert fleet.stored() == "v1"
+
+
+def test_ctrl_c_writes_nothing_and_the_next_push_may_follow_at_once(fleet):
+    followers = fleet.follow(2)
+    push, first = held_in_first_wave(fleet, followers, "v2")
+    push.signal(signal.SIGINT)
+    push.ends(130, "interrupted; no file was written, and the hosts go back")
+    assert (fleet.stored(), fleet.admin.get_children("/hosts/trials")) == ("v1", [])
+    again = fleet.push({"site.conf": "v3"}).says("checking on")
+    first.release()
+    again.ends(0, "applied by 2")
+    all_run(followers, "v3")
+
+
+def test_a_push_whose_record_is_gone_writes_nothing(fleet):
+    followers = fleet.follow(1)
+    push, first = held_in_first_wave(fleet, followers, "v2")
+    push.signal(signal.SIGSTOP)
+    first.release()
+    wait_until(lambda: fleet.reports()[0].runs.label is None)
+    (record,) = filter(trials.is_record_name, fleet.admin.get_children("/hosts/trials"))
+    fleet.admin.delete(f"/hosts/trials/{record}")
+    push.signal(signal.SIGCONT)
+    push.ends(1, "somebody has deleted its znode")
+    assert (fleet.stored(), first.ran[-1]) == ("v1", "v1")
+
+
+def test_the_hosts_of_a_frozen_pusher_go_back_and_it_writes_nothing_when_it_wakes(fleet):
+    push, first = held_in_first_wave(fleet, fleet.follow(1), "v2")
+    push.signal(signal.SIGSTOP)
+    first.release()
+    all_run([first], "v1")
+    push.signal(signal.SIGCONT)
+    push.ends(1, "session has ended")
+    assert (fleet.stored(), first.ran) == ("v1", ["v1", "v2", "v1"])
+
+
+def test_readers_of_the_path_see_nothing_of_a_trial_but_a_rewritten_listing(fleet):
+    before = fleet.admin.exists("/shop/app/site.conf"), fleet.admin.exists("/shop/app").pzxid
+    push, first = held_in_first_wave(fleet, fleet.follow(1, then=NOT_BAD), "bad")
+    fleet.zkstore("follow", "/shop/app", "once", "--once", user="web").ends(0)
+    assert (fleet.home / "once/site.conf").read_text() == "v1\n"
+    first.release()
+    push.ends(1)
+    assert (fleet.admin.exists("/shop/app/site.conf"), fleet.admin.exists("/shop/app").pzxid) == before
+
+
+def test_a_wave_that_takes_too_long_stops_the_push_which_names_the_host_that_is_not_back(fleet):
+    push, first = held_in_first_wave(fleet, fleet.follow(1), "v2", "--timeout", "3s")
+    push.ends(1, "has not answered within --timeout", "has not gone back yet")
+    first.release()
+    all_run([first], "v1")
+
+
+def test_too_few_hosts_get_no_file_but_at_once_writes(fleet):
+    followers = fleet.follow(1)
+    fleet.push({"site.conf": "v2"}, "--wait", "2", "--timeout", "1s").ends(1, "1 of 2 hosts", "--at-once")
+    assert (fleet.stored(), followers[0].ran) == ("v1", ["v1"])
+    assert fleet.push({}, "--at-once").ends(0).endswith("pushed to /shop/app in one txn\n")
+    fleet.push({"site.conf": "v3"}).ends(0, "trying on")  # The group is still remembered.
+
+
+def test_a_new_host_gets_the_last_good_version_during_a_trial_and_then_the_commit(fleet):
+    push, first = held_in_first_wave(fleet, fleet.follow(1), "v2")
+    (new,) = fleet.follow(1, name="new")
+    first.release()
+    push.ends(0, "applied by 2")
+    assert new.ran == ["v1", "v2"]
+
+
+@pytest.mark.parametrize("second", ["v3", "v1"])
+def test_a_second_push_waits_for_the_first_even_if_it_finds_nothing_to_change(fleet, second):
+    followers = fleet.follow(2)
+    push, first = held_in_first_wave(fleet, followers, "v2")
+    other = fleet.push({"site.conf": second}, folder="other").says("waiting for the push to")
+    first.release()
+    push.ends(0)
+    other.ends(0)
+    assert [each.ran for each in followers] == [["v1", "v2", second]] * 2
+
+
+def test_pushes_of_two_subfolders_queue_for_a_follower_of_both(fleet):
+    fleet.push({"a/site.conf": "a1", "b/site.conf": "b1"}).ends(0)
+    (host,) = fleet.follow(1, file="a/site.conf", then="! grep -q bad live/b/site.conf")
+    host.hold()
+    good = fleet.push({"site.conf": "a2"}, path="/shop/app/a", folder="config/a").says("trying on")
+    bad = fleet.push({"site.conf": "bad"}, path="/shop/app/b", folder="config/b").says("waiting for the push to")
+    host.release()
+    good.ends(0)
+    bad.ends(1)
+    assert [(host.home / "live" / part / "site.conf").read_text() for part in "ab"] == ["a2\n", "b1\n"]
+
+
+def test_a_hand_edit_stops_a_trial_and_a_failed_trial_does_not_make_it_pushs(fleet):
+    followers = fleet.follow(2, then=NOT_BAD)
+    push, first = held_in_first_wave(fleet, followers, "v2")
+    zxid = fleet.admin.set("/shop/app/site.conf", b"by hand\n").mzxid
+    push.says("somebody has changed /shop/app/site.conf")
+    first.release()
+    push.ends(1)
+    all_run(followers, "by hand")
+    fleet.push({"site.conf": "bad"}, "--overwrite", hex(zxid)).ends(1, "stopped")
+    fleet.push({"site.conf": "v3"}).ends(1, f"--overwrite {zxid:#x}")
+    fleet.push({}, "--overwrite", hex(zxid)).ends(0, "trying on")
+
+
+def test_overwrite_still_holds_after_the_trial_has_rewritten_a_listing_that_was_put_back(fleet):
+    fleet.follow(1)
+    zxid = fleet.admin.set("/shop/app", fleet.admin.get("/shop/app")[0]).mzxid
+    fleet.push({"site.conf": "v2"}).ends(1, "rewritten by an undo")
+    fleet.push({}, "--overwrite", hex(zxid)).ends(0, "trying on")
+
+
+def test_a_push_at_once_stops_a_trial(fleet):
+    followers = fleet.follow(2)
+    push, first = held_in_first_wave(fleet, followers, "v2")
+    fleet.push({"site.conf": "urgent"}, "--at-once", folder="other").ends(0)
+    first.release()
+    push.ends(1, "somebody has changed")
+    all_run(followers, "urgent")
+
+
+def test_a_host_that_was_failing_goes_last_and_is_excused_but_fails_the_push(fleet):
+    fleet.follow(1, name="sick", then="false")
+    fleet.follow(1)
+    said = fleet.push({"site.conf": "v2"}).ends(1, "as it was failing before", "pushed to", "1 of 2 followers")
+    assert said.index("web0") < said.index("sick0")
+    assert fleet.stored() == "v2"
+
+
+def test_while_all_hosts_fail_a_cure_is_written_and_another_bad_push_stops_at_the_first(fleet):
+    followers = fleet.follow(2, then=NOT_BAD)
+    fleet.push({"site.conf": "bad"}, "--at-once", "--wait", "2").ends(1, "0 of 2 followers")
+    fleet.push({"site.conf": "bad too"}).ends(1, "failing before, too", "has gone back, but fails")
+    assert sum("bad too" in each.ran for each in followers) == 1
+    fleet.push({"site.conf": "cure"}).ends(0)
+
+
+def test_a_trial_leaves_shared_and_excluded_files_to_their_writers(fleet):
+    options = ("--merge", "flag", "--exclude", "state")
+    fleet.push({"flag": "off"}, *options).ends(0)
+    fleet.admin.create("/shop/app/state", b"0", acl=fleet.admin.get_acls("/shop/app")[0])
+    push, first = held_in_first_wave(fleet, fleet.follow(1), "v2", *options)
+    fleet.admin.set("/shop/app/flag", b"on")
+    fleet.admin.set("/shop/app/state", b"1")
+    first.release()
+    push.ends(0, "keep /shop/app/flag")
+    assert [fleet.stored(name) for name in ("site.conf", "flag", "state")] == ["v2", "on", "1"]
+    assert (first.home / "live/flag").read_text() == "on"
+
+
+def test_only_followers_whose_files_change_try_creates_and_deletes(fleet):
+    fleet.push({"a/site.conf": "a1", "a/old": "1", "b/site.conf": "b1", "c/site.conf": "c1"}).ends(0)
+    (part,) = fleet.follow(1, path="/shop/app/a", name="a", then="test -e live/old || test -e live/new/deep")
+    (file,) = fleet.follow(1, "--file", path="/shop/app/b/site.conf", name="b")
+    (idle,) = fleet.follow(1, path="/shop/app/c", name="c")
+    (fleet.home / "config/a/old").unlink()
+    fleet.push({}, "--delete").ends(1, "1 host went back")
+    files = {"a/new/deep": "2", "b/site.conf": "b2", "site.conf": "v2"}
+    said = fleet.push(files, "--delete").ends(0, "checking on 2 hosts", "applied by 3")
+    assert [line for line in said.splitlines() if "nobody" in line] == ["nobody has tried /shop/app/site.conf"]
+    assert sorted(path.name for path in (part.home / "live").iterdir()) == ["new", "site.conf"]
+    assert (file.ran, idle.ran) == (["b1", "b2"], ["c1"])
+
+
+def test_an_offer_has_the_acl_of_its_file_or_that_of_acl(fleet, hosts, chroot):
+    fleet.push({"secret": "one"}).ends(0)
+    closed = acl(ops="cdrwa", web="r")
+    fleet.admin.set_acls("/shop/app/secret", closed)
+    (fleet.home / "config/secret").write_text("two")
+    (fleet.home / "config/new").write_text("three")
+    given = f"auth::cdrwa,digest:{closed[1].id.id}:r"
+    push, first = held_in_first_wave(fleet, fleet.follow(1), "v2", "--acl", given)
+    offers = {name.rpartition("%2F")[2]: name for name in fleet.admin.get_children("/hosts/trials")}
+    watcher = KazooClient(hosts + chroot, auth_data=[("digest", "watcher:pw")])
+    watcher.start(DEADLINE_S)
+    try:
+        assert watcher.get(f"/hosts/trials/{offers['site.conf']}")[0] == b"v2\n"
+        for name in ("secret", "new"):
+            with pytest.raises(NoAuthError):
+                watcher.get(f"/hosts/trials/{offers[name]}")
+    finally:
+        watcher.stop()
+        watcher.close()
+    first.release()
+    assert "nobody has tried" not in push.ends(0)
+
+
+@pytest.mark.parametrize(("rights", "complaint"), [("ra", "no right"), ("rw", "needs the right `a`")])
+def test_a_missing_right_shows_before_any_host_moves(fleet, rights, complaint):
+    (host,) = fleet.follow(1)
+    fleet.admin.set_acls("/shop/app/site.conf", acl(ops=rights, web="r"))
+    assert "checking on" not in fleet.push({"site.conf": "v2"}).ends(1, complaint)
+    assert (fleet.stored(), host.ran) == ("v1", ["v1"])
+
+
+def test_a_large_file_is_tried_unless_its_offer_exceeds_one_txn(fleet):
+    (host,) = fleet.follow(1)
+    fleet.push({"site.conf": "a" * 900_000}).ends(0, "trying on")
+    fleet.push({"site.conf": "b" * 900_000}, "--max-bytes", "900500").ends(1, "the trial needs a txn of", "--at-once")
+    assert len(host.ran) == 2
+
+
+def test_without_a_place_for_trials_push_creates_it_or_says_that_it_cannot(fleet):
+    fleet.follow(1)
+    fleet.admin.delete("/hosts/trials")
+    fleet.push({"site.conf": "v2"}).ends(0, "there is no trial until", "nobody has tried")
+    fleet.admin.set_acls("/hosts", group_acl := acl(web="cdrwa", ops="cdrwa"))
+    fleet.push({"site.conf": "v3"}).ends(0, "trying on")
+    assert fleet.admin.get_acls("/hosts/trials")[0] == group_acl
+
+
+def test_a_full_quota_shows_before_any_host_moves_and_offers_do_not_count_towards_it(tmp_path):
+    with ServerProcess(tmp_path / "data", "--set", "enforceQuota=true") as server:
+        admin = KazooClient(server.hosts, auth_data=[("digest", "ops:pw")])
+        admin.start(DEADLINE_S)
+        fleet = Fleet(server.hosts, admin, tmp_path)
+        try:
+            fleet.push({"site.conf": "a" * 6000}).ends(0)
+            fleet.zkstore("shell", "setquota", "-B", "7000", "/shop/app").ends(0)
+            fleet.follow(1)
+            fleet.push({"site.conf": "b" * 6000}, *REPORT).ends(0, "trying on")
+            assert "checking on" not in fleet.push({"site.conf": "c" * 8000}).ends(1, "uota")
+        finally:
+            fleet.close()
+            admin.stop()
+            admin.close()
+
+
+def test_a_value_that_a_program_rejects_is_never_written_or_quoted(fleet, hosts, chroot):
+    fleet.push({"workers": "4"}).ends(0)
+    source = f"""
+from zkstore.client import connect_blocking
+with connect_blocking({hosts + chroot!r}, auth=[("digest", b"web:pw")]) as client:
+    with client.setting("/shop/app/workers", int, report="/hosts") as workers:
+        for count in workers.changes():
+            print("workers:", count, flush=True)
+"""
+    program = fleet.spawn(sys.executable, "-c", source)
+    assert "s3cret" not in fleet.push({"workers": "s3cret"}, *REPORT).ends(1, "no file was written")
+    assert fleet.stored("workers") == "4"
+    assert "nobody has tried" not in fleet.push({"workers": "5"}, *REPORT).ends(0, "applied by 1")
+    program.says("workers: 5")
