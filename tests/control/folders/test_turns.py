@@ -439,3 +439,28 @@ def test_a_follower_that_ends_in_a_trial_goes_back_at_its_restart_unless_its_pas
                 assert await host.is_back() == ("1", "one", "")
 
     run(main, "asyncio")
+
+
+@pytest.mark.parametrize("options", [{}, {"path": "/t/a", "is_file": True}])
+def test_an_idle_follower_sends_no_request_even_while_it_repeats_what_has_failed(
+    shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
+) -> None:
+    monkeypatch.setattr(tracking, "HEAL_INTERVAL_S", 0.005)
+
+    async def main() -> None:
+        async with host_of(shared.address, tmp_path, b"bad-health") as host, host.following(**options):
+            async with host.trial({"/t/a": b"2"}) as pusher:
+                await host.passes(pusher)
+            await host.is_back()
+            await until(lambda: host.ran("health")[-3:] == ["bad-health"] * 3)
+            sent, request, count = [], host.reader._session.request, len(host.ran("health"))
+
+            def counted(opcode: int, *rest: Any, **named: Any) -> Any:
+                sent.append(opcode)
+                return request(opcode, *rest, **named)
+
+            monkeypatch.setattr(host.reader._session, "request", counted)
+            await until(lambda: len(host.ran("health")) > count + 10)
+            assert sent == []
+
+    run(main, "asyncio")
