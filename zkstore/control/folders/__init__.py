@@ -6,7 +6,8 @@ For a push, `local_folder` reads the files, and `tree_reading` the znodes, into 
 both. `push_plan` decides the writes, and `push_acls` who may read them. `push_txn` makes them a txn, and `pushing`
 sends it. `trial` lets the hosts try it first: `trial_plan` decides who goes when, and `trial_znodes` tells them.
 
-For a follower, `contents` decides the files, and `settling` when they are due. `following` is the loop. `applying`
-takes the steps on the host: `programs` runs the check and the command, `versions` keeps the files on disk as `copies`,
-and `layouts` links to them. `reporting` tells the log and the group, which `report_group` joins.
+For a follower, `contents` decides the files, and `settling` when they are due. `following` starts it, and `tracking`
+applies each state. `applying` takes the steps on the host: `programs` runs the checks and the command, `versions` keeps
+the files on disk as `copies`, and `layouts` links to them. `reporting` tells the log and the group. In a trial,
+`follower_states` decides, and `turns` acts.
 """
