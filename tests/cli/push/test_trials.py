@@ -312,7 +312,7 @@ def test_without_a_place_for_trials_push_creates_it_or_says_that_it_cannot(fleet
 
 
 def test_a_full_quota_shows_before_any_host_moves_and_offers_do_not_count_towards_it(tmp_path):
-    with ServerProcess(tmp_path / "data", "--set", "enforceQuota=true") as server:
+    with ServerProcess(tmp_path / "data", "--enforce-quota", "true") as server:
         admin = KazooClient(server.hosts, auth_data=[("digest", "ops:pw")])
         admin.start(DEADLINE_S)
         fleet = Fleet(server.hosts, admin, tmp_path)

@@ -105,6 +105,11 @@ class Trial:
         except StoppedError:
             self.state = State.STOPPED
             raise
+        except errors.RequestError as error:
+            if self._rounds is None:
+                raise
+            self.state = State.STOPPED  # The user must still learn whether the hosts are back.
+            raise StoppedError(str(error)) from None
         self.state = State.STOPPED if prepared.plan.is_refused else State.ENDED
         if not self._is_new(prepared):
             self.untried = self._untried_files(prepared)
@@ -118,10 +123,6 @@ class Trial:
             stragglers = rounds.stragglers(self._group.members)
         self.state = State.ENDED
         return stragglers
-
-    @property
-    def has_switched_hosts(self) -> bool:
-        return bool(self._rounds and self._rounds.waves)
 
     async def _run(self) -> Prepared:
         prepared = await pushing.run(self._client, self._push, applies=False)
