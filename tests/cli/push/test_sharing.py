@@ -175,6 +175,16 @@ def test_an_excluded_file_is_not_read(push, program, folder):
     assert program.get_children("/shop/nginx") == ["site.conf"]
 
 
+def test_a_pattern_that_repeats_the_folder_or_the_path_is_refused(push, program, folder):
+    write(folder, {"secrets/key": b"1"})
+    for pattern in (f"{folder}/secrets/", "/shop/secrets"):
+        assert "write '/secrets'" in push("--apply", "--exclude", pattern, code=2)
+    assert not program.exists("/shop")
+    write(folder, {"shop/secrets": b"2"})
+    push("--apply", "--exclude", "/shop/secrets")
+    assert program.get_children("/shop/shop") == []
+
+
 @pytest.mark.parametrize("change", [None, "set", "delete"])
 def test_an_excluded_file_stays_listed_and_stays_whose_it_was(push, program, folder, change):
     push("--apply")
