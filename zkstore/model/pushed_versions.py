@@ -130,7 +130,7 @@ class Listings:
 
 
 def _version(header: Header, *, is_edited: bool) -> PushedVersion | None:
-    # Whoever may write a listing may put any number there, so it gets the checks of a report.
+    # Any writer of a listing may put any number there, so it gets the checks of a report.
     return PushedVersion.from_json(PushedVersion(header.label, header.time_ms, is_edited).to_json())
 
 

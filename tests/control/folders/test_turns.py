@@ -15,7 +15,7 @@ import pytest
 from tests.client.recipes import offering
 from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients, kind, shared  # noqa: F401
 from tests.client.recipes.mirror_steps import Dialler, run
-from tests.control.folders.test_following import follower, quick_retries  # noqa: F401
+from tests.control.folders.followers import follower, quick_retries  # noqa: F401
 from tests.waiting import until
 from zkstore.client import Client, connect
 from zkstore.control.folders import following, tracking, versions

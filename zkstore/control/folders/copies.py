@@ -121,7 +121,7 @@ def _walk(top: Path) -> Iterator[tuple[bytes, os.DirEntry[bytes]]]:
 
 
 def digest(files: Files) -> str:
-    """Return a hash of the names and bytes. Whoever sees it can guess a short secret among them."""
+    """Return a hash of the names and bytes. A user who sees it can guess a short secret among them."""
     hashed = hashlib.sha256()
     for name, data in sorted(files.items()):
         hashed.update(b"%b\0%d\0%b" % (name, -1 if data is None else len(data), data or b""))
