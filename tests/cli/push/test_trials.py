@@ -295,6 +295,13 @@ def test_a_missing_right_shows_before_any_host_moves(fleet, rights, complaint):
     assert (fleet.stored(), host.ran) == ("v1", ["v1"])
 
 
+def test_a_file_that_the_followers_may_not_read_stops_the_push(fleet):
+    (host,) = fleet.follow(1)
+    push = fleet.push({"site.conf": "v2", "key": "secret"}, "--acl", "auth::cdrwa")
+    assert "failing before" not in push.ends(1, "may not read the offer of /shop/app/key", "no file was written")
+    assert (fleet.stored(), host.ran) == ("v1", ["v1"])
+
+
 def test_a_large_file_is_tried_unless_its_offer_exceeds_one_txn(fleet):
     (host,) = fleet.follow(1)
     fleet.push({"site.conf": "a" * 900_000}).ends(0, "trying on")

@@ -80,6 +80,10 @@ class AbstainError(ClientError):
     """A member cannot read an offer, or cannot tell that a pusher has made it. The text is fit for its answer."""
 
 
+class ClosedOfferError(AbstainError):
+    """A pusher has made the offer, but the member may not read one of its files, now or after the push."""
+
+
 class Member:
     """One member of `group`, which follows `path`. `say` gets a line whenever the servers refuse it in a new way.
 
@@ -299,7 +303,7 @@ async def _read_values(ops: Operations, files: Mapping[str, str], record: Stat) 
         for offer in batch:
             match found.get(offer):
                 case NoAuthError():
-                    raise AbstainError(f"it may not read the offer of {files[offer]}")
+                    raise ClosedOfferError(f"it may not read the offer of {files[offer]}")
                 case (data, stat) if stat.mzxid == record.mzxid:
                     values[files[offer]] = data or b""
                 case _:

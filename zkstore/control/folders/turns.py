@@ -7,7 +7,7 @@ from typing import Final
 import anyio
 
 from zkstore.client import Client
-from zkstore.client.recipes.member import AbstainError, Member, Offer, OwnTurn
+from zkstore.client.recipes.member import AbstainError, ClosedOfferError, Member, Offer, OwnTurn
 from zkstore.client.session_lease import SessionLease
 from zkstore.control.folders.applying import Applier
 from zkstore.control.folders.contents import Offered
@@ -187,9 +187,12 @@ class Turns:
         self._tracker.is_due = True  # That attempt repeats and reports whatever has failed here.
 
     async def _read_offer(self, trial: _Trial) -> Offer | None:
-        """Return the offer, or abstain."""
+        """Return the offer, or answer why there is none."""
         try:
             trial.offer = trial.offer or await self._tracker.while_healing(lambda: self._member.read_offer(trial.turn))
+        except* ClosedOfferError as errors:  # One unreadable file would make it refuse all of PATH.
+            trial.was_failing = bool(self._member.report.problem)
+            self._answer(trial, Verdict.FAILED, str(errors.exceptions[0]))
         except* AbstainError as errors:
             self._answer(trial, Verdict.ABSTAINS, str(errors.exceptions[0]))
         return trial.offer
