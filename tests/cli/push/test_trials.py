@@ -180,6 +180,16 @@ def test_a_second_push_waits_for_the_first_even_if_it_finds_nothing_to_change(fl
     assert [each.ran for each in followers] == [["v1", "v2", second]] * 2
 
 
+def test_a_push_whose_hosts_have_left_while_it_was_queued_writes_nothing(fleet):
+    push, first = held_in_first_wave(fleet, fleet.follow(1), "v2")
+    other = fleet.push({"site.conf": "v3"}, "--wait", "1", "--timeout", "1s", folder="other")
+    other.says("waiting for the push to")
+    first.process.signal(signal.SIGTERM)
+    push.ends(1, "has left")
+    other.ends(1, "0 of 1 hosts", "no file was written")
+    assert fleet.stored() == "v1"
+
+
 def test_pushes_of_two_subfolders_queue_for_a_follower_of_both(fleet):
     fleet.push({"a/site.conf": "a1", "b/site.conf": "b1"}).ends(0)
     (host,) = fleet.follow(1, file="a/site.conf", then="! grep -q bad live/b/site.conf")

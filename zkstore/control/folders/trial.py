@@ -2,7 +2,7 @@
 
     state       waits for                       then            or else
     GATHERING   enough hosts in the group       QUEUED          WRITING if nobody can try it; STOPPED at the timeout
-    QUEUED      the end of earlier pushes       TRYING          WRITING if nobody can try it any more
+    QUEUED      the end of earlier pushes       TRYING          as for GATHERING, since hosts may have left
     TRYING      the answers of each round       WRITING         STOPPED if `trial_plan` says so, or a znode changes
     WRITING     the commit                      ENDED           STOPPED if the plan is no longer the tried one
     STOPPED     the hosts' way back             ENDED
@@ -219,6 +219,8 @@ class Trial:
             prepared = await pushing.run(self._client, self._push, applies=False)
             if prepared.plan.is_refused:
                 return prepared
+            if pushing.changes_of(self._push, prepared):
+                await self._wait_for_hosts()  # They may have left while it was queued.
             if not self._can_be_tried(prepared):
                 return None
             try:
