@@ -9,7 +9,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
 
-from tests.cli.push.fleet import Fleet, acl
+from tests.cli.push.fleet import Fleet, Host, acl
 from tests.interop.processes import ServerProcess
 from tests.trials import require
 from tests.waiting import DEADLINE_S, wait_until
@@ -237,6 +237,16 @@ def test_a_host_that_was_failing_goes_last_and_is_excused_but_fails_the_push(fle
     said = fleet.push({"site.conf": "v2"}).ends(1, "as it was failing before", "pushed to", "1 of 2 followers")
     assert said.index("web0") < said.index("sick0")
     assert fleet.stored() == "v2"
+
+
+def test_a_follower_that_may_not_read_its_path_does_not_hold_up_the_others(fleet):
+    fleet.push({"closed/site.conf": "v1"}, "--acl", "auth::cdrwa").ends(0)
+    fleet.follow(1, "--file", path="/shop/app/site.conf")
+    Host(fleet, "locked", "/shop/app/closed")
+    wait_until(lambda: any("may not read" in each.problem for each in fleet.reports()))
+    push = fleet.push({"site.conf": "v2", "closed/site.conf": "v2"})
+    push.says("checking on 1 host").says("nobody has tried /shop/app/closed/site.conf")
+    wait_until(lambda: fleet.stored() == "v2")
 
 
 def test_while_all_hosts_fail_a_cure_is_written_and_another_bad_push_stops_at_the_first(fleet):

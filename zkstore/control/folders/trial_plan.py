@@ -68,8 +68,14 @@ def concerned(members: Members, changed: Collection[str]) -> list[Report]:
     return [
         each
         for each in members.values()
-        if each.id and (each.path in changed or (each.kind is Kind.FOLLOWER and each.path in above))
+        if _takes_turns(each) and (each.path in changed or (each.kind is Kind.FOLLOWER and each.path in above))
     ]
+
+
+def _takes_turns(member: Report) -> bool:
+    """A follower with a problem before its first attempt may not read its path, and would never answer."""
+    is_locked_out = member.kind is Kind.FOLLOWER and member.problem and not member.session_id
+    return bool(member.id) and not is_locked_out
 
 
 def must_queue(top: str, earlier_top: str, members: Members) -> bool:
