@@ -107,6 +107,11 @@ def test_an_offer_gives_the_files_of_its_push_even_if_the_present_state_is_refus
     assert contents_of(subtree(values), "/t", is_file=False, offered=offered).files == files
 
 
+def test_an_offer_below_a_lock_leaves_the_locked_file_as_it_is() -> None:
+    znodes = subtree({"/t": listing.encode(["a"]), "/t/a": b"1", "/t/a/lock": b""})
+    assert contents_of(znodes, "/t", is_file=False, offered=Offered({"/t/a/lock/b": b"2"})).files == {b"a": b"1"}
+
+
 @pytest.mark.parametrize(
     ("offered", "is_file", "problem"),
     [
