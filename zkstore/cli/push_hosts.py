@@ -12,7 +12,7 @@ from zkstore.client import Client, host_tables
 from zkstore.control.folders import pushing
 from zkstore.control.folders.pushing import Prepared, Push
 from zkstore.control.folders.trial import Hosts, State, Trial
-from zkstore.control.folders.trial_znodes import StoppedError
+from zkstore.control.folders.trial_znodes import StoppedError, stop_trials
 from zkstore.model import escaping
 from zkstore.model.hosts import Arrival
 from zkstore.model.reports import Report, head_count
@@ -56,6 +56,15 @@ class Deploy:
                 self._complain(stragglers)
                 if back := sum(map(len, self.waves)) - len(stragglers):
                     _say(f"{counted(back, 'host')} went back")
+        return prepared
+
+    async def write_at_once(self, client: Client, push: Push) -> Prepared:
+        """A write stops a running trial. So must a revert that finds nothing to write, or the trial would undo it."""
+        prepared = await pushing.run(client, push, applies=True)
+        if not (prepared.plan.is_refused or pushing.changes_of(push, prepared)):
+            async with pushing.failing_in_long_outage(client):
+                for path in await stop_trials(client, push):
+                    self.on_note(f"stopped the trial of another push to {path}")
         return prepared
 
     def on_note(self, text: str) -> None:

@@ -231,6 +231,20 @@ def test_a_push_at_once_stops_a_trial(fleet):
     all_run(followers, "urgent")
 
 
+def test_a_revert_at_once_stops_a_trial_of_its_own_files_although_it_writes_nothing(fleet):
+    fleet.push({"part/a": "1"}).ends(0)
+    followers = fleet.follow(2)
+    push, first = held_in_first_wave(fleet, followers, "v2")
+    assert "stopped" not in fleet.push({}, "--at-once", path="/shop/app/part", folder="config/part").ends(0)
+    revert = fleet.push({"site.conf": "v1", "part/a": "1"}, "--at-once", "--wait", "2", folder="other")
+    revert.says("stopped the trial of another push to /shop/app")
+    first.release()
+    revert.ends(0, "applied by 2")
+    assert [each.ran[-1] for each in followers] == ["v1", "v1"]
+    push.ends(1, "no file was written")
+    assert fleet.stored() == "v1"
+
+
 def test_a_host_that_was_failing_goes_last_and_is_excused_but_fails_the_push(fleet):
     fleet.follow(1, name="sick", then="false")
     fleet.follow(1)

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from zkstore import errors
-from zkstore.client import new_acls
+from zkstore.client import host_tables, new_acls
 from zkstore.client.client import Client
 from zkstore.client.recipes.protected import OneShotWatch, retry
 from zkstore.client.restoring import pipelining
@@ -20,7 +20,7 @@ from zkstore.control.folders.push_txn import Pusher, Txn
 from zkstore.control.folders.pushing import Prepared, Push
 from zkstore.model import trial_listing, trials
 from zkstore.model.acl import Acl, is_hidden
-from zkstore.model.pushed_versions import PushedVersion
+from zkstore.model.pushed_versions import PushedVersion, is_within
 from zkstore.model.reports import Report
 from zkstore.model.stat import Stat
 from zkstore.model.trials import Change, Record, Step, Turn
@@ -51,6 +51,30 @@ async def has_place(client: Client, group: str) -> bool:
     except errors.NoAuthError, errors.InvalidAclError, new_acls.AclNeededError:
         return False
     return True
+
+
+async def stop_trials(client: Client, push: Push) -> list[str]:
+    """End each trial that would change the files of `push`, as far as the user can see it. Return their paths."""
+    chroot, group = client._chroot, push.stamp.group
+    if group is None or not chroot.contains(group.encode()):
+        return []
+    try:
+        async with host_tables.watch_group(client, chroot.to_user(group.encode())) as live:
+            found = live.now
+    except errors.NoAuthError:
+        return []
+    top = chroot.to_server(push.top).decode()
+
+    def is_own(path: str) -> bool:
+        return is_within(path, top) and chroot.to_user(path.encode()) not in push.choices.excluded
+
+    tops = {stat.ephemeral_owner: record.path for record, stat in found.records() if any(map(is_own, record.changes))}
+    # Without its record, a trial cannot commit. Without their turns, the hosts go back, even if the pusher hangs.
+    for path, (_, stat) in sorted(found.znodes.items(), key=lambda each: each[1][1].czxid):
+        if stat.ephemeral_owner in tops and trials.is_trial_path(path):
+            with suppress(errors.NoNodeError):
+                await client.retry(client.delete, chroot.to_user(path.encode()))
+    return [chroot.to_user(path.encode()) for path in tops.values()]
 
 
 class TrialZnodes:
