@@ -9,8 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.cli.push import nginx
+from tests.cli.push.fleet import Process
 from tests.interop.ensemble import Ensemble
 from tests.interop.processes import ENVIRONMENT, ForkedProcess, run_zkstore
+from tests.trials import require
 from tests.waiting import wait_until
 from zkstore.client import connect_blocking
 from zkstore.errors import ZkStoreError
@@ -30,7 +33,7 @@ def text_of(path: Path) -> str:
 
 
 class Fleet:
-    """Followers of /app. Each one's service loads `site`, and is ill if that names its host."""
+    """Followers of /app. Each one has a real nginx, which is ill if its answer names its host."""
 
     def __init__(self, home: Path, ensemble: Ensemble, stack: ExitStack) -> None:
         self.home, self.ensemble, self._stack = home, ensemble, stack
@@ -46,15 +49,17 @@ class Fleet:
     def _follow(self, number: int) -> ForkedProcess:
         host = self.home / f"host{number}"
         (host / "live" if number % 2 else host).mkdir(parents=True)  # both layouts
-        step = f"echo >> {self.home}/steps; cd {host}"
-        options = ["--report", "/hosts", "--pause", "0", "--check", step]
-        options += ["--health", f"{step}; ! grep -q {host.name} loaded"]
-        command = ["sh", "-c", f"{step}; cp live/site loaded.$$; mv loaded.$$ loaded"]
+        self._stack.callback(Process(["sh", "-c", nginx.START], host, host / "nginx.log", ENVIRONMENT).kill)
+        step = f"echo >> {self.home}/steps"
+        options = ["--report", "/hosts", "--pause", "0", "--check", f"{step}; {nginx.CHECK}"]
+        options += ["--health", f"{step}; cd {host}; {nginx.HEALTH} && ! echo $answer | grep -q {host.name}"]
+        command = ["sh", "-c", f"{step}; cd {host}; {nginx.RELOAD}"]
         return self._start(f"{host.name}.log", "follow", "/app", str(host / "live"), *options, "--", *command)
 
     def push(self, site: str, *options: str) -> ForkedProcess:
         (self.home / "config").mkdir(exist_ok=True)
-        (self.home / "config/site").write_text(site)
+        (self.home / "config/nginx.conf").write_text(nginx.CONF)
+        (self.home / "config/site.conf").write_text(nginx.site(site))
         return self._start("push.log", "push", str(self.home / "config"), "/app", "--apply", "--label", site, *options)
 
     def deploy(self, site: str) -> ForkedProcess:
@@ -96,7 +101,7 @@ class Fleet:
             thread.join()
 
     def settled(self) -> str:
-        """Wait until no trial is left, and all hosts hold, run and report what PATH holds. Return that `site`."""
+        """Wait until no trial is left, and all hosts hold, serve and report what PATH holds. Return that `site`."""
         return wait_until(self._common_site, self.logs)
 
     def _common_site(self) -> str | None:
@@ -105,14 +110,14 @@ class Fleet:
             members = self.client.children_with_data("/hosts")
             if members.pop("trials", None) and self.client.children("/hosts/trials"):
                 return None
-            site, flag = ((self.client.get(f"/app/{name}")[0] or b"").decode() for name in ("site", "flag"))
+            conf, flag = ((self.client.get(f"/app/{name}")[0] or b"").decode() for name in ("site.conf", "flag"))
+            site = nginx.text_in(conf)
             reports = [Report.decode(data) for data, _ in members.values()]
             said = [(each.runs and each.runs.label, each.answer, bool(each.session_id)) for each in reports]
-            files = [
-                [text_of(self.home / f"host{number}" / name) for name in ("live/site", "loaded", "live/flag")]
-                for number in range(HOSTS)
-            ]
-            if said == [(site, None, True)] * HOSTS and files == [[site, site, flag]] * HOSTS:
+            homes = [self.home / f"host{number}" for number in range(HOSTS)]
+            files = [(text_of(home / "live/site.conf"), text_of(home / "live/flag")) for home in homes]
+            is_held = said == [(site, None, True)] * HOSTS and files == [(conf, flag)] * HOSTS
+            if is_held and all(nginx.served(home) == site for home in homes):
                 return site
         return None
 
@@ -121,6 +126,7 @@ class Fleet:
 
 
 def run_and_check(seed: int, rounds: int, home: Path) -> None:
+    require("nginx", "curl")
     draw = random.Random(seed)
     with closing(Ensemble(home)) as ensemble, ExitStack() as stack:
         ensemble.start()

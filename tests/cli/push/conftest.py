@@ -2,10 +2,12 @@
 
 import os
 import uuid
+from contextlib import closing
 
 import pytest
 from kazoo.client import KazooClient
 
+from tests.cli.push.fleet import Fleet
 from tests.cli.push.steps import write
 from tests.interop.processes import ServerProcess
 from tests.offline.backup.apache_server import ApacheServer, require_apache
@@ -46,6 +48,14 @@ def program(hosts, chroot):
     yield client
     client.stop()
     client.close()
+
+
+@pytest.fixture
+def fleet(request, hosts, chroot, program, tmp_path):
+    """A fleet without hosts, whose first push, v1, has named the group."""
+    with closing(getattr(request, "param", Fleet)(hosts + chroot, program, tmp_path)) as made:
+        made.push_v1()
+        yield made
 
 
 @pytest.fixture

@@ -5,17 +5,22 @@ import shlex
 import signal
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import closing, contextmanager, suppress
 
+import pytest
+from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
+from tests.cli.push import nginx
 from tests.cli.push.steps import write
 from tests.interop.processes import ENVIRONMENT
+from tests.trials import require
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore.model.reports import Report
 
 _RIGHTS = {"r": "read", "w": "write", "c": "create", "d": "delete", "a": "admin"}
 _ZKSTORE = (sys.executable, "-m", "zkstore")
+REPORT = ("--report", "/hosts")
 _HOLD = "while test -e hold; do sleep 0.02; done"
 
 
@@ -29,7 +34,7 @@ SHOP_ACL = acl(ops="cdrwa", web="r", watcher="r")
 class Process:
     """A process in a group of its own, whose output goes to a file."""
 
-    def __init__(self, words, cwd, log):
+    def __init__(self, words, cwd, log, env):
         self._log = log
         with log.open("w") as out:
             self._popen = subprocess.Popen(
@@ -37,7 +42,7 @@ class Process:
                 cwd=cwd,
                 stdout=out,
                 stderr=subprocess.STDOUT,
-                env=ENVIRONMENT,
+                env=env,
                 start_new_session=True,
                 preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
             )
@@ -70,13 +75,20 @@ class Process:
 class Host:
     """A follower, whose command notes the first line of site.conf, and then waits while it is on hold."""
 
-    def __init__(self, fleet, name, path, *options, then="true", file="site.conf"):
+    _RELOAD = "true"
+
+    def __init__(self, fleet, name, path, *options, then="true", file="site.conf", report=REPORT, env=ENVIRONMENT):
         self.home = fleet.home / name
         self.home.mkdir(exist_ok=True)
         (self.home / "ran").touch()
-        command = f"head -n 1 live/{shlex.quote(file)} | cut -c 1-40 >> ran; {_HOLD}; {then}"
-        words = ["follow", path, "live", "--report", "/hosts", "--pause", "0", *options, *fleet.login("web")]
-        self.process = fleet.spawn(*_ZKSTORE, *words, "--", "sh", "-c", command, cwd=self.home)
+        note = f"head -n 1 live/{shlex.quote(file)} | cut -c 1-40 >> ran"
+        command = f"{self._RELOAD} || exit; {note}; {_HOLD}; {then}"
+        words = ["follow", path, "live", *report, "--pause", "0", *options, *fleet.login("web")]
+        self._spawn = lambda: fleet.spawn(*_ZKSTORE, *words, "--", "sh", "-c", command, cwd=self.home, env=env)
+        self.start()
+
+    def start(self):
+        self.process = self._spawn()
 
     @property
     def ran(self):
@@ -89,8 +101,24 @@ class Host:
         (self.home / "hold").unlink()
 
 
+class NginxHost(Host):
+    """Its command first reloads a real nginx. `ran` has the texts of `nginx.site`."""
+
+    _RELOAD = nginx.RELOAD
+
+    def __init__(self, fleet, name, *arguments, **keywords):
+        super().__init__(fleet, name, *arguments, **keywords)
+        fleet.spawn("sh", "-c", nginx.START, cwd=self.home)
+
+    @property
+    def ran(self):
+        return [nginx.text_in(line) for line in super().ran]
+
+
 class Fleet:
     """`admin` is a kazoo client with the pusher's and the followers' logins. The ACLs are those of the manual."""
+
+    _HOST = Host
 
     def __init__(self, servers, admin, home):
         self._servers = servers
@@ -102,6 +130,19 @@ class Fleet:
         admin.create("/hosts", acl=acl(web="cdrwa", ops="r", watcher="r"))
         admin.create("/hosts/trials", acl=SHOP_ACL)
 
+    @classmethod
+    @contextmanager
+    def on(cls, servers, home):
+        """Yield a fleet that has the servers to itself."""
+        admin = KazooClient(servers, timeout=DEADLINE_S, auth_data=[("digest", "ops:pw")])
+        admin.start(DEADLINE_S)
+        try:
+            with closing(cls(servers, admin, home)) as fleet:
+                yield fleet
+        finally:
+            admin.stop()
+            admin.close()
+
     def close(self):
         for process in self._processes:
             process.kill()
@@ -109,8 +150,8 @@ class Fleet:
     def login(self, user):
         return "--server", self._servers, "--auth", f"digest:{user}:pw"
 
-    def spawn(self, *words, cwd=None):
-        self._processes.append(Process(words, cwd or self.home, self.home / f"{len(self._processes)}.log"))
+    def spawn(self, *words, cwd=None, env=ENVIRONMENT):
+        self._processes.append(Process(words, cwd or self.home, self.home / f"{len(self._processes)}.log", env))
         return self._processes[-1]
 
     def zkstore(self, *words, user="ops"):
@@ -120,10 +161,14 @@ class Fleet:
         write(self.home / folder, {name: f"{text}\n".encode() for name, text in files.items()})
         return self.zkstore("push", folder, path, "--apply", *options)
 
+    def push_v1(self):
+        """Make the first push, which names the group."""
+        self.push({"site.conf": "v1"}, *REPORT, "--wait", "0", "--label", "one").ends(0)
+
     def follow(self, count, *options, path="/shop/app", name="web", **keywords):
         """Start followers, and wait until they have reported their first attempts."""
         before = len(self.reports())
-        hosts = [Host(self, f"{name}{number}", path, *options, **keywords) for number in range(count)]
+        hosts = [self._HOST(self, f"{name}{number}", path, *options, **keywords) for number in range(count)]
         wait_until(lambda: sum(bool(each.zxid) for each in self.reports()) == before + count, hosts[0].process.said)
         return hosts
 
@@ -135,3 +180,53 @@ class Fleet:
 
     def stored(self, name="site.conf"):
         return self.admin.get(f"/shop/app/{name}")[0].decode().strip()
+
+
+class NginxFleet(Fleet):
+    """Each host has a real nginx. Tests give and get site.conf as the text of `nginx.site`, or give a whole line."""
+
+    _HOST = NginxHost
+
+    def __init__(self, *arguments):
+        require("nginx", "curl")
+        super().__init__(*arguments)
+
+    def push(self, files, *options, **keywords):
+        sites = {name: text if text.endswith(";") else nginx.site(text) for name, text in files.items()}
+        return super().push({"nginx.conf": nginx.CONF, **sites}, *options, **keywords)
+
+    def follow(self, count, *options, **keywords):
+        """A host fails its health check if nginx serves an error, or while it has a file `sick`."""
+        checks = ("--check", nginx.CHECK, "--health", f"test ! -e sick || exit; {nginx.HEALTH}")
+        return super().follow(count, *checks, *options, **keywords)
+
+    def stored(self):
+        return nginx.text_in(super().stored())
+
+
+with_nginx = pytest.mark.parametrize("fleet", [NginxFleet], indirect=True, ids=["nginx"])
+
+
+def all_serve(followers, text):
+    """Wait until each follower's last command was for `text`, and its nginx answers with that."""
+
+    def seen():
+        return [(each.ran[-1:], nginx.served(each.home)) for each in followers]
+
+    wait_until(lambda: seen() == [([text], text)] * len(followers), seen)
+
+
+def next_to_run(followers, text, push):
+    return wait_until(lambda: next((each for each in followers if each.ran[-1] == text), None), lambda: push.said)
+
+
+def held_in_first_wave(fleet, followers, text, *options):
+    """Start a push, and return it with the follower that has switched, whose command waits for `release`."""
+    for each in followers:
+        each.hold()
+    push = fleet.push({"site.conf": text}, *options)
+    first = next_to_run(followers, text, push)
+    for each in followers:
+        if each is not first:
+            each.release()
+    return push, first

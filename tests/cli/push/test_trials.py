@@ -2,95 +2,54 @@
 
 import json
 import signal
-import subprocess
 import sys
 
 import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
 
-from tests.cli.push.fleet import Fleet, Host, acl
+from tests.cli.push import nginx
+from tests.cli.push.fleet import REPORT, Fleet, Host, acl, all_serve, held_in_first_wave, with_nginx
 from tests.interop.processes import ServerProcess
-from tests.trials import require
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore.model import trials
 
 pytestmark = pytest.mark.heavy
 
-REPORT = ("--report", "/hosts")
 NOT_BAD = "! grep -q bad live/site.conf"
-NGINX = """daemon off; pid nginx.pid; events {}
-http { access_log off; client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp;
-       scgi_temp_path tmp; server { listen unix:nginx.sock; include site.conf; } }"""
-
-
-@pytest.fixture
-def fleet(hosts, chroot, program, tmp_path):
-    """A fleet without hosts, whose first push, v1, has named the group."""
-    made = Fleet(hosts + chroot, program, tmp_path)
-    try:
-        made.push({"site.conf": "v1"}, *REPORT, "--wait", "0", "--label", "one").ends(0)
-        yield made
-    finally:
-        made.close()
 
 
 def all_run(followers, text):
     wait_until(lambda: all(each.ran[-1] == text for each in followers), lambda: [each.ran for each in followers])
 
 
-def held_in_first_wave(fleet, followers, text, *options):
-    """Start a push, and return it with the follower that has switched, whose command waits for `release`."""
-    for each in followers:
-        each.hold()
-    push = fleet.push({"site.conf": text}, *options)
-    first = wait_until(lambda: next((each for each in followers if each.ran[-1] == text), None), lambda: push.said)
-    for each in followers:
-        if each is not first:
-            each.release()
-    return push, first
-
-
+@with_nginx
 def test_nginx_gets_a_good_push_in_waves_and_a_bad_one_stops_at_the_check_or_the_first_host(fleet):
-    require("nginx", "curl")
+    def deploy(text):
+        return fleet.push({"site.conf": text}, "--label", text)
 
-    def served(home):
-        curl = ["curl", "-s", "--unix-socket", "nginx.sock", "localhost"]
-        return subprocess.run(curl, cwd=home, capture_output=True, text=True, check=False).stdout
+    deploy("good").ends(0, "nobody has tried /shop/app/site.conf", "this replaces one, from ")
+    followers = fleet.follow(3)
+    all_serve(followers, "good")
 
-    def deploy(line):
-        return fleet.push({"site.conf": f"{line};", "nginx.conf": NGINX}, "--label", line.split()[-1])
-
-    deploy("return 200 good").ends(0, "nobody has tried /shop/app/site.conf", "this replaces one, from ")
-    homes = [fleet.home / f"web{number}" for number in range(3)]
-    for home in homes:
-        home.mkdir()
-        fleet.zkstore("follow", "/shop/app", str(home / "live"), "--once", user="web").ends(0)
-        fleet.spawn("nginx", "-p", str(home), "-c", "live/nginx.conf", "-e", "error.log", cwd=home)
-    wait_until(lambda: all(served(home) == "good" for home in homes))
-    nginx = 'nginx -e /dev/null -p "$PWD"'
-    # nginx reloads in the background, so the health check first waits for the answer that the file asks for.
-    curl = "curl -s -w ' %{http_code}' --unix-socket nginx.sock localhost"
-    health = f'until set -- $({curl}); grep -qF "$2 $1;" live/site.conf; do sleep 0.02; done; test $2 = 200'
-    checks = ("--check", f"{nginx} -tq -c nginx.conf", "--health", health)
-    followers = fleet.follow(3, *checks, then=f"{nginx} -c live/nginx.conf -s reload")
-
-    deploy("retrun 200 typo").ends(1, "the check failed", "no file was written")
+    deploy("retrun 200 typo;").ends(1, "the check failed", "no file was written")
     assert [len(each.ran) for each in followers] == [1, 1, 1]
-    deploy("return 404 broken").ends(1, "health", "1 host went back")
+    all_serve(followers, "good")
+    deploy("broken").ends(1, "health", "1 host went back")
     assert sorted(len(each.ran) for each in followers) == [1, 1, 3]
-    wait_until(lambda: all(served(home) == "good" for home in homes))
-    assert fleet.stored() == "return 200 good;"
+    all_serve(followers, "good")
+    assert fleet.stored() == "good"
 
-    said = deploy("return 200 better").ends(0, "checking on 3 hosts", "this replaces good", "applied by 3 followers")
+    said = deploy("better").ends(0, "checking on 3 hosts", "this replaces good", "applied by 3 followers")
     assert said.count("trying on") == 3
     assert "nobody has tried" not in said
-    assert [each.ran.count("return 200 better;") for each in followers] == [1, 1, 1]
-    wait_until(lambda: all(served(home) == "better" for home in homes))
+    assert [each.ran.count("better") for each in followers] == [1, 1, 1]
+    all_serve(followers, "better")
     assert fleet.zkstore("hosts", "/shop/app", user="watcher").ends(0).count("better") == 3
     assert fleet.admin.get_children("/hosts/trials") == []
 
 
+@with_nginx
 def test_if_the_last_host_fails_all_are_back_before_push_ends_and_json_tells_of_it(fleet):
     followers = [*fleet.follow(2), *fleet.follow(1, name="last", then=NOT_BAD)]
     said = fleet.push({"site.conf": "bad"}, "--json").ends(1, "3 hosts went back")
@@ -98,19 +57,22 @@ def test_if_the_last_host_fails_all_are_back_before_push_ends_and_json_tells_of_
     told = json.loads(said[said.index("{\n") :])
     assert (told["outcome"], len(told["waves"]), told["applied"]) == ("stopped", 3, None)
     assert "last0" in told["problems"][0]
+    all_serve(followers, "v1")
     assert fleet.stored() == "v1"
 
 
+@with_nginx
 def test_ctrl_c_writes_nothing_and_the_next_push_may_follow_at_once(fleet):
     followers = fleet.follow(2)
     push, first = held_in_first_wave(fleet, followers, "v2")
+    all_serve([first], "v2")
     push.signal(signal.SIGINT)
     push.ends(130, "interrupted; no file was written, and the hosts go back")
     assert (fleet.stored(), fleet.admin.get_children("/hosts/trials")) == ("v1", [])
     again = fleet.push({"site.conf": "v3"}).says("checking on")
     first.release()
     again.ends(0, "applied by 2")
-    all_run(followers, "v3")
+    all_serve(followers, "v3")
 
 
 def test_a_push_whose_record_is_gone_writes_nothing(fleet):
@@ -126,11 +88,13 @@ def test_a_push_whose_record_is_gone_writes_nothing(fleet):
     assert (fleet.stored(), first.ran[-1]) == ("v1", "v1")
 
 
+@with_nginx
 def test_the_hosts_of_a_frozen_pusher_go_back_and_it_writes_nothing_when_it_wakes(fleet):
     push, first = held_in_first_wave(fleet, fleet.follow(1), "v2")
+    all_serve([first], "v2")
     push.signal(signal.SIGSTOP)
     first.release()
-    all_run([first], "v1")
+    all_serve([first], "v1")
     push.signal(signal.SIGCONT)
     push.ends(1, "session has ended")
     assert (fleet.stored(), first.ran) == ("v1", ["v1", "v2", "v1"])
@@ -161,15 +125,20 @@ def test_too_few_hosts_get_no_file_but_at_once_writes(fleet):
     fleet.push({"site.conf": "v3"}).ends(0, "trying on")  # The group is still remembered.
 
 
+@with_nginx
 def test_a_new_host_gets_the_last_good_version_during_a_trial_and_then_the_commit(fleet):
     push, first = held_in_first_wave(fleet, fleet.follow(1), "v2")
     (new,) = fleet.follow(1, name="new")
+    all_serve([new], "v1")
+    all_serve([first], "v2")
     first.release()
     push.ends(0, "applied by 2")
     assert new.ran == ["v1", "v2"]
+    all_serve([first, new], "v2")
 
 
 @pytest.mark.parametrize("second", ["v3", "v1"])
+@with_nginx
 def test_a_second_push_waits_for_the_first_even_if_it_finds_nothing_to_change(fleet, second):
     followers = fleet.follow(2)
     push, first = held_in_first_wave(fleet, followers, "v2")
@@ -178,6 +147,7 @@ def test_a_second_push_waits_for_the_first_even_if_it_finds_nothing_to_change(fl
     push.ends(0)
     other.ends(0)
     assert [each.ran for each in followers] == [["v1", "v2", second]] * 2
+    all_serve(followers, second)
 
 
 def test_a_push_whose_hosts_have_left_while_it_was_queued_writes_nothing(fleet):
@@ -202,17 +172,20 @@ def test_pushes_of_two_subfolders_queue_for_a_follower_of_both(fleet):
     assert [(host.home / "live" / part / "site.conf").read_text() for part in "ab"] == ["a2\n", "b1\n"]
 
 
+@with_nginx
 def test_a_hand_edit_stops_a_trial_and_a_failed_trial_does_not_make_it_pushs(fleet):
-    followers = fleet.follow(2, then=NOT_BAD)
+    followers = fleet.follow(2)
     push, first = held_in_first_wave(fleet, followers, "v2")
-    zxid = fleet.admin.set("/shop/app/site.conf", b"by hand\n").mzxid
+    zxid = fleet.admin.set("/shop/app/site.conf", nginx.site("by hand").encode()).mzxid
     push.says("somebody has changed /shop/app/site.conf")
     first.release()
     push.ends(1)
-    all_run(followers, "by hand")
-    fleet.push({"site.conf": "bad"}, "--overwrite", hex(zxid)).ends(1, "stopped")
+    all_serve(followers, "by hand")
+    fleet.push({"site.conf": "broken"}, "--overwrite", hex(zxid)).ends(1, "stopped")
+    all_serve(followers, "by hand")
     fleet.push({"site.conf": "v3"}).ends(1, f"--overwrite {zxid:#x}")
     fleet.push({}, "--overwrite", hex(zxid)).ends(0, "trying on")
+    all_serve(followers, "v3")
 
 
 def test_overwrite_still_holds_after_the_trial_has_rewritten_a_listing_that_was_put_back(fleet):
@@ -222,13 +195,14 @@ def test_overwrite_still_holds_after_the_trial_has_rewritten_a_listing_that_was_
     fleet.push({}, "--overwrite", hex(zxid)).ends(0, "trying on")
 
 
+@with_nginx
 def test_a_push_at_once_stops_a_trial(fleet):
     followers = fleet.follow(2)
     push, first = held_in_first_wave(fleet, followers, "v2")
     fleet.push({"site.conf": "urgent"}, "--at-once", folder="other").ends(0)
     first.release()
     push.ends(1, "somebody has changed")
-    all_run(followers, "urgent")
+    all_serve(followers, "urgent")
 
 
 def test_a_revert_at_once_stops_a_trial_of_its_own_files_although_it_writes_nothing(fleet):
@@ -245,12 +219,17 @@ def test_a_revert_at_once_stops_a_trial_of_its_own_files_although_it_writes_noth
     assert fleet.stored() == "v1"
 
 
+@with_nginx
 def test_a_host_that_was_failing_goes_last_and_is_excused_but_fails_the_push(fleet):
-    fleet.follow(1, name="sick", then="false")
-    fleet.follow(1)
+    followers = [*fleet.follow(1, name="sick"), *fleet.follow(1)]
+    (sickness := followers[0].home / "sick").touch()
     said = fleet.push({"site.conf": "v2"}).ends(1, "as it was failing before", "pushed to", "1 of 2 followers")
     assert said.index("web0") < said.index("sick0")
     assert fleet.stored() == "v2"
+    all_serve(followers, "v2")
+    fleet.zkstore("hosts", "/shop/app", user="watcher").ends(1, "health")
+    sickness.unlink()
+    wait_until(lambda: not any(each.problem for each in fleet.reports()))
 
 
 def test_a_follower_that_may_not_read_its_path_does_not_hold_up_the_others(fleet):
@@ -263,12 +242,15 @@ def test_a_follower_that_may_not_read_its_path_does_not_hold_up_the_others(fleet
     wait_until(lambda: fleet.stored() == "v2")
 
 
+@with_nginx
 def test_while_all_hosts_fail_a_cure_is_written_and_another_bad_push_stops_at_the_first(fleet):
-    followers = fleet.follow(2, then=NOT_BAD)
-    fleet.push({"site.conf": "bad"}, "--at-once", "--wait", "2").ends(1, "0 of 2 followers")
-    fleet.push({"site.conf": "bad too"}).ends(1, "failing before, too", "has gone back, but fails")
-    assert sum("bad too" in each.ran for each in followers) == 1
+    followers = fleet.follow(2)
+    fleet.push({"site.conf": "broken"}, "--at-once", "--wait", "2").ends(1, "0 of 2 followers")
+    fleet.push({"site.conf": "broken too"}).ends(1, "failing before, too", "has gone back, but fails")
+    assert sum("broken too" in each.ran for each in followers) == 1
+    all_serve(followers, "broken")
     fleet.push({"site.conf": "cure"}).ends(0)
+    all_serve(followers, "cure")
 
 
 def test_a_trial_leaves_shared_and_excluded_files_to_their_writers(fleet):
@@ -343,30 +325,26 @@ def test_a_large_file_is_tried_unless_its_offer_exceeds_one_txn(fleet):
     assert len(host.ran) == 2
 
 
+@with_nginx
 def test_without_a_place_for_trials_push_creates_it_or_says_that_it_cannot(fleet):
-    fleet.follow(1)
+    followers = fleet.follow(1)
     fleet.admin.delete("/hosts/trials")
     fleet.push({"site.conf": "v2"}).ends(0, "there is no trial until", "nobody has tried")
+    all_serve(followers, "v2")
     fleet.admin.set_acls("/hosts", group_acl := acl(web="cdrwa", ops="cdrwa"))
     fleet.push({"site.conf": "v3"}).ends(0, "trying on")
     assert fleet.admin.get_acls("/hosts/trials")[0] == group_acl
+    all_serve(followers, "v3")
 
 
 def test_a_full_quota_shows_before_any_host_moves_and_offers_do_not_count_towards_it(tmp_path):
-    with ServerProcess(tmp_path / "data", "--enforce-quota", "true") as server:
-        admin = KazooClient(server.hosts, auth_data=[("digest", "ops:pw")])
-        admin.start(DEADLINE_S)
-        fleet = Fleet(server.hosts, admin, tmp_path)
-        try:
-            fleet.push({"site.conf": "a" * 6000}).ends(0)
-            fleet.zkstore("shell", "setquota", "-B", "7000", "/shop/app").ends(0)
-            fleet.follow(1)
-            fleet.push({"site.conf": "b" * 6000}, *REPORT).ends(0, "trying on")
-            assert "checking on" not in fleet.push({"site.conf": "c" * 8000}).ends(1, "uota")
-        finally:
-            fleet.close()
-            admin.stop()
-            admin.close()
+    server = ServerProcess(tmp_path / "data", "--enforce-quota", "true")
+    with server, Fleet.on(server.hosts, tmp_path) as fleet:
+        fleet.push({"site.conf": "a" * 6000}).ends(0)
+        fleet.zkstore("shell", "setquota", "-B", "7000", "/shop/app").ends(0)
+        fleet.follow(1)
+        fleet.push({"site.conf": "b" * 6000}, *REPORT).ends(0, "trying on")
+        assert "checking on" not in fleet.push({"site.conf": "c" * 8000}).ends(1, "uota")
 
 
 def test_a_value_that_a_program_rejects_is_never_written_or_quoted(fleet, hosts, chroot):
