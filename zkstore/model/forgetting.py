@@ -5,12 +5,15 @@ still exists. A placeholder of the same length replaces the data, so that every 
 Stats and ACLs are not changed.
 """
 
+from __future__ import annotations
+
 from bisect import bisect_right
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from zkstore.model import record as records_
-from zkstore.model import trials, txns
+from zkstore.model import txns
+lazy from zkstore.model import trials
 
 SCRATCH: Final = b"/zookeeper/forget-"
 """The prefix of scratch znodes, which hold random data.

@@ -155,9 +155,11 @@ async def _list_paths(client: Client, top: str, on_listed: Callable[[int], None]
             names = await list_names(path)
             paths.extend(parent + b"/" + name.encode() for name in names)
             return None, names
-        paths.extend(parent + b"/" + name for name in listing.children)
-        children = zip(listing.children, listing.stats, strict=True)
-        return None, [name.decode() for name, stat in children if stat.num_children]
+        children = listing.children
+        to_visit = [name.decode() for name, stat in zip(children, listing.stats, strict=True) if stat.num_children]
+        del listing  # Its Stats take far more memory than the paths will.
+        paths.extend(parent + b"/" + name for name in children)
+        return None, to_visit
 
     async for _ in pipelining.subtrees([top], visit, lambda _: True):
         on_listed(len(paths))

@@ -3,6 +3,8 @@
 `advice` tells the user what to do after a ChangedSinceError.
 """
 
+from __future__ import annotations
+
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -14,7 +16,7 @@ from zkstore.model import record
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.stat import Stat
-from zkstore.model.trial_listing import is_only_rewritten
+lazy from zkstore.model.trial_listing import is_only_rewritten
 
 
 class ChangedSinceError(errors.StorageError):
