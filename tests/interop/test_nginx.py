@@ -51,8 +51,8 @@ class Host:
     def push(self, *options: str) -> subprocess.CompletedProcess[str]:
         return run_zkstore("push", str(self.config), "/shop", "--apply", "--server", self.servers, *options)
 
-    def push_and_wait(self) -> subprocess.CompletedProcess[str]:
-        return self.push(*_GROUP, "--wait", "1", "--timeout", f"{DEADLINE_S:.0f}s")
+    def push_and_wait(self, *options: str) -> subprocess.CompletedProcess[str]:
+        return self.push(*_GROUP, "--wait", "1", "--timeout", f"{DEADLINE_S:.0f}s", *options)
 
     def deploy(self, word: str) -> None:
         self.write(word)
@@ -162,9 +162,10 @@ def test_a_full_disk_keeps_the_last_copy_and_the_push_arrives_once_there_is_room
         host.start()
         ballast = fill(disk)
         host.write("two")
-        done = host.push_and_wait()
-        assert (done.returncode, "No space left on device" in done.stderr) == (1, True), done.stderr
-        host.assert_keeps("one")
+        for options in ((), ("--at-once",)):  # The trial stops, and only the second push is written.
+            done = host.push_and_wait(*options)
+            assert (done.returncode, "No space left on device" in done.stderr) == (1, True), done.stderr
+            host.assert_keeps("one")
         ballast.unlink()
         host.wait_for("two")
 
@@ -174,7 +175,7 @@ def test_a_follower_that_was_killed_finishes_its_work_at_its_next_start(host: Ho
     host.start()
     (trigger := host.home / f"kill-in-{step}").touch()
     host.write("two")
-    assert host.push().returncode == 0
+    assert host.push("--at-once").returncode == 0
     wait_until(lambda: not host.follower.is_running)
     assert host.follower.exit_code == -signal.SIGKILL
     if step == "check":
