@@ -13,6 +13,9 @@ import pytest
 from tools.crash.corruption import bad_page
 from tools.crash.corruption.bad_page import PAGE_BYTES, BadPage
 
+# The tool forks, and Python warns of that because every xdist worker has threads.
+pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+
 PAGES = 6
 BAD = 3
 

@@ -11,6 +11,9 @@ from tools.crash.corruption.damage import DirectoryDamage
 from tools.crash.corruption.sample_store import Sample
 from tools.crash.corruption.trial import HEALED, RIGHT, WRONG, Run, TrialResult
 
+# The tool forks, and Python warns of that because every xdist worker has threads.
+pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+
 
 def test_a_passing_sweep_prints_a_table_of_outcomes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     arguments = ["--only", "format", "--kind", "byte", "--every", "400", "--flips", "0", "--directory", str(tmp_path)]

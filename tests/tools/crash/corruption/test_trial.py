@@ -25,6 +25,9 @@ from zkstore.storage.recovery import Recovered
 from zkstore.storage.segment_chain import SegmentEnd
 from zkstore.storage.store import Store
 
+# The tool forks, and Python warns of that because every xdist worker has threads.
+pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+
 NONE = DirectoryDamage("format", "none")
 """An unchanged copy."""
 
