@@ -52,7 +52,7 @@ def test_another_users_profile_is_copied_and_no_folder_changes_hands(tmp_path: P
     (folder := tmp_path / "ensemble/client-shop").mkdir(parents=True)
     (folder / "profile.toml").write_text('server = "a"')
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Path, "is_dir", refuse)  # Only its owner can enter the folder with the ensemble's keys.
+        patch.setattr(Path, "stat", refuse)  # Only its owner can enter the folder with the ensemble's keys.
         with pytest.raises(ConfigError, match="give this user a copy of the profile") as error:
             read_profile(folder)
     assert "chown" not in str(error.value)

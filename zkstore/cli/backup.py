@@ -17,6 +17,7 @@ from zkstore.cli.common.parsing import Parser, byte_count, positive
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.client import connect_string
+from zkstore.common import file_status
 from zkstore.common.clock import wall_ms
 from zkstore.control.committed import why_stopped_member_lags
 from zkstore.errors import (
@@ -139,16 +140,16 @@ def _log_in_as_owner_if_needed(options: argparse.Namespace) -> None:
 def _is_file_forgotten(options: argparse.Namespace) -> bool:
     """Return whether the only argument names what to back up, and not where to write."""
     file: Path = options.file
-    if file.is_dir() and not options.keep:
+    if file_status.is_dir(file) and not options.keep:
         return True
     if options.server is not None:
         return False
-    return live_source.is_address(file) or (file.is_dir() and any_source.identify(file).is_own)
+    return live_source.is_address(file) or (file_status.is_dir(file) and any_source.identify(file).is_own)
 
 
 def _back_up(options: argparse.Namespace, report: Report) -> Result:
     is_piped = str(options.file) == "-"
-    if not is_piped and options.file.is_file() and not options.force and not options.keep:
+    if not is_piped and file_status.is_file(options.file) and not options.force and not options.keep:
         advice = "Name another file, or add --force to replace it"
         if options.source is None:
             advice += f" by a backup of {options.server}. If you meant it as the SOURCE, name the new FILE after it"
@@ -227,7 +228,7 @@ def _output(path: Path, progress: Callable[[str], None]) -> Iterator[BinaryIO]:
 
 def _is_online(options: argparse.Namespace) -> bool:
     source: Path | None = options.source
-    return source is None or (not source.exists() and bool(live_source.ADDRESSES.fullmatch(str(source))))
+    return source is None or (not file_status.exists(source) and bool(live_source.ADDRESSES.fullmatch(str(source))))
 
 
 def _room_check(file: Path, rotation: Rotation | None) -> live_source.RoomCheck:

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 lazy import tomllib
 
 from zkstore.client import connect_string
-from zkstore.common import decoding
+from zkstore.common import decoding, file_status
 from zkstore.errors import ConfigError
 lazy from zkstore.client.session.connection import TlsDialler, dial_tcp
 lazy from zkstore.client.session.tls_files import TlsFiles
@@ -68,7 +68,7 @@ def load(name: str | os.PathLike[str]) -> Profile:
     """Read a profile, given its file or its folder. Raises ConfigError, whose message never contains a password."""
     path = Path(os.path.expanduser(name))  # noqa: PTH111 - pathlib raises if it does not know the user
     try:
-        path = path / FILE_NAME if path.is_dir() else path
+        path = path / FILE_NAME if file_status.is_dir(path) else path
         with path.open("rb") as file:
             content = file.read(_BYTES_MAX + 1)
     except OSError as error:

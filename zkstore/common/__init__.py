@@ -10,6 +10,7 @@ decoding     text files in any Unicode encoding
 descendants  finding and signalling all processes below one process
 durations    durations with units, as text
 failpoints   named places at which tests inject crashes, delays and errors
+file_status  whether a path exists, with an error where that is unknown
 gssapi       Kerberos, through the system's library
 ipv6_zones   IPv6 addresses that name an interface
 log_throttle a limit on repeated log lines

@@ -19,6 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.common.clock import wall_ms
 from zkstore.common.durations import duration_text
 from zkstore.model import zxid as zxids
@@ -91,7 +92,7 @@ def is_running_member(info: SourceInfo) -> bool:
         addresses = addresses_file.parse((info.path / addresses_file.NAME).read_text(encoding="utf-8"))
         if addresses.client_ports:
             return bool(addresses.members)
-    return bool(info.ensemble_id) or (info.path / backup_markers.SYNCED).exists()
+    return bool(info.ensemble_id) or file_status.exists(info.path / backup_markers.SYNCED)
 
 
 def why_not_live(info: SourceInfo) -> str | None:
@@ -100,17 +101,19 @@ def why_not_live(info: SourceInfo) -> str | None:
         return "these are Apache ZooKeeper's files, which do not show whether their server is current"
     if info.kind != "data directory":
         return f"this is a {info.kind}, which lacks all later writes"
-    if not info.path.is_dir():
+    if not file_status.is_dir(info.path):
         return "this is an archive, which lacks all later writes"
     return why_stopped_member_lags(info)
 
 
 def why_stopped_member_lags(info: SourceInfo) -> str | None:
     """Say how far a stopped member's data directory may be behind. For any other source, return None."""
-    if info.is_apaches or info.kind != "data directory" or not info.path.is_dir():
+    if info.is_apaches or info.kind != "data directory" or not file_status.is_dir(info.path):
         return None
     # A member that has never joined has no ensemble id, and no data.
-    is_member = info.ensemble_id or any((info.path / name).exists() for name in (backup_markers.SYNCED, MY_ID_FILE))
+    is_member = info.ensemble_id or any(
+        file_status.exists(info.path / name) for name in (backup_markers.SYNCED, MY_ID_FILE)
+    )
     if is_member and not info.holder:
         return f"this member is stopped. {unknown_lag_text(info.end.zxid, info.last_time_ms)}"
     return None
@@ -127,7 +130,7 @@ def _polls() -> Iterator[None]:
 
 def _sync(data_dir: Path) -> _SyncResult:
     """Have the directory's server sync with its leader."""
-    if (data_dir / backup_markers.SYNCED).exists():
+    if file_status.exists(data_dir / backup_markers.SYNCED):
         before = backup_markers.read_synced(data_dir)
         has_begun = False
         with backup_markers.sync_requests(data_dir) as ask:

@@ -4,6 +4,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 
+from zkstore.common import file_status
 from zkstore.errors import ConfigError, StorageError
 from zkstore.offline.apache import layout, snappy
 from zkstore.offline.backup import compressed_files
@@ -34,14 +35,16 @@ def detect(path: Path) -> tuple[ImportKind, Path, Path | None]:
     Raises StorageError if `path` does not exist, or is a kind of file that users often name by mistake.
     """
     reject_dangling_link(path)
-    if not path.exists():
+    if not file_status.exists(path):
         raise StorageError(
             "there is no such file or directory",
             where=path,
             advice="Name the dataDir of an Apache ZooKeeper server, its zoo.cfg, or a tree in JSON lines",
         )
-    if not path.is_file():  # A pipe can be read only once, so take it for JSON lines without looking into it.
-        return ImportKind.DIRECTORY if path.is_dir() else ImportKind.LINES, path, None
+    if not file_status.is_file(
+        path
+    ):  # A pipe can be read only once, so take it for JSON lines without looking into it.
+        return ImportKind.DIRECTORY if file_status.is_dir(path) else ImportKind.LINES, path, None
 
     try:
         with compressed_files.opened(path) as content:
@@ -84,7 +87,7 @@ def _resolve_relative(named: Path, path: Path) -> Path:
     The server may have been started in that file's directory.
     """
     beside = path.absolute().parent / named
-    return beside if not named.exists() and beside.exists() else named
+    return beside if not file_status.exists(named) and file_status.exists(beside) else named
 
 
 def _reject_other_formats(path: Path, head: bytes) -> None:

@@ -26,7 +26,7 @@ from typing import Final, NamedTuple
 
 import trio
 
-from zkstore.common import child_python, system
+from zkstore.common import child_python, file_status, system
 from zkstore.consensus import membership
 from zkstore.consensus.membership import ServerLine
 from zkstore.errors import ConfigError, StorageError
@@ -111,7 +111,7 @@ def default_directory() -> str:
 
     Up to 0.6.0 it was `ensemble`, which `zkstore init` uses too. A local ensemble that is there stays in use.
     """
-    is_old = _config_path(Path("ensemble"), 1).exists() and not Path(_DIRECTORY).exists()
+    is_old = file_status.exists(_config_path(Path("ensemble"), 1)) and not file_status.exists(Path(_DIRECTORY))
     return "ensemble" if is_old else _DIRECTORY
 
 
@@ -125,7 +125,7 @@ def prepare(directory: Path, count: int, first_port: int, claims: ExitStack) -> 
         ConfigError: the directory has a different number of servers, has invalid files, or cannot be used.
     """
     try:
-        if not _config_path(directory, 1).exists():
+        if not file_status.exists(_config_path(directory, 1)):
             _write(directory, count, first_port, claims)
         else:
             logger.info("this ensemble keeps the ports of its first start; they are in %s", directory / "*.cfg")
@@ -181,7 +181,7 @@ def _write(directory: Path, count: int, first_port: int, claims: ExitStack) -> N
 def _write_secret(directory: Path) -> Path:
     """Create the secret file, unless an interrupted first start has already left one."""
     path = directory / _SECRET_FILE
-    if not path.exists():
+    if not file_status.exists(path):
         replace_file(path, f"{secrets.token_hex(_SECRET_BYTES)}\n".encode())
     return path
 
@@ -278,7 +278,7 @@ class LocalEnsemble:
         """Give the servers the secret file in `directory`, which works even if the directory has been moved."""
         path = directory / _SECRET_FILE
         given = [name for name in self._environ if name.startswith(_SECRET_VARIABLES)]
-        if path.exists():
+        if file_status.exists(path):
             self._flags.append(f"--ensemble-secret-file={path}")
             for name in given:
                 logger.warning("%s is ignored: this ensemble has a secret of its own, in %s", name, path)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from zkstore.common import file_status
 from zkstore.consensus.membership import ServerLine, host_and_port
 from zkstore.errors import ConfigError, StorageError, ZkStoreError
 from zkstore.model.paths import CONFIG
@@ -86,7 +87,7 @@ def _has_zkstore_txns(place: directory.DataDirectory, log_directory: Path | None
     """
     # Ignore read errors here; the server reports them when it starts.
     with suppress(StorageError, OSError):
-        if not (place.root / "lock").exists():  # No server has used this directory.
+        if not file_status.exists(place.root / "lock"):  # No server has used this directory.
             return False
         if directory.ensemble_version(place) > versions.FIRST:
             return True
@@ -109,8 +110,8 @@ def _has_zkstore_txns(place: directory.DataDirectory, log_directory: Path | None
 
 def flags_from_file(path: Path) -> list[str]:
     """Derive the observer's flags from a voter's configuration file. Raises ConfigError."""
-    if not path.is_file():
-        what = "a directory" if path.is_dir() else "no such file"
+    if not file_status.is_file(path):
+        what = "a directory" if file_status.is_dir(path) else "no such file"
         raise ConfigError(f"{path}: {what}; give a server's zoo.cfg, or name the voters, as in zk1:2888,zk2:2888")
     given = sources.from_file(path)
     lines = server_lines.from_source(given, str(path))

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.common.progress import Progress
 from zkstore.common.system import peak_resident_bytes
 from zkstore.errors import DirectoryUnusableError, StorageError
@@ -46,7 +47,9 @@ def identify(path: Path, log_directory: Path | None = None) -> Identity:
     """Return what `path` is, without unpacking or searching it."""
     named = source_kind.identify(path, log_directory)
     # The name "data.mdb" or "format" is enough for `source_kind`, but Apache's content counts for more.
-    return named._replace(is_own=False) if named.is_own and path.is_file() and layout.kind_of(path) else named
+    return (
+        named._replace(is_own=False) if named.is_own and file_status.is_file(path) and layout.kind_of(path) else named
+    )
 
 
 def open_any(
@@ -128,9 +131,9 @@ def _explaining_memory(path: Path, snapshots: list[Path]) -> Iterator[None]:
 def looks_like_data(path: Path) -> bool:
     """Return whether `path` seems to be a source, judging only by names and first bytes."""
     with suppress(OSError, StorageError):
-        if path.is_dir():
+        if file_status.is_dir(path):
             return identify(path).is_own or any(map(layout.kind_of, layout.files_in(path, looks_below=True)))
-        if path.is_file():
+        if file_status.is_file(path):
             return _is_data_file(path) or identify(path).is_own or is_archive(path)
     return False
 
@@ -159,7 +162,7 @@ def _look_inside(named: Identity, unpacker: Unpacker) -> Identity | layout.Apach
         return named
 
     files = _files(path, unpacker)
-    if path.is_file() and (own := _find_own(path, files, log_directory, unpacker)):
+    if file_status.is_file(path) and (own := _find_own(path, files, log_directory, unpacker)):
         return own
 
     log_files = None if log_directory is None else _files(log_directory, unpacker)
@@ -225,10 +228,10 @@ def _files(path: Path, unpacker: Unpacker) -> list[Path]:
         if len(files) == 1 and is_archive(files[0]):
             files = unpacker.files(files[0])
         return _as_in_a_folder(files, unpacker)
-    if not path.is_dir():
+    if not file_status.is_dir(path):
         reject_dangling_link(path)
         path.stat()  # A missing log directory must not pass for an empty one.
-        return [path] if path.is_file() else []
+        return [path] if file_status.is_file(path) else []
     return layout.files_in(path, looks_below=True)
 
 
@@ -251,7 +254,7 @@ def _as_in_a_folder(files: list[Path], unpacker: Unpacker) -> list[Path]:
 def _is_old_copy(folder: Path) -> bool:
     """Return whether this is a folder such as version-2.bak, beside the one that Apache uses."""
     home = folder.with_name(layout.VERSION_DIRECTORY)
-    return folder != home and folder.name.startswith(home.name) and home.is_dir()
+    return folder != home and folder.name.startswith(home.name) and file_status.is_dir(home)
 
 
 def _own_folder(files: list[Path], unpacker: Unpacker) -> Path | None:
@@ -267,9 +270,9 @@ def _find_own(path: Path, files: list[Path], log_directory: Path | None, unpacke
     images = [file for file in files if head_of(file).startswith(_LMDB_MAGIC, _LMDB_MAGIC_AT)]
     # The tree and the log are each an LMDB folder. Only the log's folder has a file named "generation".
     homes = [file.parent for file in images if file.name == "data.mdb"]
-    logs = [home.parent for home in homes if (home / "generation").exists()]
+    logs = [home.parent for home in homes if file_status.exists(home / "generation")]
     places = _outermost_data_directories(homes) or logs
-    if (own := _own_folder(files, unpacker)) and (len(places) != 1 or (own / "format").exists()):
+    if (own := _own_folder(files, unpacker)) and (len(places) != 1 or file_status.exists(own / "format")):
         places = [own]
     if not places:
         backups = [file for file in files if head_of(file).startswith(backup_file.MAGIC)]
@@ -293,5 +296,7 @@ def _find_own(path: Path, files: list[Path], log_directory: Path | None, unpacke
 
 def _outermost_data_directories(homes: list[Path]) -> list[Path]:
     """Return the data directories whose tree image is in one of these folders, except for nested directories."""
-    roots = [home.parent for home in homes if home == locate(home.parent).tree and (home.parent / "format").exists()]
+    roots = [
+        home.parent for home in homes if home == locate(home.parent).tree and file_status.exists(home.parent / "format")
+    ]
     return [root for root in roots if not set(root.parents) & set(roots)]

@@ -15,6 +15,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
 from typing import Any, Final
 
+from zkstore.common import file_status
 from zkstore.common.progress import Progress
 from zkstore.errors import DirectoryUnusableError
 from zkstore.offline.inspection import source_kind, unpacked_names
@@ -50,7 +51,7 @@ def head_of(file: Path) -> bytes:
 
 def is_archive(path: Path) -> bool:
     """Return whether this is a file that can be unpacked."""
-    return path.is_file() and source_kind.archive(head_of(path)) in (_ZIP, *_STREAMS)
+    return file_status.is_file(path) and source_kind.archive(head_of(path)) in (_ZIP, *_STREAMS)
 
 
 class Unpacker:
@@ -112,7 +113,7 @@ class Unpacker:
 
     def files(self, archive: Path) -> list[Path]:
         """Unpack an archive, and return its files."""
-        return sorted(file for file in self.unpack(archive).rglob("*") if file.is_file())
+        return sorted(file for file in self.unpack(archive).rglob("*") if file_status.is_file(file))
 
     def folders_above(self, files: list[Path]) -> list[Path]:
         """Return the folders that hold all these files of one archive, outermost first. Other files have none."""
@@ -148,10 +149,10 @@ class Unpacker:
                 target = self._target(archive, folder, member.name)
                 if member.isfile():
                     self._copy(archive, tar.extractfile(member), target)
-                elif member.islnk() and (first := self._target(archive, folder, member.linkname)).is_file():
+                elif member.islnk() and file_status.is_file(first := self._target(archive, folder, member.linkname)):
                     # tar stores a file only under the first of its names, as after `cp -al version-2 version-2.bak`.
                     target.parent.mkdir(parents=True, exist_ok=True)
-                    if not target.exists():
+                    if not file_status.exists(target):
                         target.hardlink_to(first)
                 elif not member.isdir():
                     text = f"{archive}: {member.name!r} is a link or a device, and is left out"

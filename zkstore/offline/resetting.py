@@ -5,6 +5,7 @@ import shutil
 from contextlib import closing, suppress
 from pathlib import Path
 
+from zkstore.common import file_status
 from zkstore.consensus import membership
 from zkstore.errors import StorageError, ZkStoreError
 from zkstore.model.paths import CONFIG
@@ -28,7 +29,9 @@ def set_aside(root: Path, log_directory: Path | None) -> list[str]:
 
     former = history_archive.newest_former(place)  # where the last reset put the data, or None
     # An interrupted reset may have moved the log already.
-    has_log = place.log.exists() or (former and history_archive.unfinished_move(place) and (former / "log").exists())
+    has_log = file_status.exists(place.log) or (
+        former and history_archive.unfinished_move(place) and file_status.exists(former / "log")
+    )
     # By naming the dataDir itself as the log directory, the user confirms that the log is lost.
     if history_archive.has_data(place) and not has_log and (log_directory is None or place.log_root != place.root):
         raise ZkStoreError(
@@ -41,14 +44,14 @@ def set_aside(root: Path, log_directory: Path | None) -> list[str]:
 
     if (kept := history_archive.move(place)) is not None:
         return _describe(place, kept)
-    if former is None or (place.log / "data.mdb").exists():
+    if former is None or file_status.exists(place.log / "data.mdb"):
         raise ZkStoreError(f"{root} holds no data of a server; name the dataDir of its zoo.cfg")
     return [f"{root} has been reset already, so nothing was changed", *_describe(place, former)]
 
 
 def _describe(place: directory.DataDirectory, kept: Path) -> list[str]:
     lines = [f"the old data is in {kept}"]
-    if (home := history_archive.log_home(place, kept)) != kept and home.exists():
+    if (home := history_archive.log_home(place, kept)) != kept and file_status.exists(home):
         lines.append(f"its log stays on its volume, in {home}")
     # Warn unless each volume has twice the space for a new journal and, in the dataDir, a new tree.
     tree_bytes_by_volume = {place.log_root: 0}

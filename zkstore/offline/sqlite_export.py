@@ -6,6 +6,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Final
 
+from zkstore.common import file_status
 from zkstore.common.progress import CountReport, Progress, Stage
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
@@ -49,7 +50,7 @@ _PROGRESS_TXNS: Final = 8192
 
 def write(source: Source, zxid: int, out: Path, progress: Progress) -> dict[str, int]:
     """Write the tree at `zxid` and the log up to it. Return the number of rows by table. Raises StorageError."""
-    if out.is_file() and head_of(out) and not _is_export(out):
+    if file_status.is_file(out) and head_of(out) and not _is_export(out):
         raise StorageError(
             "this file is there already, and is no earlier export, or has been added to",
             where=out,
@@ -78,7 +79,7 @@ def write(source: Source, zxid: int, out: Path, progress: Progress) -> dict[str,
 
 def _is_export(file: Path) -> bool:
     """Return whether a database has the tables of an export, and nothing else. This changes no file."""
-    if any(file.with_name(file.name + suffix).exists() for suffix in ("-wal", "-journal")):
+    if any(file_status.exists(file.with_name(file.name + suffix)) for suffix in ("-wal", "-journal")):
         return False  # Another program has changes in it.
     query = "SELECT sql FROM sqlite_master ORDER BY name"
     with (

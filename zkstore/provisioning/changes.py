@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from zkstore.common import decoding
+from zkstore.common import decoding, file_status
 from zkstore.errors import DirectoryUnusableError
 from zkstore.storage.durable_files import replace_file, sync_directory
 
@@ -38,7 +38,7 @@ class Changes:
         file = self.path / name
         check_owner(file.parent)
         check_owner(file)
-        return file.read_bytes() if file.exists() else None
+        return file.read_bytes() if file_status.exists(file) else None
 
     def text(self, name: str, default: str | None = None) -> str:
         """Return a file's text, or `default` if the file is missing or empty. Without a default, that is an error."""
@@ -51,7 +51,7 @@ class Changes:
     def names_in(self, folder: str) -> list[str]:
         """Return the relative names of the files below a folder, without hidden ones and editors' backups."""
         root = self.path / folder
-        names = {str(file.relative_to(root)) for file in root.rglob("*") if file.is_file()}
+        names = {str(file.relative_to(root)) for file in root.rglob("*") if file_status.is_file(file)}
         names |= {name.removeprefix(f"{folder}/") for name in self.pending if name.startswith(f"{folder}/")}
         deleted = {name for name, content in self.pending.items() if content is None}
         kept = (name for name in names if f"{folder}/{name}" not in deleted)
@@ -74,11 +74,11 @@ class Changes:
         with ExitStack() as on_failure:
             for name, content in self.pending.items():
                 file = self.path / name
-                for folder in reversed([each for each in file.parents if not each.exists()]):
+                for folder in reversed([each for each in file.parents if not file_status.exists(each)]):
                     folder.mkdir(mode=0o700)
                     on_failure.callback(shutil.rmtree, folder)
                     sync_directory(folder.parent)
-                on_failure.callback(_put_back, file, file.read_bytes() if file.exists() else None)
+                on_failure.callback(_put_back, file, file.read_bytes() if file_status.exists(file) else None)
 
                 if content is None:
                     file.unlink(missing_ok=True)
@@ -89,7 +89,7 @@ class Changes:
                     sync_directory(file.parent)
                     continue
 
-                replace_file(file, content, like=file if file.exists() else None)
+                replace_file(file, content, like=file if file_status.exists(file) else None)
                 if file.name in _SCRIPTS:
                     file.chmod(0o700)
                 if file.suffix == ".whl":
@@ -109,7 +109,7 @@ class Changes:
         """Refuse a folder that has anything in it."""
         folder = self.path / name
         check_owner(folder)
-        if folder.exists() and any(folder.iterdir()):
+        if file_status.exists(folder) and any(folder.iterdir()):
             raise DirectoryUnusableError("this folder exists already, and is unchanged", where=folder, advice=advice)
 
 
@@ -125,8 +125,8 @@ def _link(source: Path, file: Path) -> bool:
 def _put_back(file: Path, content: bytes | None) -> None:
     if content is None:
         file.unlink(missing_ok=True)
-    elif not file.exists() or file.read_bytes() != content:
-        replace_file(file, content, like=file if file.exists() else None)
+    elif not file_status.exists(file) or file.read_bytes() != content:
+        replace_file(file, content, like=file if file_status.exists(file) else None)
 
 
 def check_owner(path: Path) -> None:
@@ -134,7 +134,7 @@ def check_owner(path: Path) -> None:
 
     That user could otherwise read the new secrets, or would be unable to read the new files.
     """
-    if path.exists() and (owner := path.stat().st_uid) != os.geteuid():
+    if file_status.exists(path) and (owner := path.stat().st_uid) != os.geteuid():
         raise DirectoryUnusableError(
             f"it belongs to {_user(owner)}, and you are {_user(os.geteuid())}; nothing was changed",
             where=path,

@@ -18,6 +18,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Final
 
+from zkstore.common import file_status
 from zkstore.errors import ConfigError, DirectoryUnusableError
 from zkstore.provisioning import certificates, change_log, client_files, keys, recovery, server_files, wheels
 from zkstore.provisioning.changes import RESTORE, Changes, check_owner
@@ -44,14 +45,14 @@ def opened(path: Path, new: Inventory | None, lifetime: timedelta, *, recovers: 
     With `recovers`, rebuild a lost folder from copies of the servers' files. New certificates last for `lifetime`.
     This function and all methods of `Folder` raise ZkStoreError or OSError.
     """
-    if os.path.lexists(path) and not path.is_dir():
+    if os.path.lexists(path) and not file_status.is_dir(path):
         raise DirectoryUnusableError("this is not a folder", where=path, advice="Name another with --dir")
     if new is not None:
         make_directory(path, parent_mode=0o777)
     check_owner(path)
 
     required = path if recovers else path / _INVENTORY
-    if new is None and not required.exists():
+    if new is None and not file_status.exists(required):
         advice = (
             "Name the ensemble's folder with --dir, or create one with `zkstore init HOST...`. If it is lost, see"
             " `zkstore manual recovery`"
@@ -100,7 +101,7 @@ class Folder:
     def _begin(self, inventory: Inventory | None) -> None:
         """Create the inventory and the keys. If `inventory` is None, recover it from the servers' files."""
         files = self._files
-        if (self.path / _INVENTORY).exists() and (inventory is not None or files.read(keys.AUTHORITY)):
+        if file_status.exists(self.path / _INVENTORY) and (inventory is not None or files.read(keys.AUTHORITY)):
             advice = "Use --add, --remove, --client or --renew for it, or --dir for another ensemble"
             raise DirectoryUnusableError(
                 "an ensemble is here already, and is unchanged", where=self.path, advice=advice
@@ -168,7 +169,7 @@ class Folder:
         with suppress(ConfigError):
             names.append(server_folder(parse_host(word)))
         folders = [each for each in names if self._keys.knows(each) and each != KUBERNETES]
-        if not folders and Path(word).is_file():
+        if not folders and file_status.is_file(Path(word)):
             folders = self._keys.revoke_file(Path(word))
             if not folders:
                 self.revoked.append(word)

@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from zkstore.common import file_status
 from zkstore.storage.durable_files import replace_file, storage_errors, sync_directory, sync_file
 
 _MARKER_SUFFIX: Final = ".zkstore-move"
@@ -33,7 +34,7 @@ def discard(source: Path, trash: Path) -> None:
 
 def is_being_moved(path: Path) -> bool:
     """Return whether a directory is being moved or removed, so that any of its files may be missing."""
-    return _marker_of(path).exists()
+    return file_status.exists(_marker_of(path))
 
 
 def finish(parent: Path) -> None:
@@ -42,7 +43,7 @@ def finish(parent: Path) -> None:
         for marker in list(parent.glob(f"*{_MARKER_SUFFIX}")):
             source, target = _described_by(marker)
             # A target such as ../data/former-2026-11-24T20-45-12/log is an archive in the data directory.
-            if source.exists() and Path(target).match("*/former-*/log"):
+            if file_status.exists(source) and Path(target).match("*/former-*/log"):
                 _undo_log_move(source, parent.resolve() / target)
                 _remove_marker(marker)
             else:
@@ -55,7 +56,7 @@ def _undo_log_move(log: Path, target: Path) -> None:
     Releases up to 0.5.0 began such a move even if the log could not fit there, so completing it might never succeed.
     """
     for file in sorted(target.glob("*")):
-        if file.is_file() and not (log / file.name).exists():
+        if file_status.is_file(file) and not file_status.exists(log / file.name):
             draft = log / f".{file.name}.draft"
             shutil.copy2(file, draft)
             with suppress(PermissionError):
@@ -113,7 +114,7 @@ def _remove_marker(marker: Path) -> None:
 
 def _move_by_files(source: Path, target: Path) -> None:
     """Move recursively. Each file is synced at the target before it is removed from the source."""
-    if source.is_dir() and not source.is_symlink():
+    if file_status.is_dir(source) and not file_status.is_symlink(source):
         target.mkdir(mode=0o700, exist_ok=True)
         sync_directory(target.parent)
         for child in sorted(source.iterdir()):
@@ -124,7 +125,7 @@ def _move_by_files(source: Path, target: Path) -> None:
     if not rename(source, target):
         target.unlink(missing_ok=True)
         shutil.copy2(source, target, follow_symlinks=False)
-        if not target.is_symlink():
+        if not file_status.is_symlink(target):
             sync_file(target)
     sync_directory(target.parent)
     source.unlink(missing_ok=True)

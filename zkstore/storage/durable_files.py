@@ -9,7 +9,7 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from zkstore.common import failpoints, system
+from zkstore.common import failpoints, file_status, system
 from zkstore.errors import DamageError, DirectoryUnusableError, DiskFullError, MissingFileError, StorageError
 
 NO_SPACE: Final = "no space left on the disk"
@@ -25,11 +25,11 @@ def make_directory(path: Path, *, parent_mode: int = 0o700) -> None:
     """Create `path` for the owner only, and its missing parents with `parent_mode`. Sync each new entry."""
     missing = []
     try:
-        while not path.exists():
+        while not file_status.exists(path):
             reject_dangling_link(path)
             missing.append(path)
             path = path.parent
-        if not path.is_dir():
+        if not file_status.is_dir(path):
             raise DirectoryUnusableError(
                 "not a directory", where=path, advice="Name another one, or move the file away"
             )
@@ -45,7 +45,7 @@ def make_directory(path: Path, *, parent_mode: int = 0o700) -> None:
 
 def reject_dangling_link(path: Path) -> None:
     """Raise DirectoryUnusableError if `path` is a dangling symlink, which usually means an unmounted disk."""
-    if path.is_symlink() and not path.exists():
+    if file_status.is_symlink(path) and not file_status.exists(path):
         raise DirectoryUnusableError(
             f"this is a link to {path.readlink()}, and nothing is there",
             where=path,

@@ -17,6 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.errors import DamageError, StorageError
 from zkstore.model import forget_requests
 from zkstore.model import record as records_
@@ -155,7 +156,7 @@ def forget_offline(directory: Path, log_directory: Path | None, request: ForgetR
     store = Store.open(directory, log_directory=log_directory)
     marker: ShutdownMarker | None = None
     try:
-        was_clean = store.directory.clean.exists()
+        was_clean = file_status.exists(store.directory.clean)
         is_member = store.log.ensemble_id is not None
         tree = store.recover(committed_only=is_member).tree
         if not tree.zxid:
@@ -257,7 +258,7 @@ def _copies(directory: DataDirectory, path: bytes) -> Iterator[Path]:
     own = {directory.log, directory.tree, directory.snapshots}
     for root in (*directory.roots, directory.log):  # If log/ is a volume of its own, it holds the archived logs.
         for entry in sorted(root.iterdir()):
-            if not entry.is_dir() or entry in own:
+            if not file_status.is_dir(entry) or entry in own:
                 continue
             # One of the two roots may be inside the other. It is no copy, and is searched in its own turn.
             real = entry.resolve()
@@ -270,7 +271,7 @@ def _mentions(file: Path, path: bytes) -> bool:
     """Return whether a file contains the path. Half of a long path is enough, as it may be split across pages."""
     half = len(path) // 2
     parts = (path[:half], path[half:]) if len(path) >= _SPLIT_PATH_BYTES_MIN else (path,)
-    if not file.is_file():
+    if not file_status.is_file(file):
         return False
     last = b""
     with file.open("rb") as opened:

@@ -19,6 +19,7 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
+from zkstore.common import file_status
 from zkstore.errors import DiskFullError
 from zkstore.storage import backup_markers, directory_moves, end_marker
 from zkstore.storage.directory import DataDirectory
@@ -93,9 +94,9 @@ def _copy(directory: DataDirectory, target: Path, *, with_tree: bool) -> Path:
         for name in LOG_FILES:
             shutil.copy2(directory.log / name, log)
         _sync_recursively(log)
-        if with_tree and directory.tree.exists():
+        if with_tree and file_status.exists(directory.tree):
             shutil.copytree(directory.tree, target / "tree")
-        if directory.snapshots.exists():
+        if file_status.exists(directory.snapshots):
             shutil.copytree(directory.snapshots, target / "snapshots", copy_function=_link)
         shutil.copy2(directory.format, target / "format")
         _sync_recursively(target)
@@ -124,16 +125,18 @@ def unfinished_move(directory: DataDirectory) -> Path | None:
     # The marker `opening` holds no data, and any attempt to start creates it again.
     pairs = [(directory.root / name, name) for name in DATA_NAMES if name != "opening"]
     pairs += [(directory.log / name, f"log/{name}") for name in LOG_FILES]
-    left = [name for path, name in pairs if path.exists()]
-    if archive is None or not left or any((archive / name).exists() for name in left):
+    left = [name for path, name in pairs if file_status.exists(path)]
+    if archive is None or not left or any(file_status.exists(archive / name) for name in left):
         return None
     return archive
 
 
 def has_data(directory: DataDirectory) -> bool:
     """Return whether a server has left data in the data directory itself, even if its format file is lost."""
-    has_log = (directory.root / "log" / "data.mdb").exists() and directory.myid.exists()  # A dataLogDir has no myid.
-    return has_log or directory.format.exists() or (directory.tree / "data.mdb").exists()
+    has_log = file_status.exists(directory.root / "log" / "data.mdb") and file_status.exists(
+        directory.myid
+    )  # A dataLogDir has no myid.
+    return has_log or file_status.exists(directory.format) or file_status.exists(directory.tree / "data.mdb")
 
 
 def move(directory: DataDirectory) -> Path | None:
@@ -146,7 +149,7 @@ def move(directory: DataDirectory) -> Path | None:
     with locked(directory), storage_errors(directory.root):
         target = unfinished_move(directory) or new_archive_path(directory, _FORMER)
         make_directory(target)
-        if directory.log.exists():
+        if file_status.exists(directory.log):
             may_rename = not (_is_volume(directory.log) or os.path.lexists(target / "log"))
             was_renamed = may_rename and directory_moves.rename(directory.log, target / "log")
             if not was_renamed:
@@ -178,7 +181,7 @@ def move_log(directory: DataDirectory, archive: Path, move_one: Callable[[Path, 
         make_directory(log)
         moves = [(directory.log / name, log / name) for name in LOG_FILES]
     for source, target in moves:
-        if source.exists():
+        if file_status.exists(source):
             move_one(source, target)
         sync_directory(target.parent)
         sync_directory(source.parent)
@@ -191,7 +194,7 @@ def log_home(directory: DataDirectory, archive: Path) -> Path:
 
 def _is_volume(log: Path) -> bool:
     """Return whether the operator has put `log/` itself on another disk, so that it cannot be moved."""
-    return log.is_symlink() or log.is_mount()
+    return file_status.is_symlink(log) or log.is_mount()
 
 
 def _make_log_home(directory: DataDirectory, archive: Path) -> Path:
@@ -212,7 +215,7 @@ def new_archive_path(directory: DataDirectory, prefix: str, suffix: str = "") ->
     """Return an unused name. Timestamps can repeat within a second, or when daylight saving time ends."""
     named = target = directory.root / f"{prefix}{time.strftime('%Y-%m-%dT%H-%M-%S')}{suffix}"
     for number in count(2):
-        if not (target.exists() or log_home(directory, target).exists()):
+        if not (file_status.exists(target) or file_status.exists(log_home(directory, target))):
             break
         target = named.with_name(f"{named.name}-{number}")
     return target
@@ -221,7 +224,7 @@ def new_archive_path(directory: DataDirectory, prefix: str, suffix: str = "") ->
 def _sync_recursively(directory: Path) -> None:
     """Fsync every file and directory below `directory`, and then the directory itself."""
     for entry in directory.iterdir():
-        if entry.is_dir():
+        if file_status.is_dir(entry):
             _sync_recursively(entry)
         else:
             sync_file(entry)

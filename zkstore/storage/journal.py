@@ -27,7 +27,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
-from zkstore.common import failpoints, system
+from zkstore.common import failpoints, file_status, system
 from zkstore.common.checksum import crc32
 from zkstore.native import compiled, i64, use_compiled
 from zkstore.native.primitives import write_and_sync
@@ -65,7 +65,7 @@ class Journal:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        if not path.exists() or path.stat().st_size <= PAGE_BYTES:  # The file was emptied after a stop.
+        if not file_status.exists(path) or path.stat().st_size <= PAGE_BYTES:  # The file was emptied after a stop.
             replace_file(path, _blank())
         with storage_errors(path):
             self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)

@@ -22,7 +22,7 @@ from typing import Any, Final
 
 import lmdb
 
-from zkstore.common import failpoints, system
+from zkstore.common import failpoints, file_status, system
 from zkstore.errors import DamageError, MissingFileError, StorageError
 from zkstore.storage import lmdb_probe, lmdb_version, paced_io
 from zkstore.storage.durable_files import (
@@ -94,7 +94,7 @@ class Environment:
         self._views: _ReadViews | None = None
         file = path / "data.mdb"
         with storage_errors(file):
-            is_new = not file.exists()
+            is_new = not file_status.exists(file)
         lmdb_version.check_library()
         lmdb_version.check_file_format(file)
         if not read_only:

@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from zkstore.common import child_python
+from zkstore.common import child_python, file_status
 from zkstore.errors import DamageError
 
 logger = logging.getLogger(__name__)
@@ -43,7 +43,7 @@ except lmdb.Error:
 
 def check_in_subprocess(path: Path) -> None:
     """Raise DamageError if walking the LMDB environment at `path` repeatedly crashes a child process."""
-    if not (path / "data.mdb").exists() or not sys.executable:
+    if not file_status.exists(path / "data.mdb") or not sys.executable:
         return
     command = [sys.executable, "-c", _WALK, str(path)]
     crashes = 0

@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from zkstore.common import failpoints, system
+from zkstore.common import failpoints, file_status, system
 from zkstore.errors import DamageError, DiskFullError, StorageError
 from zkstore.model.zxid import epoch_of
 from zkstore.protocol.messages import ENROLLED, FRESH
@@ -74,10 +74,10 @@ class Log(Appender, MetadataTable):
         self, path: Path, *, map_bytes: int = INITIAL_MAP_BYTES, read_only: bool = False, waits: bool = False
     ) -> None:
         super().__init__(path)
-        if not read_only and not self._file.exists():
+        if not read_only and not file_status.exists(self._file):
             make_directory(path)
             journal_generation.create(path / "generation")
-        self.mended = last_commit.prepare(self._file, read_only=read_only) if self._file.exists() else []
+        self.mended = last_commit.prepare(self._file, read_only=read_only) if file_status.exists(self._file) else []
         self._env = LogEnvironment(
             path, LOG_DATABASES, map_bytes=map_bytes, shared=True, read_only=read_only, checks_pages=True
         )

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from zkstore.common import file_status
 from zkstore.errors import DirectoryInUseError, DiskFullError, GivenUpError
 from zkstore.storage.damage import CHECKPOINT, LOG, SMALL_FILES, Part, Place
 from zkstore.storage.durable_files import make_directory, storage_errors
@@ -47,7 +48,11 @@ def restore(store: Store) -> None:
         return
     with store.log.frozen(), storage_errors(store.directory.root):
         missing = _missing(store)
-        if Place(Part.FORMAT) in missing and store.myid_content is not None and not store.directory.myid.exists():
+        if (
+            Place(Part.FORMAT) in missing
+            and store.myid_content is not None
+            and not file_status.exists(store.directory.myid)
+        ):
             missing.append(Place(Part.MYID))
         for place in missing:
             store.report_damage(_GONE, place)
@@ -98,11 +103,11 @@ def _take_directories(store: Store) -> None:
         where=next(filter(Path.exists, replaced), directory.log),
         advice="Move that data away, once no other server uses it. If you stop this server instead, its tree is lost",
     )
-    if not store.log.table_file.is_in_place and (directory.log / "data.mdb").exists():
+    if not store.log.table_file.is_in_place and file_status.exists(directory.log / "data.mdb"):
         raise in_the_way
     for at, root in enumerate(directory.roots):
         if not store.locks[at].is_in_place:
-            if directory.format.exists() and directory.format.read_bytes() != store.format_content:
+            if file_status.exists(directory.format) and directory.format.read_bytes() != store.format_content:
                 raise in_the_way
             make_directory(root)
             try:

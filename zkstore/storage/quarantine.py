@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.errors import DamageError, StorageError
 from zkstore.protocol.messages import LOST
 from zkstore.storage import directory_moves, history_archive, lmdb_probe
@@ -53,7 +54,7 @@ def set_aside(directory: DataDirectory, part: Path, kind: str) -> Path:
 
 def resume(directory: DataDirectory) -> QuarantinePaths | None:
     """Resume a quarantine that a crash interrupted before `finish`. Return None if there is none."""
-    if not directory.root.exists():
+    if not file_status.exists(directory.root):
         return None
     unfinished = sorted(path.parent for path in directory.root.glob(f"{QUARANTINE_PREFIX}*/{_UNFINISHED}"))
     if not unfinished:
@@ -128,11 +129,11 @@ def _move_one(source: Path, target: Path) -> None:
 
     The source is then probably left from an interrupted start. But nothing proves that, so both are kept.
     """
-    if not source.exists():
+    if not file_status.exists(source):
         return
     unused = target
     number = 1
-    while unused.exists():
+    while file_status.exists(unused):
         number += 1
         unused = target.with_name(f"{target.name}.{number}")
     directory_moves.move(source, unused)

@@ -28,7 +28,7 @@ from pathlib import Path
 from shlex import quote
 from typing import NamedTuple
 
-from zkstore.common import failpoints
+from zkstore.common import failpoints, file_status
 from zkstore.errors import DamageError, MisplacedError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.protocol.segment import Segment
@@ -195,8 +195,8 @@ def install_checkpoint(report: RecoveryReport, checkpoint: Checkpoint, directory
     replacement = report.image
     if replacement is not None and report.source == "snapshot":
         replacement = _copy_beside(checkpoint, replacement)
-    if report.is_checkpoint_unusable and checkpoint.path.exists():
-        if directory.damaged.exists():
+    if report.is_checkpoint_unusable and file_status.exists(checkpoint.path):
+        if file_status.exists(directory.damaged):
             quarantine.set_aside(directory, directory.damaged, "tree")
         checkpoint.move_to(directory.damaged)
     if replacement is not None:

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from zkstore.common import failpoints
+from zkstore.common import failpoints, file_status
 from zkstore.common.checksum import crc32
 from zkstore.errors import DamageError, StorageError
 from zkstore.model.record import IMAGE_OVERHEAD
@@ -77,7 +77,7 @@ class Snapshots:
     def all(self) -> list[Snapshot]:
         """Return all snapshots, oldest first. Raises StorageError."""
         with storage_errors(self.path):
-            names = self.path.iterdir() if self.path.is_dir() else ()
+            names = self.path.iterdir() if file_status.is_dir(self.path) else ()
             entries = [entry for entry in names if SNAPSHOT_NAME.fullmatch(entry.name)]
             return sorted(
                 Snapshot(int(entry.name, 16), entry) for entry in entries if not directory_moves.is_being_moved(entry)
@@ -97,7 +97,7 @@ class Snapshots:
         snapshot = Snapshot(zxid, self.path / f"{zxid:016x}")
         if directory_moves.is_being_moved(snapshot.path):
             directory_moves.finish(self.path)
-        if snapshot.path.exists():
+        if file_status.exists(snapshot.path):
             if snapshot.is_timed and not is_timed:  # History relies on it from now on.
                 with storage_errors(snapshot.path):
                     (snapshot.path / _TIMED_NAME).unlink()
@@ -174,11 +174,11 @@ class Snapshots:
 
     def _remove_temporary(self) -> None:
         """Delete the temporary directory. Sync its rename first, or a power cut could revive an empty snapshot."""
-        if (self.path / _TEMP_NAME).exists():
+        if file_status.exists(self.path / _TEMP_NAME):
             with storage_errors(self.path):
                 sync_directory(self.path)
             shutil.rmtree(self.path / _TEMP_NAME, ignore_errors=True)
-        if (self.path / _TEMP_NAME).exists():  # The next snapshot needs that name.
+        if file_status.exists(self.path / _TEMP_NAME):  # The next snapshot needs that name.
             left = self.path / f".left-{time.time_ns()}"
             with storage_errors(self.path):
                 directory_moves.move(self.path / _TEMP_NAME, left)

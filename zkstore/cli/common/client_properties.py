@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from zkstore.cli.common.credentials import JAVA_OPTIONS
-from zkstore.common import decoding
+from zkstore.common import decoding, file_status
 from zkstore.errors import ConfigError
 from zkstore.key_files.key_stores import read_password
 from zkstore.server.config import properties
@@ -199,8 +199,8 @@ def _path(text: str) -> Path:
     path, bare = Path(text), Path(text.strip("\"'"))
     if not text or "\0" in text:
         raise ValueError("the path of a file")
-    if not path.exists() and bare.is_file():
+    if not file_status.exists(path) and file_status.is_file(bare):
         return bare
-    if not path.exists() and (text[0] in "\"'" or _COMMENT.search(text)):
+    if not file_status.exists(path) and (text[0] in "\"'" or _COMMENT.search(text)):
         raise ValueError("the path alone, without quotes, and comments on lines of their own")
     return path

@@ -20,7 +20,7 @@ from zkstore import native
 from zkstore.admin import side_services
 from zkstore.cli.serve import hide_arguments
 from zkstore.cli.serve.flags import parse_flags
-from zkstore.common import failpoints
+from zkstore.common import failpoints, file_status
 from zkstore.common.clock import wall_ms
 from zkstore.errors import ConfigError, ZkStoreError
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
@@ -122,7 +122,7 @@ def _explain(error: ConfigError, config_path: Path | None) -> str:
         return shorten(str(error), MESSAGE_CHARACTERS_MAX)
     path = shlex.quote(str(config_path))
     copy = f"run `zkstore restore {path} NEWDIR`, and then `zkstore serve --data-dir NEWDIR`"
-    if (config_path / "format").is_file():
+    if file_status.is_file(config_path / "format"):
         return f"{path} is a data directory, not a file of settings; give it as `--data-dir {path}`"
     return f"{path} holds data, not settings. To serve a copy, {copy}"
 

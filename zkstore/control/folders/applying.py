@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 import anyio
 from anyio.to_thread import run_sync as in_thread
 
+from zkstore.common import file_status
 from zkstore.control.folders import programs
 from zkstore.control.folders.contents import Files, FollowError
 from zkstore.control.folders.versions import Versions
@@ -242,7 +243,7 @@ class Applier:
 
     def _has_copy(self) -> bool:
         try:
-            return (current := self._versions.current()) is not None and current.exists()
+            return (current := self._versions.current()) is not None and file_status.exists(current)
         except FollowError, OSError:
             return False
 

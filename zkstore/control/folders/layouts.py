@@ -15,6 +15,7 @@ from collections.abc import Set
 from pathlib import Path
 from typing import Final, override
 
+from zkstore.common import file_status
 from zkstore.control.folders import copies
 from zkstore.control.folders.contents import FollowError
 from zkstore.storage.durable_files import sync_directory
@@ -26,7 +27,7 @@ _HOME: Final = "..zkstore"
 def layout_of(folder: Path) -> Layout:
     """Return the layout that DIR has, or will get."""
     folder = folder.absolute()
-    if folder.is_dir() and not folder.is_symlink():
+    if file_status.is_dir(folder) and not file_status.is_symlink(folder):
         layout = _FolderLayout(folder, folder / _DATA, folder / _HOME)
         names = {each.name for each in folder.iterdir()}
         if names <= {"lost+found"} or _HOME in names or layout.target() is not None:
@@ -50,7 +51,7 @@ class Layout:
 
     def target(self) -> Path | None:
         """Return what `link` points to, if that is in `home`."""
-        if self.link.is_symlink() and (target := self.link.readlink()).parent == Path(self.home.name):
+        if file_status.is_symlink(self.link) and (target := self.link.readlink()).parent == Path(self.home.name):
             return self.home / target.name
         return None
 

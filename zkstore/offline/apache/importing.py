@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.apache import conversion
+from zkstore.common import file_status
 from zkstore.common.progress import Progress
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.offline.apache import layout, past_trees, snapshot_reader
@@ -79,7 +80,7 @@ def import_directory(
             " the highest zxid"
         )
     directory = _write_directory(recovery, epochs, target, progress, gives_up_later=up_to_zxid is not None)
-    if (files.homes.snapshots.parent / "myid").is_file():
+    if file_status.is_file(files.homes.snapshots.parent / "myid"):
         recovery.left_out.append("myid; put it there yourself if the new server is to have this number")
     return directory, recovery
 
@@ -255,10 +256,10 @@ def _load_snapshot(snapshots: dict[int, Path], limit_zxid: int, progress: Progre
 def _not_apaches(root: Path) -> DirectoryUnusableError:
     what = "this is not the data directory of an Apache ZooKeeper server: no snapshot.* and no log.* in it"
     advice = f"Name its dataDir, the directory with {VERSION_DIRECTORY}/ in it"
-    if (root / "format").is_file():
+    if file_status.is_file(root / "format"):
         what = "this is a data directory of zkstore already"
         advice = "Start it as it is: `zkstore serve`"
-    elif name := next((name for name in ("zoo.cfg", "zookeeper.properties") if (root / name).is_file()), ""):
+    elif name := next((name for name in ("zoo.cfg", "zookeeper.properties") if file_status.is_file(root / name)), ""):
         advice = f"Name the {name} in it, which says where the data is"
     return DirectoryUnusableError(what, where=root, advice=advice)
 

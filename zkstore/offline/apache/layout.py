@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.model.zxid import epoch_of
 from zkstore.offline.apache import snappy
@@ -121,7 +122,7 @@ def files_in(directory: Path, *, looks_below: bool = False) -> list[Path]:
     if looks_below and not any(home.glob("log.*")):
         homes += directory.glob(f"*/{VERSION_DIRECTORY}")
     files = sorted(file for each in homes for file in each.iterdir()) if homes else entries
-    return [file for file in files if _is_expected(file) or file.is_file()]
+    return [file for file in files if _is_expected(file) or file_status.is_file(file)]
 
 
 def classify(where: Path, files: list[Path], log_files: list[Path] | None, log_directory: Path | None) -> ApacheFiles:
@@ -181,14 +182,14 @@ def _homes(where: Path, files: list[Path], log_files: list[Path] | None, log_dir
     home = folder(files, "snapshot", "currentEpoch", "log")
     is_single_file = files == [where]
     # In an archive, only a version-2 folder counts as a data directory.
-    if home is None or not (where.is_dir() or (not is_single_file and home.name == VERSION_DIRECTORY)):
+    if home is None or not (file_status.is_dir(where) or (not is_single_file and home.name == VERSION_DIRECTORY)):
         return None
 
     if log_files is None:
         logs: Path | None = folder(files, "log") or home
     else:
         logs = folder(log_files, "log", "snapshot")
-    if logs is None and log_directory is not None and log_directory.is_dir():
+    if logs is None and log_directory is not None and file_status.is_dir(log_directory):
         logs = log_directory / VERSION_DIRECTORY
     if logs is None:
         return None
@@ -200,13 +201,13 @@ def require_one(where: Path, places: Collection[Path]) -> None:
     if len(places) > 1:
         common = os.path.commonpath(list(places))
         names = ", ".join(sorted(str(place.relative_to(common)) for place in places)[:5])
-        advice = "Name one of them" if where.is_dir() else "Unpack it, and name one of them"
+        advice = "Name one of them" if file_status.is_dir(where) else "Unpack it, and name one of them"
         raise DirectoryUnusableError(f"there is data in {len(places)} places: {names}", where=where, advice=advice)
 
 
 def kind_of(file: Path) -> str:
     """Return "snapshot", "log" or "", whether the file is compressed or not. Raises OSError."""
-    if file.exists() and not file.is_file():  # Opening a pipe would block.
+    if file_status.exists(file) and not file_status.is_file(file):  # Opening a pipe would block.
         raise OSError("it is no ordinary file")
     with file.open("rb") as content:
         if content.read(len(snappy.MAGIC)) == snappy.MAGIC:
@@ -232,7 +233,7 @@ def first_line(file: Path) -> bytes | None:
 
 def number_in(file: Path) -> int | None:
     """Return the number in an epoch file or in myid as Java parses it, or None if there is none. Raises OSError."""
-    line = first_line(file) if file.is_file() else None
+    line = first_line(file) if file_status.is_file(file) else None
     return int(line) if line is not None and _LONG.fullmatch(line) else None
 
 
@@ -241,7 +242,7 @@ def epochs_in(home: Path) -> Epochs | None:
     files = [home / name for name in EPOCH_FILES]
     accepted, current = numbers = [number_in(file) for file in files]
     for file, number in zip(files, numbers, strict=True):
-        if file.is_file() and (number is None or not 0 <= number < 1 << 32):
+        if file_status.is_file(file) and (number is None or not 0 <= number < 1 << 32):
             text = (first_line(file) or b"").decode(errors="replace")
             raise DamageError(
                 f"this should hold the number of an epoch, and holds {text[:20]!r}",

@@ -22,6 +22,7 @@ from typing import BinaryIO, Final, NamedTuple
 from zlib import adler32
 
 from zkstore.apache.txns import ERROR, HEADER_BYTES, header_of, is_same_txn
+from zkstore.common import file_status
 from zkstore.common.progress import CountReport, Progress
 from zkstore.errors import DamageError
 from zkstore.model.zxid import counter_of, epoch_of
@@ -194,7 +195,7 @@ class LogIndex:
             zxid = zxid_in_name(file) or LAST_ZXID
             # Whether this is the log that the server would have begun next.
             is_next = last_zxid < zxid and follows(max(last_zxid, snapshot_zxid), zxid) and snapshot_zxid <= zxid
-            if is_next and file.is_file() and not file.stat().st_size:
+            if is_next and file_status.is_file(file) and not file.stat().st_size:
                 self.report.warn(
                     f"{file.name} is empty, as after a crash while the server began a new log;"
                     " if it is a copy, check that the original is empty too"

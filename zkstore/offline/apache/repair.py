@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore.apache.replay_failures import ROOT_LIMITS
+from zkstore.common import file_status
 from zkstore.common.progress import Progress
 from zkstore.errors import DamageError, DirectoryUnusableError
 from zkstore.model.integers import hex_text
@@ -164,7 +165,7 @@ def _epochs(source: ApacheSource) -> Epochs:
 
 def _server_id(file: Path) -> bytes:
     """Return the digits in myid, without white space or a UTF-8 byte order mark, or b"" if it holds no number."""
-    text = file.read_bytes().strip(b" \t\r\n\xef\xbb\xbf") if file.is_file() else b""
+    text = file.read_bytes().strip(b" \t\r\n\xef\xbb\xbf") if file_status.is_file(file) else b""
     return text if text.isdigit() else b""
 
 

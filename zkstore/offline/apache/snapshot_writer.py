@@ -13,6 +13,7 @@ from zlib import adler32
 from zkstore.apache.conversion import password_of
 from zkstore.apache.tree import OPEN_ACL_KEY, RawStat, is_ttl, node_digest
 from zkstore.apache.txns import DIGEST_VERSION
+from zkstore.common import file_status
 from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import DamageError
 from zkstore.model import record as records_
@@ -69,7 +70,7 @@ def write(content: TreeContent, epochs: Epochs, out: Path, progress: Callable[[s
 
     Raises DirectoryUnusableError if `out` is not empty, and StorageError. A failure leaves nothing behind.
     """
-    was_there = out.exists()
+    was_there = file_status.exists(out)
     home = out / VERSION_DIRECTORY
     hidden = out / f".{VERSION_DIRECTORY}.draft"
     shutil.rmtree(hidden, ignore_errors=True)  # A killed export leaves it behind.
@@ -87,7 +88,7 @@ def write(content: TreeContent, epochs: Epochs, out: Path, progress: Callable[[s
         raise to_storage_error(error, out) from error
     finally:
         shutil.rmtree(hidden, ignore_errors=True)
-        if not was_there and not home.exists():
+        if not was_there and not file_status.exists(home):
             shutil.rmtree(out, ignore_errors=True)
     sessions = without_tombstones(content.sessions)
     strangers = sum(session.password != password_of(number) for number, session in sessions.items())

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from zkstore.apache import conversion
 from zkstore.apache.txns import header_of
+from zkstore.common import file_status
 from zkstore.common.progress import Progress
 from zkstore.errors import DamageError, ProtocolError, StorageError
 from zkstore.model.paths import text_of
@@ -73,7 +74,7 @@ class ApacheSource(Source):
 
     def __init__(self, path: Path, files: ApacheFiles, progress: Progress) -> None:
         count = len(files.snapshots) + len(files.logs)
-        if path.is_dir() or count > 1:
+        if file_status.is_dir(path) or count > 1:
             kind = "data directory"
         elif files.logs:
             kind = "log"

@@ -14,6 +14,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 from zkstore.apache import txns
 from zkstore.apache.replay_failures import ROOT_LIMITS, WatchedTree
+from zkstore.common import file_status
 from zkstore.errors import FormatTooNewError
 from zkstore.model.integers import hex_text
 from zkstore.model.paths import text_of
@@ -156,7 +157,7 @@ def predict(
 
 def _named(home: Path, prefix: str) -> list[ApacheFile]:
     """Return the files that Apache takes for a "snapshot" or a "log", oldest first."""
-    files = (file for file in home.iterdir() if file.name.startswith(prefix)) if home.exists() else ()
+    files = (file for file in home.iterdir() if file.name.startswith(prefix)) if file_status.exists(home) else ()
     return sorted(ApacheFile(zxid, file) for file in files if (zxid := zxid_in_name(file)) is not None)
 
 
@@ -316,7 +317,7 @@ class _Loader:
         cure = self._log_cure(log)
         if header.startswith(_COMPRESSIONS[".gz"]):
             cause = f"{file.name} is compressed, and Apache reads only plain logs"
-            if not file.with_suffix("").exists():
+            if not file_status.exists(file.with_suffix("")):
                 cure = "unpack it with gunzip. Nothing is lost"
         elif not holds_txns(file):
             cause = f"{file.name} has the name of a log, but neither a header nor a txn"
@@ -415,19 +416,19 @@ class _Loader:
         file = log.path
         proper = file.with_name(f"log.{log.zxid:x}")
         fixed = file.with_name(f"{file.name}.fixed")
-        if file != proper and proper.exists():
+        if file != proper and file_status.exists(proper):
             return f"move {file.name} out of {file.parent.name}: Apache takes it for a log, beside {proper.name}"
         if self.snapshot is not None and any(log.zxid < each.zxid <= self._snapshot_zxid + 1 for each in self._logs):
             # The older logs must be moved too. Otherwise a leader could send a follower a history with a hole.
             return f"move {file.name} and all older logs away. Nothing is lost, as {self.snapshot.name} has their txns"
-        if fixed.exists():
+        if file_status.exists(fixed):
             return f"{_REPAIR}. Move {fixed.name} away first: zkTxnLogToolkit has given the damage a valid checksum"
         return _REPAIR
 
 
 def _outward_flaw(file: Path) -> str:
     """Return why Apache does not even try to load a snapshot, or ""."""
-    if not file.is_file() or not (size := file.stat().st_size):
+    if not file_status.is_file(file) or not (size := file.stat().st_size):
         return "is empty"
     with file.open("rb") as content:
         head = content.read(len(snappy.MAGIC))
@@ -457,7 +458,7 @@ def epoch_problems(home: Path, zxid: int) -> Iterator[Problem]:
     elif current < epoch:
         draft = home / "currentEpoch.tmp"  # Since 3.6.4 and 3.7.1, Apache takes the epoch from this file.
         yield from _unreadable_epoch(draft, epoch)
-        if not draft.exists():
+        if not file_status.exists(draft):
             yield Problem(
                 current_file,
                 f"The current epoch, {current:x}, is older than the last zxid, {zxid}",
@@ -469,7 +470,7 @@ def epoch_problems(home: Path, zxid: int) -> Iterator[Problem]:
 
     accepted = number_in(accepted_file)
     assumed = epoch if accepted is None else accepted
-    if accepted is None and accepted_file.exists():
+    if accepted is None and file_status.exists(accepted_file):
         yield from _unreadable_epoch(accepted_file, current)
     elif assumed < current:
         yield Problem(
@@ -481,7 +482,7 @@ def epoch_problems(home: Path, zxid: int) -> Iterator[Problem]:
 
 
 def _unreadable_epoch(file: Path, epoch: int) -> Iterator[Problem]:
-    if file.is_file() and number_in(file) is None:
+    if file_status.is_file(file) and number_in(file) is None:
         yield Problem(file, f"Found {_shown(file)} in {file}", _no_number(file), _epoch_cure(file, epoch))
 
 
@@ -491,9 +492,9 @@ def _epoch_cure(file: Path, epoch: int) -> str:
 
 def _id_problems(file: Path) -> Iterator[Problem]:
     cure = "write the N of its line server.N into myid, and nothing else"
-    if file.is_file() and number_in(file) is None:
+    if file_status.is_file(file) and number_in(file) is None:
         yield Problem(file, f"serverid {_shown(file)} is not a number", _no_number(file), cure)
-    elif os.path.lexists(file) and not file.is_file():
+    elif os.path.lexists(file) and not file_status.is_file(file):
         yield Problem(file, "myid file is missing", "myid is a broken link or a folder, which stops a member", cure)
 
 

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-from zkstore.common import system
+from zkstore.common import file_status, system
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.storage.durable_files import sync_directory, to_storage_error
 
@@ -19,11 +19,11 @@ def atomic_write(path: Path, final_path: Callable[[], Path] | None = None) -> It
     `final_path` is for a file whose name depends on its content. It is called after the writing, and returns the path
     to use instead of `path`, in the same directory.
     """
-    if path.is_dir():
+    if file_status.is_dir(path):
         raise DirectoryUnusableError(
             "this is a directory, and a file is to be written", where=path, advice=f"Name a file in it: {path}/NAME"
         )
-    if system.is_descriptor_link(path) or (path.exists() and not path.is_file()):
+    if system.is_descriptor_link(path) or (file_status.exists(path) and not file_status.is_file(path)):
         # The rename would replace the device, and /dev/null would be gone for the whole machine.
         raise DirectoryUnusableError(
             "this is a device, a pipe or a stream, which no file may replace",

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from zkstore import limits
+from zkstore.common import file_status
 from zkstore.common.checksum import crc32
 from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import DirectoryUnusableError, StorageError
@@ -65,7 +66,7 @@ class NewDirectory(NamedTuple):
 def require_empty(root: Path) -> None:
     """Raise DirectoryUnusableError if the directory contains anything that could be lost."""
     try:
-        names = sorted({entry.name for entry in root.iterdir()} - _ALLOWED_NAMES) if root.exists() else []
+        names = sorted({entry.name for entry in root.iterdir()} - _ALLOWED_NAMES) if file_status.exists(root) else []
     except OSError as error:
         raise DirectoryUnusableError(
             f"cannot be used: {error.strerror or error}", where=root, advice="Name a new directory"
@@ -105,7 +106,7 @@ def create_data_directory(
     """
     require_empty(root)
     epochs = _epochs_after(zxid, epochs, gives_up_later, root)
-    was_there = root.exists()
+    was_there = file_status.exists(root)
     make_directory(root)
     lock = lock_for_import(root)
     shutil.rmtree(root / IMPORT_TEMP_NAME, ignore_errors=True)
@@ -132,7 +133,7 @@ def create_data_directory(
 
 
 def _move_into_place(temporary: Path, root: Path) -> None:
-    if any((root / name).exists() for name in _MOVE_ORDER):
+    if any(file_status.exists(root / name) for name in _MOVE_ORDER):
         require_empty(root)  # This raises: somebody has started a server here in the meantime.
     try:
         for name in _MOVE_ORDER:
@@ -140,11 +141,11 @@ def _move_into_place(temporary: Path, root: Path) -> None:
             sync_directory(root)
             sync_directory(temporary)
     except BaseException as error:
-        if (temporary / "format").exists():  # Until this file has moved, no server uses the other parts.
+        if file_status.exists(temporary / "format"):  # Until this file has moved, no server uses the other parts.
             for moved in reversed(_MOVE_ORDER):
-                if not (temporary / moved).exists():
+                if not file_status.exists(temporary / moved):
                     (root / moved).rename(temporary / moved)
-        elif name == "format" and temporary.exists():
+        elif name == "format" and file_status.exists(temporary):
             raise StorageError("is complete, but may not be on the disk", where=root, advice=_START_AGAIN) from error
         raise
 

@@ -17,6 +17,7 @@ from itertools import count
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.errors import DamageError, DiskFullError, StorageError
 from zkstore.offline.backup.atomic_files import atomic_write, flush_for_reading_back
 from zkstore.offline.inspection import backup_format, checking
@@ -155,7 +156,9 @@ class Rotation:
         return self._directory / next(name for name in names if not os.path.lexists(self._directory / name))
 
     def _find_old(self, new: SourceInfo) -> None:
-        files = sorted(path for path in self._directory.iterdir() if _NAME.fullmatch(path.name) and path.is_file())
+        files = sorted(
+            path for path in self._directory.iterdir() if _NAME.fullmatch(path.name) and file_status.is_file(path)
+        )
         self._old = sorted(filter(None, (_if_continued(path, new) for path in files)))
         self.others = sorted({*files} - {backup.path for backup in self._old})
 

@@ -19,6 +19,7 @@ from pathlib import Path
 from struct import error as StructError
 from typing import Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import DamageError, FormatTooNewError, MovedOnError, StorageError
 from zkstore.model import record as records_
@@ -88,7 +89,9 @@ def verify_identified(identity: Identity, progress: Callable[[str], None]) -> Ch
     if identity.kind is not SourceKind.DIRECTORY:
         return _check_opened(identity, progress)
     layout = directory.locate(identity.root, identity.log_directory)
-    if not all(os.access(owned, os.W_OK) for owned in layout.roots if owned.exists()):  # No lock can be taken there.
+    if not all(
+        os.access(owned, os.W_OK) for owned in layout.roots if file_status.exists(owned)
+    ):  # No lock can be taken there.
         return _check_opened(identity, progress)
     with ExitStack() as stack:
         for owned in filter(Path.exists, layout.roots):
@@ -177,7 +180,7 @@ class _Check:
 
         The count of pages must be exact only in a file that a server goes on writing.
         """
-        if not file.exists():
+        if not file_status.exists(file):
             return
         self._files += 1
         for _ in range(_STRUCTURE_ATTEMPTS):
@@ -190,19 +193,19 @@ class _Check:
                         scan.check_page_count()
                 return
             except StorageError as error:
-                if before == _txnid(file) and file.exists():
+                if before == _txnid(file) and file_status.exists(file):
                     self._add(error, file)
                     return
         self._add(MovedOnError("it changes all the time"), file)
 
     def _has_valid_checksum(self, image: ImageInfo) -> bool:
         """Verify a snapshot's checksum, and return whether it is worth checking further. Other images always pass."""
-        if image.kind != "snapshot" or not image.path.is_dir():  # A backup has its own checksums.
+        if image.kind != "snapshot" or not file_status.is_dir(image.path):  # A backup has its own checksums.
             return True
         try:
             snapshots.check(Snapshot(image.zxid, image.path))
         except StorageError as error:
-            if image.path.exists():
+            if file_status.exists(image.path):
                 self._add(error, image.path)
             return False
         return True

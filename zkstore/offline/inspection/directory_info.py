@@ -17,6 +17,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Final
 
+from zkstore.common import file_status
 from zkstore.errors import DamageError, FormatTooNewError, MovedOnError, StorageError
 from zkstore.model import zxid as zxids
 from zkstore.offline.inspection.protocols import SegmentLog, TreeImage
@@ -43,7 +44,7 @@ _PAUSES_S: Final = (0.0, 0.01, 0.02, 0.05)
 
 def open_image(path: Path) -> SourceParts:
     """Open a single checkpoint or snapshot. Raises StorageError if it cannot be read."""
-    kind = "snapshot" if (path / "checksum").exists() else "checkpoint"
+    kind = "snapshot" if file_status.exists(path / "checksum") else "checkpoint"
     info = SourceInfo(path, kind)
     image_info = _read_image_info(path, kind, info.report, Kind.MISSING)
     info.formats["image"] = image_info.format_version
@@ -261,7 +262,7 @@ def _images(layout: DataDirectory, info: SourceInfo) -> list[tuple[int, Opener]]
 def _is_missing(path: Path) -> bool:
     """Return whether a file is known not to exist. Any other obstacle is reported by the attempt to read it."""
     with suppress(OSError):
-        return not path.exists()
+        return not file_status.exists(path)
     return False
 
 
@@ -311,7 +312,7 @@ def _opener(path: Path, kind: str) -> Opener:
         try:
             return _opened(path, kind)
         except StorageError as error:
-            if path.exists():
+            if file_status.exists(path):
                 raise
             raise MovedOnError("a running server has removed it", where=path) from error
 

@@ -16,6 +16,7 @@ from contextlib import closing
 from struct import error as StructError
 from typing import Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.errors import DamageError
 from zkstore.model import record as records_
 from zkstore.model.acl import ALL, OPEN_ACL, READ_ACL, allows_all
@@ -117,7 +118,9 @@ def rescue(source: Source) -> Rescued | None:
 
 
 def _read(source: Source, image: ImageInfo) -> _ImageContent:
-    if not image.path.is_dir():  # A backup has a checksum for each block, and its reader skips the damaged ones.
+    if not file_status.is_dir(
+        image.path
+    ):  # A backup has a checksum for each block, and its reader skips the damaged ones.
         view = next(source.views(image.zxid), None)
         everywhere = [(ROOT, _AFTER_ALL_PATHS)]
         if view is None:

@@ -6,6 +6,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.errors import DirectoryUnusableError, StorageError
 from zkstore.offline.inspection import backup_format
 from zkstore.storage import apache_magic
@@ -78,7 +79,7 @@ def identify(path: Path, log_directory: Path | None = None) -> Identity:
     """Return what `path` is, judging by names and first bytes."""
     try:
         reject_dangling_link(path)
-        found = _directory(path, log_directory) if path.is_dir() else _file(path)
+        found = _directory(path, log_directory) if file_status.is_dir(path) else _file(path)
     except DirectoryUnusableError as error:
         found = error
     except OSError as error:
@@ -117,7 +118,7 @@ def _directory(path: Path, log_directory: Path | None) -> _Found:
         return _unusable(
             path, "a server only began to make a data directory here: there is nothing in it yet", _PATH_ADVICE
         )
-    if backups := [path / name for name in sorted(names) if name.endswith(".zkb") and (path / name).is_file()]:
+    if backups := [path / name for name in sorted(names) if name.endswith(".zkb") and file_status.is_file(path / name)]:
         last = max(backups, key=lambda file: file.stat().st_mtime_ns)
         advice = f"Name one of them; `ls -lt` lists them, and the last one written is {last}"
         return _unusable(path, "this is not a data directory, but it holds backups", advice)
@@ -126,11 +127,11 @@ def _directory(path: Path, log_directory: Path | None) -> _Found:
 
 
 def _file(path: Path) -> _Found:
-    if not path.exists():
-        near = next((parent for parent in path.absolute().parents if parent.is_dir()), Path("/"))
+    if not file_status.exists(path):
+        near = next((parent for parent in path.absolute().parents if file_status.is_dir(parent)), Path("/"))
         advice = f"There is {near}, though. {_PATH_ADVICE}" if near != Path("/") else _PATH_ADVICE
         return _unusable(path, "there is no such file or directory", advice)
-    if not path.is_file():
+    if not file_status.is_file(path):
         return _unusable(path, "this is neither a directory nor an ordinary file", _PATH_ADVICE)
     with path.open("rb") as content:
         head = content.read(_HEAD_BYTES)
@@ -166,7 +167,7 @@ def archive(head: bytes) -> str:
 
 def _has_environment(layout: DataDirectory) -> bool:
     """Return whether the LMDB file of the log or of the tree exists."""
-    return any((place / "data.mdb").exists() for place in (layout.log, layout.tree))
+    return any(file_status.exists(place / "data.mdb") for place in (layout.log, layout.tree))
 
 
 def _unusable(path: Path, what: str, advice: str) -> DirectoryUnusableError:

@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable
 from pathlib import Path
 
-from zkstore.common import decoding, gssapi
+from zkstore.common import decoding, file_status, gssapi
 from zkstore.common.gssapi import NO_SECURITY_LAYER, AcceptingContext, Credential, CredentialUse, GssError
 from zkstore.errors import AuthFailedError, ConfigError
 from zkstore.model.kerberos_names import NameRules, parse_rules
@@ -85,7 +85,7 @@ def log_in_factory(users: SaslUsers, config: Config) -> Callable[[], KerberosLog
 def _use_configuration(file: Path) -> None:
     """Use this krb5.conf. Raises ConfigError if it is unreadable, because the library would treat it as empty."""
     try:
-        if not file.is_dir():
+        if not file_status.is_dir(file):
             file.read_bytes()
     except OSError as error:
         raise ConfigError(f"java.security.krb5.conf={file}: {decoding.why_unreadable(file, error)}") from None

@@ -15,7 +15,7 @@ from typing import Final
 
 import trio
 
-from zkstore.common import decoding
+from zkstore.common import decoding, file_status
 from zkstore.consensus.membership import ClientAddress, Membership, ServerLine
 from zkstore.errors import ConfigError, StorageError
 from zkstore.net.listeners import ALL_INTERFACES
@@ -83,7 +83,7 @@ def write(config_file: Path, members: Membership, me: ServerLine) -> None:
     here = config_file.absolute()
     lines_file = here.with_name(f"{here.name}.dynamic.{members.version:x}")
     content = "\n".join(sorted(members.lines())).encode()
-    if not lines_file.is_file() or lines_file.read_bytes() != content:
+    if not file_status.is_file(lines_file) or lines_file.read_bytes() != content:
         replace_file(lines_file, content, like=here)
 
     before = here.read_bytes()

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 lazy import difflib
 
-from zkstore.common import decoding
+from zkstore.common import decoding, file_status
 from zkstore.errors import ConfigError
 from zkstore.server.config import settings, sources, validation
 from zkstore.server.config.config import DEFAULT_CLIENT_PORT
@@ -544,7 +544,7 @@ def config_file(environ: Mapping[str, str], warnings: list[str]) -> Path | None:
 
     path = (directory or Path()) / (name or "zoo.cfg")
     try:
-        return path if path.name != "zoo.cfg" or path.is_symlink() or path.exists() else None
+        return path if path.name != "zoo.cfg" or file_status.is_symlink(path) or file_status.exists(path) else None
     except OSError:
         return path  # Reading the file will report the error.
 

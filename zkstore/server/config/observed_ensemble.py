@@ -12,6 +12,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.common.checksum import crc32
 from zkstore.consensus.membership import WILDCARDS, Membership, PeerAddress, ServerLine
 from zkstore.server.config.myid import find_server_id, my_id_file
@@ -114,7 +115,7 @@ def own_id(data_dir: Path, values: Mapping[str, Any], label: str) -> int:
 
     Raises ConfigError.
     """
-    if "my_id" in values or my_id_file(data_dir).exists():
+    if "my_id" in values or file_status.exists(my_id_file(data_dir)):
         return find_server_id(data_dir, values.get("my_id"), label)
     place = f"{socket.gethostname()}:{data_dir.absolute()}"
     return _IDS[crc32(place.encode("utf-8", "surrogateescape")) % len(_IDS)]

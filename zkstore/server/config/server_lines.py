@@ -15,6 +15,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.consensus import membership, wildcard_hosts
 from zkstore.consensus.membership import Membership, ServerLine
 from zkstore.errors import ConfigError
@@ -268,7 +269,7 @@ def _names_successor(lines: MemberLines | None, values: Mapping[str, Any]) -> bo
     if lines is None or len(lines.servers) == 1:
         return False
     data_dir = values.get("data_dir", DEFAULT_DATA_DIR)
-    is_known = "my_id" in values or my_id_file(data_dir).exists()
+    is_known = "my_id" in values or file_status.exists(my_id_file(data_dir))
     return is_known and observed_ensemble.is_successor(values["observe"], read(lines))
 
 
@@ -294,14 +295,14 @@ def _take_id_as_images_do(
     """Choose the server id as ZooKeeper's container images do: the file `myid` first, then ZOO_MY_ID, then 1."""
     given = winners.get("my_id")
     file = my_id_file(values.get("data_dir", DEFAULT_DATA_DIR))
-    if given is None and lines.where == "ZOO_SERVERS" and not file.exists():
+    if given is None and lines.where == "ZOO_SERVERS" and not file_status.exists(file):
         if len(lines.servers) > 1:
             warnings.append(
                 f"ZOO_SERVERS: this is server 1, as in the image: neither ZOO_MY_ID nor {file} gives a number"
             )
         values["my_id"] = 1
 
-    if given is None or not given.label.startswith("ZOO_") or not file.is_file():
+    if given is None or not given.label.startswith("ZOO_") or not file_status.is_file(file):
         return
     if find_server_id(file.parent, None, "") != values["my_id"]:
         warnings.append(f"{given.label}={given.value}: {file} overrides it with another number")

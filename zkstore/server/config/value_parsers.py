@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from zkstore.common import file_status
 from zkstore.net.listeners import ClientAuth
 from zkstore.server.config.value_cleanup import QUOTES
 from zkstore.settings.plain import (
@@ -126,7 +127,7 @@ def existing_data_dir(written: str) -> Path | None:
     """
     try:
         directory = Path(written)
-        return directory if written and (directory / "format").is_file() else None
+        return directory if written and file_status.is_file(directory / "format") else None
     except OSError, ValueError:
         return None
 

@@ -14,6 +14,7 @@ After such a power cut, a release that does not know this file finds a corrupt c
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from zkstore.common import file_status
 from zkstore.storage import checked_json
 from zkstore.storage.durable_files import replace_file, storage_errors, sync_directory
 
@@ -56,6 +57,6 @@ def remove(directory: Path) -> None:
     """Remove the undo record, once the newest batch is synced. Raises StorageError."""
     file = directory / NAME
     with storage_errors(file):
-        if file.exists():
+        if file_status.exists(file):
             file.unlink()
             sync_directory(directory)
