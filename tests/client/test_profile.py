@@ -46,7 +46,7 @@ def test_a_flaw_is_named_without_the_password(tmp_path: Path, text: str, message
 def test_another_users_profile_is_copied_and_no_folder_changes_hands(tmp_path: Path) -> None:
     """The advice only reads the profile, so it cannot cost another program a write."""
 
-    def refuse(*_: object) -> None:
+    def refuse(*_: object, **__: object) -> None:
         raise PermissionError(errno.EACCES, "Permission denied")
 
     (folder := tmp_path / "ensemble/client-shop").mkdir(parents=True)
