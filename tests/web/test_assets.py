@@ -7,13 +7,14 @@ import re
 import secrets
 import subprocess
 from pathlib import Path
+from urllib.parse import parse_qsl
 
 import pytest
 import trio
 
 import zkstore.web
 from tests import npm
-from zkstore.net.http.messages import Request, Response
+from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.web import assets
 
 COMPILER = "typescript@7.1.2"
@@ -43,23 +44,26 @@ def test_the_page_loads_nothing_from_other_hosts() -> None:
 
 
 def test_the_script_has_every_module_once_after_those_that_it_imports() -> None:
-    script = assets.script("main")
+    script = "".join(assets.scripts().values())
     names = re.findall(r"^const \$(\w+) = \(\(\) => \{$", script, re.MULTILINE)
     assert sorted([*names, "loader", "prelude"]) == sorted(module.stem for module in MODULES.glob("*.js"))
-    assert not re.search(r"^(import|export) ", script, re.MULTILINE)
+    assert not re.search(r"^(import|export) (?!default)", script, re.MULTILINE)
     for name, text in zip(names, script.split("\n})();\n"), strict=False):
         assert all(
             names.index(used) < names.index(name) for used in re.findall(r"^const \{.*\} = \$(\w+);$", text, re.M)
         )
 
 
-def _answer(path: str, responses: dict[str, bytes], **headers: str) -> Response:
+def _answer(address: str, responses: dict[str, bytes], **headers: str) -> Response:
+    path, _, query = address.partition("?")
+
     async def preloaded_responses(_: Request) -> dict[str, bytes]:
         return responses
 
     routes = {route.path: route for route in assets.routes(preloaded_responses)}
     named = {name.replace("_", "-"): text for name, text in headers.items()}
-    return trio.run(routes[path].handle, Request("GET", path, {}, named, None, "127.0.0.1"))  # type: ignore[arg-type]
+    request = Request("GET", path, dict(parse_qsl(query)), named, None, "127.0.0.1")  # type: ignore[arg-type]
+    return trio.run(routes[path].handle, request)
 
 
 def _text(response: Response) -> str:
@@ -114,10 +118,21 @@ def test_a_site_that_opens_the_page_keeps_no_hold_of_it() -> None:
     assert _answer("/", {}).headers["Cross-Origin-Opener-Policy"] == "same-origin"
 
 
+def _script_address() -> str:
+    return str(re.findall(r'data-src="(.*?)"', _text(_answer("/", {})))[0])
+
+
 def test_no_comment_is_left_to_swallow_the_lines_that_are_joined_to_it() -> None:
-    assert not re.search(r"\s//", _text(_answer("/web/page.js", {})))
+    for name in assets.scripts():
+        assert not re.search(r"\s//", _text(_answer(f"{_script_address()}&module={name}", {})))
+
+
+def test_a_page_of_another_release_gets_no_script_for_a_view() -> None:
+    for address in ("/web/page.js?version=0&module=servers", f"{_script_address()}&module=unknown"):
+        with pytest.raises(HttpError, match="reload the page"):
+            _answer(address, {})
 
 
 def test_the_page_is_small() -> None:
-    """This is what a browser downloads."""
+    """This is what a browser downloads before it shows the overview or the tree."""
     assert sum(len(_answer(path, {}, accept_encoding="gzip").content) for path in ("/", "/web/page.js")) < 60_000

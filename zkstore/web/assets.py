@@ -5,6 +5,9 @@ and the data for the first view. The script follows, and carries the rest of the
 
 The modules in `static/` need no build step. They are bundled here at run time, each wrapped in a function and placed
 after its imports. This saves the browser a round trip per module, which would take longer than everything else.
+
+A module that is named in an `import()` call gets a bundle of its own, which the browser fetches when the call runs.
+That bundle exports a function, which takes the modules of the main bundle that it needs.
 """
 
 import base64
@@ -19,7 +22,7 @@ from html import escape
 from typing import Any, Final
 
 from zkstore.net.http import guard
-from zkstore.net.http.messages import HTML, Request, Response
+from zkstore.net.http.messages import HTML, HttpError, Request, Response
 from zkstore.net.http.routes import Route
 from zkstore.server.runtime import late_imports
 
@@ -29,6 +32,10 @@ PreloadedResponses = Callable[[Request], Awaitable[Mapping[str, bytes]]]
 _STYLES: Final = ("layout.css", "components.css")
 _IMPORT: Final = re.compile(r'^import \{ (.+) \} from "\./(\w+)\.js";\n', re.MULTILINE)
 """Matches `import { a, b } from "./tree.js";`. Its groups are the names and the module."""
+_LAZY_IMPORT: Final = re.compile(r'\bimport\("\./(\w+)\.js"\)')
+"""Matches `import("./servers.js")`. Its group is the module."""
+_MODULE_USE: Final = re.compile(r"^const \{ .+ \} = \$(\w+);$", re.MULTILINE)
+"""Matches what an import has become in a bundle. Its group is the module."""
 _EXPORT: Final = re.compile(r"^export (?=(?:async )?(?:const|class|function\*?) (\w+))", re.MULTILINE)
 """Matches the `export ` in `export async function load`. Its group is the exported name."""
 _JSDOC: Final = re.compile(r"^ */\*\*(?:[^*]|\*(?!/))*\*/\n|/\*\*.*?\*/ ?", re.DOTALL | re.MULTILINE)
@@ -67,7 +74,10 @@ def routes(preloaded_responses: PreloadedResponses | None = None) -> list[Route]
         return _page(request, responses)
 
     async def code(request: Request) -> Response:
-        plain, packed = _code()
+        name = request.query.get("module", "main")
+        if name not in _bundles() or (name != "main" and request.query.get("version") != _version()):
+            raise HttpError(404, "this release has no such script; reload the page")
+        plain, packed = _bundles()[name]
         headers = {"Cache-Control": "max-age=31536000, immutable", "Vary": "Accept-Encoding"}
         if _accepts_gzip(request):
             headers["Content-Encoding"] = "gzip"
@@ -99,7 +109,7 @@ def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
         "style": style,
         "rows": _first_rows(children),
         "answers": _as_data(responses),
-        "script": f"/web/page.js?{_version()}",
+        "script": f"/web/page.js?version={_version()}",
         "begin": _read("loader.js"),
         "nonce": nonce,
     }
@@ -128,26 +138,42 @@ def _gzip(content: bytes, level: int = zlib.Z_DEFAULT_COMPRESSION) -> bytes:
 
 
 @cache
-def _code() -> tuple[bytes, bytes]:
-    """Return the bundle of all modules and their CSS, both uncompressed and gzipped."""
+def _bundles() -> dict[str, tuple[bytes, bytes]]:
+    """Return the main bundle, which has the CSS, and that of each lazy module, both uncompressed and gzipped."""
     css = _IDLE_TEXT.sub("", "".join(map(_read, _STYLES)))
     style = json.dumps(_CSS_SEPARATOR.sub(r"\1\2", _CSS_PADDING.sub(r"\1", css)))
-    modules = _IDLE_LINE_BREAK.sub("", _IDLE_TEXT.sub("", script("main")))
-    code = (_read("prelude.js").replace('"{style}"', style) + modules).encode()
-    return code, _gzip(code, zlib.Z_BEST_COMPRESSION)
+    codes = {name: _IDLE_LINE_BREAK.sub("", _IDLE_TEXT.sub("", code)) for name, code in scripts().items()}
+    codes["main"] = _read("prelude.js").replace('"{style}"', style) + codes["main"]
+    return {name: (code.encode(), _gzip(code.encode(), zlib.Z_BEST_COMPRESSION)) for name, code in codes.items()}
 
 
 @cache
 def _version() -> str:
-    """Return a hash of the script for its URL, so that browsers cache it until it changes."""
-    code, _ = _code()
-    return hashlib.sha256(code).hexdigest()[:16]
+    """Return a hash of the scripts for their URLs, so that browsers cache them until one changes."""
+    return hashlib.sha256(b"".join(code for code, _ in _bundles().values())).hexdigest()[:16]
 
 
 def _as_data(responses: Mapping[str, bytes]) -> str:
     """Encode the responses as JSON that is safe to embed in HTML. `<` occurs only in strings, so it can be escaped."""
     entries = (b'"%b":%b' % (address.encode(), response) for address, response in responses.items())
     return (b"{" + b",".join(entries) + b"}").replace(b"<", b"\\u003c").decode()
+
+
+def scripts() -> dict[str, str]:
+    """Bundle `main.js`, and each module that it imports lazily."""
+    eager: dict[str, str] = {}
+    _collect("main", eager)
+    main = "".join(eager.values())
+    lazy = {}
+    for name in dict.fromkeys(_LAZY_IMPORT.findall(main)):
+        found = dict.fromkeys(eager, "")
+        _collect(name, found)
+        code = "".join(found.values())
+        needed = ", ".join(f"${used}" for used in dict.fromkeys(_MODULE_USE.findall(code)) if used in eager)
+        lazy[name] = f"export default ({needed}) => {{\n{code}return ${name};\n}};\n"
+        call = f"import(`${{import.meta.url}}&module={name}`).then((bundle) => bundle.default({needed}))"
+        main = main.replace(f'import("./{name}.js")', call)
+    return {"main": main, **lazy}
 
 
 def script(name: str) -> str:

@@ -2,21 +2,18 @@ import { about, learn, logIn, logOut } from "./about.js";
 import { clearPreloaded } from "./api.js";
 import { ChangesView } from "./changes.js";
 import { create } from "./create.js";
-import { DeletedView } from "./deleted.js";
 import { attempt, dialog, leave, note } from "./dialog.js";
 import { join, nameOf, parentOf, renewTimes, time } from "./display.js";
 import { button, escaped, fill, h, icon } from "./dom.js";
 import { edit } from "./edit_data.js";
 import { showLimits } from "./fallbacks.js";
-import { filesViews } from "./files.js";
 import { Freshness } from "./freshness.js";
+import { LazyView } from "./lazy_view.js";
 import { Live, reloadWhenReady } from "./live.js";
 import { OverviewView } from "./overview.js";
 import { RecipesView } from "./recipes.js";
 import { go, here, HOME, link, ROOT_TAB } from "./router.js";
 import { Search } from "./search.js";
-import { ServersView } from "./servers.js";
-import { SessionsView } from "./sessions.js";
 import { remove } from "./subtrees.js";
 import { Timeline } from "./timeline.js";
 import { Tree } from "./tree.js";
@@ -63,7 +60,18 @@ const freshness = new Freshness(readAgain, () => {
 });
 const timeline = new Timeline(() => shown);
 const search = new Search(() => tree.root.path);
-const views = { overview: new OverviewView(), changes: new ChangesView(), gone: new DeletedView(), sessions: new SessionsView(), servers: new ServersView(), recipes: new RecipesView(crumbs) };
+const views = {
+  overview: new OverviewView(),
+  changes: new ChangesView(),
+  gone: new LazyView(async () => new (await import("./deleted.js")).DeletedView()),
+  sessions: new LazyView(async () => new (await import("./sessions.js")).SessionsView()),
+  servers: new LazyView(async () => new (await import("./servers.js")).ServersView()),
+  recipes: new RecipesView(crumbs),
+};
+const filesViews = {
+  overview: new LazyView(async () => (await import("./files.js")).filesViews.overview),
+  sessions: new LazyView(async () => (await import("./files.js")).filesViews.sessions),
+};
 const state = h("span", { class: "state", role: "status" });
 const main = /** @type {HTMLElement} */ (document.getElementById("main"));
 const treeView = h("div", { class: "split" }, h("aside", { "aria-label": "Tree" }, tree.element), pane.element);
@@ -172,8 +180,8 @@ async function refreshAfterReconnect(wasAway) {
 /** Bring the view up to date after a doubt. Live updates do that for the tree and the history, unless the server was away. @param {boolean} wasAway */
 async function readAgain(wasAway) {
   await refreshAfterReconnect(wasAway);
-  const polled = [views.overview.refresher, views.servers.refresher, views.sessions.refresher, views.recipes.found, pane.use, pane.hosts];
-  if (!wasAway) await Promise.all(polled.filter((each) => each.element.isConnected).map((each) => each.renew()));
+  const polled = [views.overview.refresher, views.servers.view?.refresher, views.sessions.view?.refresher, views.recipes.found, pane.use, pane.hosts];
+  if (!wasAway) await Promise.all(polled.filter((each) => each?.element.isConnected).map((each) => each?.renew()));
 }
 
 /** Name the files in the header, and the point in time that is shown. @param {string} at */
@@ -198,11 +206,11 @@ function learnFacts(facts) {
   views.overview.hear();
   views.changes.hear(facts);
   views.gone.hear(facts);
-  views.sessions.hear();
+  views.sessions.hear(facts);
   views.recipes.found.hear(facts);
   pane.hear(facts);
   attempt(catchUp);
-  views.servers.hear();
+  views.servers.hear(facts);
   showState();
 }
 
