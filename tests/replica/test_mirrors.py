@@ -24,7 +24,8 @@ from zkstore.model.tree import Tree
 from zkstore.model.txns import SetAclTxn, parts_of, paths_of
 from zkstore.protocol import mirror as wire
 from zkstore.protocol import segment
-from zkstore.protocol.mirror import HEAD, MIRROR, XID_MIRROR, MirrorRequest, Status, Verb
+from zkstore.protocol.jute import Reader
+from zkstore.protocol.mirror import ALL_LEVELS, HEAD, MIRROR, XID_MIRROR, Levels, MirrorRequest, Status, Verb
 from zkstore.replica import mirror_entries, mirrors
 
 TOP = b"/m"
@@ -34,13 +35,16 @@ CLOSED = (Acl(ALL & ~READ, "world", "anyone"), Acl(ALL, "ip", "10.0.0.1"))
 class Follower:
     """A client of one stream."""
 
-    def __init__(self, client: Client, top: bytes = TOP) -> None:
+    def __init__(self, client: Client, top: bytes = TOP, depth: int = ALL_LEVELS, *, asks: bool = True) -> None:
+        """Unless it `asks` for its depth, it gets all levels, as from a server that knows no depth."""
         self.client, self.top = client, top
+        self.asked_depth = depth if asks else ALL_LEVELS
         self.copy = MirrorCopy(top.decode(), Chroot(""))
+        self.copy.levels = Levels(top, depth)
         self.changes: list[Change] = []
         self.moments: list[tuple[int, dict[str, Znode]]] = []
         self.status: Status | None = None
-        self.entries: list[list[Any]] = []
+        self.entries: list[wire.Entry] = []
         self.received = b""
         self.open()
 
@@ -49,7 +53,7 @@ class Follower:
 
     def open(self) -> None:
         self.entries = []
-        self.say(Verb.OPEN, self.copy.zxid, 0, self.top, self.copy.ticket)
+        self.say(Verb.OPEN, self.copy.zxid, 0, self.top, self.copy.ticket, self.asked_depth)
 
     def read(self) -> bool:
         """Consume what has arrived, acknowledge it, and return whether there was anything."""
@@ -76,9 +80,13 @@ class Follower:
             replica.serve_queue()
 
 
-def readable(tree: Tree, host: str) -> dict[str, Znode]:
+def is_within(path: bytes, depth: int) -> bool:
+    return is_at_or_below(path, TOP) and path.count(b"/") - 1 <= depth
+
+
+def readable(tree: Tree, host: str, depth: int = ALL_LEVELS) -> dict[str, Znode]:
     found: dict[bytes, bytes] = {}
-    for path in sorted(path for path in tree.records if is_at_or_below(path, TOP)):
+    for path in sorted(path for path in tree.records if is_within(path, depth)):
         if (path == TOP or parent_of(path) in found) and (tree.acl(path) == OPEN_ACL or host == "10.0.0.1"):
             found[path] = tree.records[path]
     return {path.decode(): znode_of(record[: image_end(record)]) for path, record in found.items()}
@@ -110,15 +118,19 @@ STEPS = st.one_of(
 
 @pytest.mark.usefixtures("narrow")
 @settings(max_examples=trials(80), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-@given(st.lists(STEPS, min_size=15, max_size=40), st.booleans())
+@given(st.lists(STEPS, min_size=15, max_size=40), st.booleans(), st.integers(0, 2))
 def test_each_state_of_a_copy_is_the_tree_at_its_zxid_and_its_changes_are_the_log(
-    steps: list[Any], is_stepped: bool
+    steps: list[Any], is_stepped: bool, limit: int
 ) -> None:
     world = World(is_stepped=is_stepped, turn_ns=10**9)
     writer = world.client("10.0.0.1")
     for path in (b"/m", b"/m/a", b"/m/b", b"/m/a/x"):
         writer.create(path)
-    followers = {host: Follower(world.client(host)) for host in ("10.0.0.1", "10.0.0.2")}
+    followers = {
+        (host, depth, asks): Follower(world.client(host), depth=depth, asks=asks)
+        for host in ("10.0.0.1", "10.0.0.2")
+        for depth, asks in ((limit, True), (limit, False), (ALL_LEVELS, True))
+    }
     for verb, *arguments in steps:
         if verb == "commit":
             world.run_disk()
@@ -138,17 +150,39 @@ def test_each_state_of_a_copy_is_the_tree_at_its_zxid_and_its_changes_are_the_lo
     for each in world.segments:
         for zxid, txn in enumerate(segment.txns(each), each.first_zxid):
             apply(tree, zxid, txn)
-            trees[zxid] = {host: readable(tree, host) for host in followers}
+            trees[zxid] = {(host, depth): readable(tree, host, depth) for host, depth, _ in followers}
             paths = [path for part in parts_of(txn) if not isinstance(part, SetAclTxn) for path in paths_of(part)]
-            logged += [(zxid, path.decode()) for path in paths if is_at_or_below(path, TOP)]
-    for host, follower in followers.items():
+            logged += [(zxid, path) for path in paths]
+    for (host, depth, asks), follower in followers.items():
         follower.read_all()
-        assert follower.copy.znodes == readable(world.tree, host)
+        assert follower.copy.znodes == readable(world.tree, host, depth)
         assert follower.copy.is_exact
-        assert [(zxid, trees[zxid][host]) for zxid, _ in follower.moments] == follower.moments
-    insider = followers["10.0.0.1"]
-    start_zxid = insider.moments[0][0]
-    assert [(each.zxid, each.path) for each in insider.changes] == [each for each in logged if each[0] > start_zxid]
+        assert [(zxid, trees[zxid][host, depth]) for zxid, _ in follower.moments] == follower.moments
+        if asks:
+            assert not [path for _, path in logged if path in follower.received and path.count(b"/") - 1 > depth]
+        if host == "10.0.0.1":
+            start_zxid = follower.moments[0][0]
+            expected = [(zxid, path) for zxid, path in logged if zxid > start_zxid and is_within(path, depth)]
+            assert [(each.zxid, each.path.encode()) for each in follower.changes] == expected
+
+
+def test_a_request_that_ends_before_the_depth_asks_for_all_levels() -> None:
+    request = MirrorRequest(Verb.OPEN, 1, path=TOP, ticket=b"ticket", depth=3)
+    assert MirrorRequest.decode(Reader(request.encode())) == request
+    assert MirrorRequest.decode(Reader(request.encode()[:-4])) == request._replace(depth=ALL_LEVELS)
+
+
+@pytest.mark.parametrize(("depth", "paths"), [(0, ["/"]), (1, ["/", "/m", "/zookeeper"])])
+def test_the_levels_of_the_root_count_like_any_others(depth: int, paths: list[str]) -> None:
+    world = World()
+    writer = world.client()
+    follower = Follower(world.client(), b"/", depth)
+    writer.create(TOP)
+    writer.create(b"/m/deep")
+    follower.read_all()
+    assert {path: stat for path, (_, stat) in follower.copy.znodes.items()} == {
+        path: writer.stat(path.encode()) for path in paths
+    }
 
 
 def test_a_client_that_does_not_read_costs_bounded_memory_and_is_told_so(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -60,7 +60,7 @@ async def watch(client: Client, path: str, group: str) -> AsyncIterator[LiveTabl
         async for table in tables:
             show(table.lines())
     """
-    async with client.mirror(path) as tree, client.mirror(group) as members:
+    async with client.mirror(path) as tree, _mirror_of_group(client, group) as members:
         # One notifier for both, so that a single task can wait for either without a task group.
         tree._moved = members._moved = Notifier()
         await tree.sync()
@@ -137,7 +137,7 @@ def _arrival_of(client: Client, table: Table) -> Arrival:
 @asynccontextmanager
 async def watch_group(client: Client, group: str) -> AsyncIterator[LiveGroup]:
     """Follow a group, which need not exist. Raises NoAuthError if it is unreadable."""
-    async with client.mirror(group) as mirror:
+    async with _mirror_of_group(client, group) as mirror:
         live = LiveGroup(client, mirror)
         await live.sync()
         yield live
@@ -177,6 +177,10 @@ class LiveGroup:
         znodes = self._mirror.snapshot()
         self.now = await _group_of(self._client, self._mirror.path, znodes)
         self._seen, self.members = znodes, self.now.members()
+
+
+def _mirror_of_group(client: Client, path: str) -> Mirror:
+    return client.mirror(path)._down_to(2)  # The reports are children, and the znodes of trials are grandchildren.
 
 
 async def _group_of(client: Client, path: str, znodes: Znodes) -> Group:

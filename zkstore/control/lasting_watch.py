@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 import trio
 
-from zkstore.client.chroot import child_of, parent_of
+from zkstore.client.chroot import child_of
 from zkstore.client.client import Client
 from zkstore.client.recipes.mirror import Changes, Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
@@ -140,7 +140,7 @@ class LastingWatch:
     async def _follow_mirror(self) -> None:
         """Tell a mirror's changes until it holds too much or too little. Then the persistent watch takes over."""
         client = self._client
-        async with client.mirror(self._top) as mirror:
+        async with client.mirror(self._top)._down_to(wire.ALL_LEVELS if self._is_recursive else 1) as mirror:
             changes = mirror.changes()
             start_zxid = mirror.zxid
             await self._watch_beside()
@@ -218,7 +218,7 @@ class LastingWatch:
         has_event = await self._tell_events_before(change)
         is_by_acl = not has_event and change.is_exact and self._events.has_all(self._client.connections, zxid)
         if path != self._top and not self._is_recursive:
-            if parent_of(path) == self._top and kind is not ChangeKind.CHANGED and not change.is_initial:
+            if kind is not ChangeKind.CHANGED and not change.is_initial:
                 self._told_zxid = zxid
                 self._tell(Report(EventType.NODE_CHILDREN_CHANGED, self._top, zxid, is_reread=not change.is_exact))
         elif change.is_initial:

@@ -31,9 +31,10 @@ from zkstore.model.record import acl_of, stat_of
 from zkstore.model.txns import MULTI, SET_ACL, CreateTxn, MultiTxn
 from zkstore.protocol import mirror
 from zkstore.protocol import segment as segments_
+from zkstore.protocol.mirror import Entry, Levels
 from zkstore.protocol.segment import Segment
 from zkstore.replica import mirror_entries
-from zkstore.replica.mirror_entries import CREATES, Entry, EntryBuilder, MayRead, Step
+from zkstore.replica.mirror_entries import CREATES, EntryBuilder, MayRead, Step
 from zkstore.replica.mirrors import Gap, Piece
 
 _PIECE_BYTES: Final = 1 << 20  # A piece ends after this many bytes of segments that concern the mirror.
@@ -74,7 +75,7 @@ def next_piece(
 
     may_read = cache(partial(access.has_permission, acls.READ))
     acl_before = partial(past_acls.acl_before, gap, current_of, may_read)
-    builder = EntryBuilder(gap.top, acl_before, may_read, parent=cache(parent_of))
+    builder = EntryBuilder(Levels(gap.top, gap.depth), acl_before, may_read, parent=cache(parent_of))
     entries = builder.entries(steps)
     # These znodes have become readable. The client needs their whole content, and a piece holds only changes.
     if builder.opened:

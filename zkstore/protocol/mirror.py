@@ -19,7 +19,7 @@ OPEN, it replies ThrottledOp.
     CREATED   zxid, path, data, time in ms, ephemeral owner
     SET       zxid, path, data, time in ms, version
     DELETED   zxid, path
-    COUNTED   zxid, path, 1 or -1     a child that the client may not read was created or deleted
+    COUNTED   zxid, path, 1 or -1     a child that the stream omits was created or deleted
     ACL_SET   zxid, path, aversion
     REPLACED  zxid, path, has_gap     the following ROWS are all that the client may read at and below the path
     ROWS      paths, images           parents first; a znode's image is the body of its getData reply
@@ -30,6 +30,11 @@ the status BEHIND or CURRENT. Its copy is then the subtree at that frame's zxid,
 A new stream starts with REPLACED. So does a stream that the server cannot resume, and `has_gap` then shows that changes
 were missed. REPLACED is also sent when an ACL change or an authentication reveals or hides part of the subtree. A
 client gets a znode if it may read that znode and all its ancestors up to the mirror's path.
+
+**A depth** in OPEN limits the stream to that many levels below the path. A create or a delete just below them arrives
+as COUNTED, so every Stat stays right. This is version 2 of the request. Version 1 ends before the depth, and its
+servers ignore that field and send all levels. So a client applies `Levels` too, and need not know the server's version.
+A ticket does not depend on the depth, and is valid on both kinds of server.
 
 **A resume ticket** proves that the client has reached that zxid, with the same rights and in the same history. Its
 first half is a hash of the log's CRC at that zxid, the path and the client's identities, which any server of the
@@ -43,10 +48,12 @@ For any other ticket, it sends no more than a history request would show. So if 
 longer exists, the stream starts with REPLACED.
 """
 
+from collections.abc import Sequence
 from enum import IntEnum
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from zkstore.model.paths import ROOT, parent_of
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
 
@@ -59,6 +66,9 @@ WINDOW_BYTES: Final = 256 << 10
 MIRRORS_MAX: Final = 4096
 """The most mirrors on one connection."""
 
+ALL_LEVELS: Final = 0x7FFFFFFF
+"""The depth of a mirror of a whole subtree."""
+
 TICKET_BYTES: Final = 16
 HEAD: Final = Struct(f">iB{TICKET_BYTES}s")
 
@@ -70,6 +80,8 @@ COUNTED: Final = 4
 ACL_SET: Final = 5
 REPLACED: Final = 6
 ROWS: Final = 7
+
+type Entry = Sequence[Any]
 
 _FIXED: Final = Struct(">iiqi")
 
@@ -104,11 +116,42 @@ class MirrorRequest(NamedTuple):
     taken_bytes: int = 0
     path: bytes | None = None
     ticket: bytes | None = None
+    depth: int = ALL_LEVELS
 
     @classmethod
     def decode(cls, reader: Reader) -> MirrorRequest:
-        return cls(reader.int32(), reader.int32(), reader.int64(), reader.int32(), reader.buffer(), reader.buffer())
+        fields = reader.int32(), reader.int32(), reader.int64(), reader.int32(), reader.buffer(), reader.buffer()
+        return cls(*fields, depth=reader.int32() if reader.remaining else ALL_LEVELS)
 
     def encode(self) -> bytes:
         fixed = _FIXED.pack(self.verb, self.number, self.zxid, self.taken_bytes)
-        return fixed + jute.buffer(self.path) + jute.buffer(self.ticket)
+        return fixed + jute.buffer(self.path) + jute.buffer(self.ticket) + jute.int32(self.depth)
+
+
+class Levels(NamedTuple):
+    """The part of the subtree at `top` that a mirror has: the znodes that are at most `depth` levels below it."""
+
+    top: bytes
+    depth: int = ALL_LEVELS
+
+    @property
+    def are_all(self) -> bool:
+        return self.depth == ALL_LEVELS
+
+    def left_below(self, path: bytes) -> int:
+        """Return how many levels the mirror has below a path of the subtree. That is negative if it lacks the path."""
+        return self.depth if path == self.top else self.depth - path.count(b"/", len(self.top)) - (self.top == ROOT)
+
+    def of(self, entries: list[Entry]) -> list[Entry]:
+        """Return what the mirror needs of these entries, which are not ROWS."""
+        if self.are_all:
+            return entries
+        kept = []
+        for entry in entries:
+            kind, zxid, path = entry[:3]
+            left = self.left_below(path)
+            if left >= 0:
+                kept.append(entry)
+            elif left == -1 and kind in (CREATED, DELETED):
+                kept.append((COUNTED, zxid, parent_of(path), 1 if kind == CREATED else -1))
+        return kept

@@ -25,10 +25,10 @@ from zkstore.model.paths import CONFIG, is_reserved, parent_of
 from zkstore.model.record import acl_of, image_end, is_stored_only, stat_of
 from zkstore.model.tree import Tree
 from zkstore.protocol import mirror
+from zkstore.protocol.mirror import Entry, Levels
 
 type Step = tuple[int, Sequence[Any]]
 """A zxid, and the fields of a txn that changes one znode."""
-type Entry = tuple[Any, ...]
 type MayRead = Callable[[tuple[Acl, ...]], bool]
 # The paths, each znode's data and Stat, and the number of bytes that these rows count towards `_ROWS_BYTES`.
 type _Rows = tuple[list[bytes], list[bytes], int]
@@ -143,7 +143,7 @@ class EntryBuilder:
 
     def __init__(
         self,
-        top: bytes,
+        levels: Levels,
         acl_before: Callable[[bytes], tuple[Acl, ...]],
         may_read: MayRead,
         all_acls: Iterable[tuple[Acl, ...]] | None = None,
@@ -152,7 +152,8 @@ class EntryBuilder:
         self.opened: list[bytes] = []
         self._parent = parent
         self._all_acls = all_acls
-        self._top = top
+        self._levels = levels
+        self._top = levels.top
         self._acl_before = acl_before
         self._may_read = may_read
         self._is_readable: dict[bytes, bool] = {}
@@ -183,7 +184,7 @@ class EntryBuilder:
                     # The Stat hides the owner values that mark containers and TTL znodes.
                     owner = 0 if is_stored_only(part[_OWNER]) else part[_OWNER]
                     entries.append((mirror.CREATED, zxid, path, part[_DATA], part[_TIME_MS], owner))
-        return entries
+        return self._levels.of(entries)
 
     def is_visible(self, path: bytes) -> bool:
         """Return whether the client may read a znode and all its ancestors up to the mirror's root."""
@@ -216,7 +217,7 @@ class EntryBuilder:
         self._is_visible.clear()
         if self.is_visible(path) == was_visible:
             return [(mirror.ACL_SET, zxid, path, part[_VERSION])] if was_visible else []
-        if not was_visible:
+        if not was_visible and self._levels.left_below(path) >= 0:
             self.opened.append(path)
         return [(mirror.REPLACED, zxid, path, False)]  # False: the client has missed no change.
 
@@ -262,15 +263,18 @@ type ChildLists = WeakValueDictionary[bytes, ChildList]
 class SubtreeSnapshot:
     """A snapshot of a subtree at the current zxid, which is read in batches while the tree keeps changing.
 
+    It has the znodes at and below `top` that are within a mirror's `levels`.
+
     It uses copy-on-write, like `model.capture`, so a large subtree never blocks other clients.
 
     Attributes:
         unsaved: the old records that `save_next` has yet to go through, each with this snapshot's part of their memory.
     """
 
-    def __init__(self, tree: Tree, top: bytes, may_read: MayRead, lists: ChildLists) -> None:
+    def __init__(self, tree: Tree, top: bytes, levels: Levels, may_read: MayRead, lists: ChildLists) -> None:
         self.unsaved: deque[tuple[OldRecords, int]] = deque()
         self._tree = tree
+        self._levels = levels
         self._may_read = may_read
         self._lists = lists
         self._saved: dict[bytes, bytes] = {}  # The value is b"" if the znode did not exist.
@@ -338,7 +342,8 @@ class SubtreeSnapshot:
 
     def _walk(self) -> Generator[_Rows]:
         yield from self._rows(self._siblings.paths, skipped=())
-        while self._parents:
+        # The walk goes level by level, so after one parent of the last level, all others are of that level too.
+        while self._parents and self._levels.left_below(self._parents[0]):
             parent = self._parents.popleft()
             self._move_to(self._children(parent))
             # The list may lack any child that was deleted since the snapshot.

@@ -31,7 +31,7 @@ from zkstore.model.path_trie import PathTrie
 from zkstore.model.paths import CONFIG, ROOT, is_at_or_below
 from zkstore.model.tree import ACLS_HELD_MAX, Tree
 from zkstore.protocol import mirror
-from zkstore.protocol.mirror import HEAD, XID_MIRROR, MirrorRequest, Status, Verb
+from zkstore.protocol.mirror import HEAD, XID_MIRROR, Levels, MirrorRequest, Status, Verb
 from zkstore.protocol.segment import Segment
 from zkstore.replica import mirror_entries
 from zkstore.replica.connection import ClientConnection
@@ -103,6 +103,7 @@ class Gap(NamedTuple):
     ticket: bytes
     end_zxid: int
     is_trusted: bool
+    depth: int = mirror.ALL_LEVELS
 
 
 class MirrorStream:
@@ -115,10 +116,11 @@ class MirrorStream:
             drained.
     """
 
-    def __init__(self, replica: MirrorHost, connection: ClientConnection, number: int, top: bytes) -> None:
+    def __init__(self, replica: MirrorHost, connection: ClientConnection, number: int, levels: Levels) -> None:
         self.connection = connection
         self.number = number
-        self.top = top
+        self.levels = levels
+        self.top = levels.top
         self.queue: deque[Piece | SubtreeSnapshot] = deque()
         self.rows: list[SubtreeSnapshot] = []  # The snapshots that are in `queue`.
         self.gap: Gap | None = None
@@ -162,7 +164,7 @@ class MirrorStream:
 
 
 class _EncodedEntries(NamedTuple):
-    """Encoded entries. Clients share them if their ACL checks have the same results, which `verdicts` lists."""
+    """Encoded entries. Streams of equal depth share them if their ACL checks give the same `verdicts`."""
 
     verdicts: dict[tuple[Acl, ...], bool]
     body: bytes
@@ -198,6 +200,8 @@ class Mirrors:
         stream = self._by_connection.get(connection, {}).get(request.number)
         if not Verb.OPEN <= request.verb <= Verb.CLOSE:
             raise ProtocolError(f"a request for a mirror has the unknown verb {request.verb}")
+        if request.depth < 0:
+            raise ProtocolError(f"a request for a mirror has the negative depth {request.depth}")
         if stream is not None:
             if request.verb == Verb.MORE:
                 stream.unacked_bytes = max(0, stream.unacked_bytes - max(0, request.taken_bytes))
@@ -208,7 +212,7 @@ class Mirrors:
                 self._close(stream)
         if request.verb == Verb.OPEN:
             top = request.path or ROOT
-            children = self._replica.tree.children.get(top, ())
+            children = self._replica.tree.children.get(top, ()) if request.depth else ()
             # The walk of the subtree copies the list of children, unless it can share another walk's copy.
             list_bytes = POINTER_BYTES * len(children) // (mirror_entries.READERS_MAX if top in self._lists else 1)
             if not connection.try_reserve(_STREAM_BYTES + len(top) + list_bytes):
@@ -222,7 +226,7 @@ class Mirrors:
     def _open(self, connection: ClientConnection, request: MirrorRequest) -> None:
         replica = self._replica
         tree = replica.tree
-        stream = MirrorStream(replica, connection, request.number, request.path or ROOT)
+        stream = MirrorStream(replica, connection, request.number, Levels(request.path or ROOT, request.depth))
         is_new = request.zxid < 0
         ticket = request.ticket or b""
         half = ticket[:HALF_BYTES]
@@ -240,7 +244,9 @@ class Mirrors:
                 is_trusted = self.key is None or compare_digest(
                     ticket, mirror_entries.signed_ticket(self.key, stream.viewpoint, request.zxid, half)
                 )
-                stream.gap = Gap(stream.top, stream.identities, request.zxid, half, tree.zxid, is_trusted)
+                stream.gap = Gap(
+                    stream.top, stream.identities, request.zxid, half, tree.zxid, is_trusted, request.depth
+                )
             elif not compare_digest(half, mirror_entries.ticket(stream.viewpoint, tree.zxid, replica.applied_crc)):
                 self._replace(stream, has_gap=not is_new)  # The client has no current copy.
             self._mark(stream)
@@ -378,7 +384,7 @@ class Mirrors:
     def after_txn(self, opened: Iterable[tuple[MirrorStream, bytes]]) -> None:
         """Queue the subtrees that the applied txn has made readable."""
         for stream, path in opened:
-            self._queue(stream, SubtreeSnapshot(self._replica.tree, path, stream.may_read, self._lists))
+            self._queue_rows(stream, path)
 
     def finish_segment(self) -> None:
         """Mark the end of a segment that was published txn by txn."""
@@ -392,7 +398,7 @@ class Mirrors:
 
         `crc` is None if the changes do not complete a segment.
         """
-        variants: list[_EncodedEntries] = []
+        variants_by_depth: dict[int, list[_EncodedEntries]] = {}
         opened = []
         streams = list(self.streams.get(top, ()))
         if walking := [stream for stream in streams if stream.rows]:
@@ -400,6 +406,7 @@ class Mirrors:
         for stream in streams:
             if stream.is_overrun or not stream.is_open:
                 continue
+            variants = variants_by_depth.setdefault(stream.levels.depth, [])
             for encoded in variants:
                 if not encoded.verdicts or all(stream.may_read(acl) == may for acl, may in encoded.verdicts.items()):
                     break
@@ -441,7 +448,7 @@ class Mirrors:
         tree = self._replica.tree
         # The tree lists all its ACLs only while they are few.
         all_acls = tree.acls_held if len(tree.acls_held) <= ACLS_HELD_MAX else None
-        builder = EntryBuilder(stream.top, tree.acl, may_read, all_acls, tree.parent_of)
+        builder = EntryBuilder(stream.levels, tree.acl, may_read, all_acls, tree.parent_of)
         return _EncodedEntries(verdicts, msgpack.packb(builder.entries(steps)), builder.opened)
 
     # --- sending ----------------------------------------------------------------------------------
@@ -450,7 +457,10 @@ class Mirrors:
         """Queue the whole subtree, which replaces the client's copy."""
         tree = self._replica.tree
         self._queue(stream, Piece(msgpack.packb([(mirror.REPLACED, tree.zxid, stream.top, has_gap)])))
-        self._queue(stream, SubtreeSnapshot(tree, stream.top, stream.may_read, self._lists))
+        self._queue_rows(stream, stream.top)
+
+    def _queue_rows(self, stream: MirrorStream, path: bytes) -> None:
+        self._queue(stream, SubtreeSnapshot(self._replica.tree, path, stream.levels, stream.may_read, self._lists))
 
     def _mark(self, stream: MirrorStream) -> None:
         """Queue an empty piece, which tells the client that its mirror is complete up to the current zxid."""

@@ -7,6 +7,7 @@ import anyio
 
 from zkstore.client import Address, Change, ChangeKind, Client, Znode, dial_tcp
 from zkstore.errors import NoAuthError, NoNodeError
+from zkstore.protocol.mirror import ALL_LEVELS
 
 CREATED, CHANGED, DELETED = ChangeKind
 
@@ -34,13 +35,13 @@ class Dialler:
         self._is_up.set()
 
 
-async def read_tree(client: Client, path: str) -> dict[str, Znode]:
+async def read_tree(client: Client, path: str, depth: int = ALL_LEVELS) -> dict[str, Znode]:
     try:
         found = {path: Znode(*await client.get(path))}
     except NoNodeError, NoAuthError:
         return {}
-    for name in await client.children(path):
-        found |= await read_tree(client, f"{path.rstrip('/')}/{name}")
+    for name in await client.children(path) if depth else ():
+        found |= await read_tree(client, f"{path.rstrip('/')}/{name}", depth - 1)
     return found
 
 

@@ -23,6 +23,7 @@ from zkstore.client.watch_table import PathWatch
 from zkstore.errors import MirrorOverflowError, NoAuthError, RequestError, SessionLostError
 from zkstore.history import mirror_replay
 from zkstore.model.acl import ALL
+from zkstore.protocol.mirror import ALL_LEVELS
 from zkstore.replica import mirror_entries, mirrors
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Ensemble, Server
@@ -49,13 +50,16 @@ def difference(before: dict[str, Znode], after: dict[str, Znode]) -> list[tuple[
 
 @settings(max_examples=trials(12), suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(steps=st.lists(STEPS, min_size=10, max_size=20))
-def test_a_copy_equals_the_tree_and_its_changes_equal_the_log(address: str, kind: str, steps: list[Any]) -> None:
+@pytest.mark.parametrize("depth", [0, 1, ALL_LEVELS])
+def test_a_copy_equals_the_tree_and_its_changes_equal_the_log(
+    address: str, kind: str, depth: int, steps: list[Any]
+) -> None:
     async def main() -> None:
         async with clients(address) as (writer, reader, dialler):
             for path in ("/m", "/m/a", "/m/a/x"):
                 await writer.create(path)
-            async with reader.mirror("/m") as mirror:
-                changes, tree = mirror.changes(), await read_tree(writer, "/m")
+            async with reader.mirror("/m")._down_to(depth) as mirror:
+                changes, tree = mirror.changes(), await read_tree(writer, "/m", depth)
                 logged, is_away, may_have_gap = difference({}, tree), False, False
                 for verb, *arguments in [*steps, ("sync",)]:
                     if verb == "cut":
@@ -70,7 +74,7 @@ def test_a_copy_equals_the_tree_and_its_changes_equal_the_log(address: str, kind
                         with suppress(RequestError):
                             await getattr(writer, verb)(*arguments)
                         may_have_gap |= is_away and verb == "set_acl"
-                        tree, before = await read_tree(writer, "/m"), tree
+                        tree, before = await read_tree(writer, "/m", depth), tree
                         logged += difference(before, tree)
             told = [change async for change in changes]
         state: dict[str, tuple[int, int]] = {}

@@ -17,27 +17,24 @@ SETTLING_S_MAX: Final = 10.0
 
 async def draw(shell: Shell, top: str, depth: int) -> CommandResult:
     """Return the subtree down to `depth` levels below `top`. It is a failure if a znode there is unreadable."""
-    async with shell.renewing_client() as client, client.mirror(top) as mirror:
+    async with shell.renewing_client() as client, client.mirror(top)._down_to(depth) as mirror:
         with trio.move_on_after(SETTLING_S_MAX) as settling:
             snapshot = await anext(mirror.snapshots())
         if settling.cancelled_caught:
             raise ClientError(f"{top} changes faster than this server lets it be read; name a smaller subtree")
-        closed = [] if snapshot.znodes and snapshot.is_complete else await mirror.unreadable()
+        closed = await mirror.unreadable()
     if not snapshot.znodes:
         raise NoAuthError(top) if closed else NoNodeError(top)
 
-    def is_shown(path: str) -> bool:
-        return path == top or path.count("/") - top.rstrip("/").count("/") <= depth
-
     # This is the order in which the lines are drawn.
-    paths = sorted(filter(is_shown, snapshot.znodes), key=lambda path: path.split("/"))
+    paths = sorted(snapshot.znodes, key=lambda path: path.split("/"))
     trees: dict[str, dict[str, DrawnTree]] = {path: {} for path in paths}
     for path in paths[1:]:
         trees[parent_of(path)][path.rpartition("/")[2]] = trees[path]
     znodes = [snapshot.znodes[path] for path in paths]
     names = formatting.tree_lines(top, trees[top])
     lines = (name + _value_text(znode.data) for name, znode in zip(names, znodes, strict=True))
-    failure = formatting.refusals(filter(is_shown, closed))
+    failure = formatting.refusals(closed)
     if shell.settings.as_json:
         values = [formatting.znode_value(path, *znode) for path, znode in zip(paths, znodes, strict=True)]
         return CommandResult(value=values, failure=failure)

@@ -64,7 +64,7 @@ class Members[T](AsyncOnly, LiveMapping[T]):
 
     def __init__(self, mirror: Mirror) -> None:
         self.path = mirror.path
-        self._mirror = mirror
+        self._mirror = mirror._down_to(1)
         mirror._keep_while_unreadable()
         self._cache: dict[str, T] = {}
         self._cached_change_count = -1
@@ -78,7 +78,7 @@ class Members[T](AsyncOnly, LiveMapping[T]):
 
     def _member(self, path: str, znode: Znode) -> tuple[str, T | None]:
         """Return the name and the value of a mirrored znode. The value is None if the znode is not a member."""
-        if path == self.path or parent_of(path) != self.path:
+        if path == self.path:
             return "", None
         name = path.rpartition("/")[2]
         return name, self._read(name, znode)

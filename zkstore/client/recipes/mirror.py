@@ -11,7 +11,7 @@ from collections import Counter, deque
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
-from typing import Final
+from typing import Final, Self
 
 import anyio
 import anyio.lowlevel
@@ -43,6 +43,7 @@ from zkstore.errors import (
     SystemFailureError,
     ThrottledOpError,
 )
+from zkstore.protocol.mirror import ALL_LEVELS
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import PathRequest
 
@@ -233,7 +234,7 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
         omitted = [] if znodes else [self.path]
         refused = []
         for parent, znode in znodes.items():
-            if shown[parent] < znode.stat.num_children:
+            if shown[parent] < znode.stat.num_children and self._copy.levels_below(parent):
                 try:
                     omitted += [child_of(parent, name) for name in await children_or_empty(client, parent)]
                 except NoAuthError:
@@ -396,6 +397,14 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
             self._problem = ""
             _log.info("the %s of %s has caught up, at zxid %#x", self._noun, self.path, self.zxid)
         self._moved.notify()
+
+    def _down_to(self, depth: int) -> Self:
+        """Copy only `depth` levels below the top znode, with their true Stats. Call this first.
+
+        A snapshot's `is_complete` is then false if there are deeper znodes. `unreadable` ignores those.
+        """
+        self._copy.levels = self._copy.levels._replace(depth=min(depth, ALL_LEVELS))
+        return self
 
     def _keep_while_unreadable(self) -> None:
         """Keep the copy while the client may not read the top znode, as during a lost connection. Call this first."""

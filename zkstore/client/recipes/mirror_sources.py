@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from typing import Any, Final
+from typing import Final
 
 import anyio
 import msgpack
@@ -125,7 +125,7 @@ class MirrorUpdater:
         self.copy = copy
         self.publish = publish
         self.is_held = is_held
-        self.top = chroot.to_server(copy.top)
+        self.top = copy.levels.top
         self.notifier = Notifier()
         self.lease: SessionLease | None = None
         self._wanted_lease: SessionLease | None = None
@@ -263,7 +263,7 @@ class _StreamSource(_Source):
 
     def __init__(self, updater: MirrorUpdater, connection: int) -> None:
         super().__init__(updater, connection)
-        self._entries: list[list[Any]] = []
+        self._entries: list[wire.Entry] = []
         self._taken_bytes = 0
         self._end: Status | Exception | None = None
         self._has_updated = False  # whether the stream has brought the copy to a zxid of this server
@@ -279,8 +279,9 @@ class _StreamSource(_Source):
                 return
 
         self.needs_undoing = True
+        top, depth = copy.levels
         await self._send_verb(
-            MirrorRequest(Verb.OPEN, self.number, copy.zxid, taken_bytes=0, path=updater.top, ticket=copy.ticket)
+            MirrorRequest(Verb.OPEN, self.number, copy.zxid, path=top, ticket=copy.ticket, depth=depth)
         )
         while not self.closed:
             # The server pauses after one window of unacknowledged bytes. Send MORE to acknowledge each half window.
@@ -398,6 +399,8 @@ class _WatchSource(_Source):
 
     No event reports a new ACL, or any change of a znode while it is unreadable. The source finds those by comparing
     Stats: a few at intervals, and all of them for a caller that waits.
+
+    The znodes of the copy's last level are never listed. So with one-shot watches, their children fire no event either.
     """
 
     def __init__(self, updater: MirrorUpdater, connection: int) -> None:
@@ -482,7 +485,8 @@ class _WatchSource(_Source):
         if known is None or reply.code:
             return known is None and reply.code == NoNodeError.code
         stat = StatResponse.decode(reply.body).stat
-        return stat == known.stat and stat.num_children == len(self._children[path]) + refused_count
+        has_children = stat.num_children == len(self._children[path]) + refused_count
+        return stat == known.stat and (has_children or not self._copy.levels_below(path))
 
     def _known(self, path: str) -> Znode | None:
         return self._found[path] if path in self._found else self._copy.znodes.get(path)
@@ -553,8 +557,13 @@ class _WatchSource(_Source):
             return
         path = event.path
         due = self._due
-        due[path] = due.get(path, False) or event.type != EventType.NODE_DATA_CHANGED
-        if event.type in (EventType.NODE_CREATED, EventType.NODE_DELETED) and path != self._copy.top:
+        left = self._copy.levels_below(path)
+        is_counted = event.type in (EventType.NODE_CREATED, EventType.NODE_DELETED) and path != self._copy.top
+        if left >= 0:
+            due[path] = due.get(path, False) or event.type != EventType.NODE_DATA_CHANGED
+        elif left < -1 or not is_counted:
+            return  # A recursive watch has no depth, and this event changes no Stat of the copy.
+        if is_counted:
             due.setdefault(parent_of(path), False)
         self._updater.is_current = False
         self._updater.notifier.notify()
@@ -572,7 +581,7 @@ class _WatchSource(_Source):
             others = {self._copy.top, *self._children, *self._refused} - work.keys()
             work = dict.fromkeys(work, True) | await self._find_stale(others, refused_children=Counter())
         while work and not self.closed:
-            wanted = sorted(work.items())
+            wanted = sorted((path, lists and self._copy.levels_below(path) > 0) for path, lists in work.items())
             work = {}
             for at in range(0, len(wanted), _READS_IN_FLIGHT_MAX):
                 batch = wanted[at : at + _READS_IN_FLIGHT_MAX]
@@ -648,6 +657,8 @@ class _WatchSource(_Source):
                 children[parent_of(path)].add(path)
         self._found[path] = znode
 
+        if not self._copy.levels_below(path):
+            return {}
         if listing is None:
             # List a new znode if it has children, or if it needs a one-shot watch for them.
             return {path: True} if is_new and (znode.stat.num_children or not self._is_persistent) else {}
