@@ -193,7 +193,7 @@ def test_a_write_with_its_sync_gives_the_errno_of_the_step_that_fails(body: Modu
 
 def test_a_thread_wakes_another_and_waits_for_it(body: ModuleType) -> None:
     with closing(system.Wakeup()) as there, closing(system.Wakeup()) as back:
-        assert not body.wake_and_wait(there.sink, back.descriptor, 0, 100)
-        assert body.wake_and_wait(back.sink, there.descriptor, -1, 100)
-        assert body.wake_and_wait(-1, back.descriptor, -1, 0)
+        assert not body.wake_and_wait(there.sink, back.descriptor, 0)
+        assert body.wake_and_wait(back.sink, there.descriptor, -1)
+        assert body.wake_and_wait(-1, back.descriptor, -1)
         assert not system.readable([there.descriptor, back.descriptor])

@@ -2,7 +2,6 @@
 
 alarm        a sleep that another task can end early
 background   blocking calls in a thread, for code that cannot await
-busy_polling when polling is better than sleeping
 checksum     CRC-32
 child_python the environment for a child process that imports zkstore
 clock        monotonic time and Unix time, in milliseconds

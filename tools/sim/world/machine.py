@@ -49,7 +49,6 @@ class SimulatedMachine:
     def __init__(self, node: MachineOwner, acknowledge: Callable[[], None]) -> None:
         self._node, self._life, self._random, self._scheduler = node, node.life, node.random, node.disk.scheduler
         self._acknowledge = acknowledge
-        self.can_poll = node.life % 4 == 1  # at every other start, so that a standalone server commits in both ways
         self.store, self.urgency, self._lock = node.disk, Urgency(), Lock()
         self.tree_lock: interfaces.Lock = self._lock
         self.batch_bytes_max = partial(self._random.choice, (None, 1 << 20))  # A limit makes for more slices.

@@ -109,10 +109,6 @@ class SlowLog:
         """Note that the server will sleep until `until_ms`, so that the gap does not count as a stall."""
         self._ticked_ms = until_ms
 
-    def on_blocked_by_disk(self, duration_ms: int) -> None:
-        """Note that the server stood still because it synced a segment itself."""
-        self._ticked_ms += duration_ms  # That time is the disk's, so the next tick must not see a stall.
-
     @compiled
     def on_progress(self, oldest_zxid: i64, now_ms: i64) -> None:
         """Call this before a segment is queued or committed.

@@ -1,31 +1,13 @@
-"""Finds the cgroups of a process, such as a container's or a systemd unit's, and reads their limit on CPU time."""
+"""Finds the cgroups of a process, such as a container's or a systemd unit's."""
 
-import math
 import os
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
-from zkstore.common.system import OWN_PROCESS
 
-
-def cpu_limit_cores(process: Path = OWN_PROCESS) -> float:
-    """Return the lowest CPU quota of the process's cgroups, or infinity. Beyond it, the kernel pauses the process."""
-    lowest = math.inf
-    for is_v2, folders in hierarchies("cpu", process):
-        names = ("cpu.max",) if is_v2 else ("cpu.cfs_quota_us", "cpu.cfs_period_us")
-        for folder in folders:
-            # The root group has no such file, and a sandbox may mask it or imitate it.
-            with suppress(OSError, ValueError, ZeroDivisionError):
-                quota_us, period_us = " ".join([(folder / name).read_text() for name in names]).split()
-                if quota_us.isdigit():  # No limit is "max" or -1.
-                    lowest = min(lowest, int(quota_us) / int(period_us))
-    return lowest
-
-
-def hierarchies(controller: str, process: Path) -> Iterator[tuple[bool, list[Path]]]:
-    """For each mounted hierarchy that may have this controller, yield whether it is of cgroup v2, and its directories.
+def memory_hierarchies(process: Path) -> Iterator[tuple[bool, list[Path]]]:
+    """For each mounted hierarchy that may limit memory, yield whether it is of cgroup v2, and its directories.
 
     These are the directories of the process's own group and of its ancestors, in that order.
     """
@@ -40,8 +22,8 @@ def hierarchies(controller: str, process: Path) -> Iterator[tuple[bool, list[Pat
         kind, _, options = filesystem.split(" ", 2)
         if kind == "cgroup2":
             own = [group for _, controllers, group in groups if not controllers]
-        elif kind == "cgroup" and controller in options.split(","):
-            own = [group for _, controllers, group in groups if controller in controllers.split(",")]
+        elif kind == "cgroup" and "memory" in options.split(","):
+            own = [group for _, controllers, group in groups if "memory" in controllers.split(",")]
         else:
             continue
 

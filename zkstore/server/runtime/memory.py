@@ -376,7 +376,7 @@ def _limit(file: Path) -> int:
 def _limit_files(process: Path) -> tuple[Path, ...]:
     """Return the cgroup files that may limit a process's memory, starting with its own group's."""
     files = []
-    for is_v2, folders in cgroups.hierarchies("memory", process):
+    for is_v2, folders in cgroups.memory_hierarchies(process):
         files += [folder / name for folder in folders for name in (_CGROUP_V2_FILES if is_v2 else _CGROUP_V1_FILES)]
         if not is_v2:
             files.append(folders[0] / _STAT_FILE)
