@@ -18,8 +18,13 @@ def test_a_known_answer_is_that_of_pathlib(tmp_path, question, name):
     assert question(tmp_path / name) == getattr(tmp_path / name, question.__name__)()
 
 
+def test_an_absent_file_has_no_bytes(tmp_path):
+    (tmp_path / "file").write_bytes(b"abc")
+    assert [file_status.size_bytes(tmp_path / name) for name in ("file", "absent", "file/below")] == [3, 0, 0]
+
+
 @pytest.mark.parametrize("code", [errno.EACCES, errno.EIO])
-@pytest.mark.parametrize("question", QUESTIONS)
+@pytest.mark.parametrize("question", [*QUESTIONS, file_status.size_bytes])
 def test_a_path_that_cannot_be_examined_does_not_count_as_absent(question, code):
     class Unreadable(Path):
         def stat(self, *, follow_symlinks=True):

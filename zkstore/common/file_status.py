@@ -5,6 +5,7 @@ cannot be read would then count as lost, and a file that is there could be repla
 """
 
 import errno
+import os
 import stat
 from pathlib import Path
 from typing import Final
@@ -14,7 +15,13 @@ _ABSENT_CODES: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 def exists(path: Path) -> bool:
     """Return whether `path` leads to anything."""
-    return _mode(path) != 0
+    return _status(path) is not None
+
+
+def size_bytes(path: Path) -> int:
+    """Return the size of what `path` leads to, or 0 if it is absent."""
+    status = _status(path)
+    return 0 if status is None else status.st_size
 
 
 def is_dir(path: Path) -> bool:
@@ -34,11 +41,17 @@ def is_symlink(path: Path) -> bool:
 
 def _mode(path: Path, *, follow_symlinks: bool = True) -> int:
     """Return the mode of `path`, or 0 if it is certainly absent."""
+    status = _status(path, follow_symlinks=follow_symlinks)
+    return 0 if status is None else status.st_mode
+
+
+def _status(path: Path, *, follow_symlinks: bool = True) -> os.stat_result | None:
+    """Return the status of `path`, or None if it is certainly absent."""
     try:
-        return path.stat(follow_symlinks=follow_symlinks).st_mode
+        return path.stat(follow_symlinks=follow_symlinks)
     except ValueError:  # No file has a NUL in its name.
-        return 0
+        return None
     except OSError as error:
         if error.errno in _ABSENT_CODES:
-            return 0
+            return None
         raise

@@ -124,6 +124,12 @@ def is_in_place(descriptor: int, path: Path) -> bool:
         return error.errno not in (errno.ENOENT, errno.ENOTDIR)
 
 
+def has_content(file: Path) -> bool:
+    """Return whether the file exists and is not empty. Raises StorageError if that is unknown."""
+    with storage_errors(file):
+        return file_status.size_bytes(file) > 0
+
+
 def disk_usage_bytes(path: Path) -> int:
     """Return the disk space that all files below a directory use. Sparse files count by allocated blocks."""
     total = 0

@@ -11,10 +11,11 @@ import os
 import shlex
 from pathlib import Path
 
+from zkstore.common import file_status
 from zkstore.errors import DirectoryUnusableError
 from zkstore.server.config.config import Config
 from zkstore.storage import directory
-from zkstore.storage.durable_files import storage_errors, sync_directory
+from zkstore.storage.durable_files import storage_errors, sync_directory, unusable
 
 
 def may_begin_empty(config: Config) -> bool:
@@ -62,9 +63,8 @@ def _initialize_file(config: Config) -> Path:
 
 
 def _is_missing(path: Path) -> bool:
-    """Return whether a path is certainly missing. Opening the store reports other errors, such as a lack of rights."""
+    """Return whether a path is certainly missing. Raises DirectoryUnusableError if that is unknown."""
     try:
-        path.stat()
+        return not file_status.exists(path)
     except OSError as error:
-        return isinstance(error, FileNotFoundError)
-    return False
+        raise unusable(path, error) from error
