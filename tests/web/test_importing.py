@@ -38,6 +38,36 @@ async def test_an_open_export_stays_closed_in_a_closed_subtree(user: str, target
         assert {live.stored_acl(target + below) for below in ("", "/a", "/a/b")} == {ALICE_AND_OPS}
 
 
+@pytest.mark.parametrize("acl", [OPEN_ACL, ALICE_AND_OPS])
+@pytest.mark.parametrize("file_acls", [False, True])
+async def test_missing_parents_are_created_with_the_acl_of_the_nearest_existing_one(
+    acl: tuple[Acl, ...], file_acls: bool, tmp_path: Path
+) -> None:
+    async with live_web_ui(tmp_path) as live:
+        await live.client.create("/prod", acl=acl)
+        browser = await live.browser_of("alice")
+        file = file_of({"/x": None, "/x/gap/a": None, "/x/gap/deeper/b": None})
+        query = {"path": "/prod/eu/shop", "file_acls": file_acls}
+        shown = await browser.upload("preview/import", file, **query)
+        created = [
+            "/prod/eu",
+            *(f"/prod/eu/shop{below}" for below in ("", "/gap", "/gap/a", "/gap/deeper", "/gap/deeper/b")),
+        ]
+        assert [step["path"] for step in shown["steps"]] == created
+        assert await browser.upload("import", file, **query, mark=shown["mark"]) == {"count": 6}
+        assert {live.stored_acl(path) for path in created} == {acl}
+        await live.client.add_auth("digest", b"alice:pw")
+        assert (await live.client.get("/prod/eu"))[0] == b""
+
+
+async def test_an_open_export_stays_closed_below_missing_parents_and_a_stranger_creates_none(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path) as live:
+        await live.client.create("/prod", acl=ALICE_AND_OPS)
+        assert (await live.browser().upload("import", STAGING, path="/prod/eu/shop"))["kind"] == "NoAuth"
+        assert await (await live.browser_of("ops")).upload("import", STAGING, path="/prod/eu/shop") == {"count": 4}
+        assert {live.stored_acl(path) for path in ("/prod/eu", "/prod/eu/shop/a/b")} == {ALICE_AND_OPS}
+
+
 async def test_a_closed_value_needs_the_files_acls_and_the_preview_names_a_held_lock(tmp_path: Path) -> None:
     async with live_web_ui(tmp_path) as live:
         await live.client.create("/app")
@@ -88,7 +118,6 @@ async def test_a_repeated_import_removes_inherited_entries_even_if_the_server_kn
     [
         ({"/x/a": acls.redact(ALICE)}, "whose digest is hidden"),
         ({"/x/a": (Acl(31, "ip", "no address"),)}, "the ACL for /prod/a has an invalid entry"),
-        ({"/x/a/b": OPEN_ACL}, "its parent /prod/a does not exist"),
         ({"/x/q": OPEN_ACL, "/x/q/n-0000009000": OPEN_ACL}, "which is hidden from you"),
     ],
 )

@@ -66,17 +66,13 @@ class AclChoice:
         raise errors.NoAuthError(path)
 
     def _for_new(self, path: bytes, in_file: tuple[Acl, ...]) -> tuple[Acl, ...]:
-        writer = self._writer
-        parent = parent_of(path)
-        if parent not in self._file.records:
-            writer.check_parent(path, acls.CREATE)
         if not self._follows_parent(path, in_file):
             return self._from_file(path, in_file)
-        acl = self._passed_down(parent)
-        if not writer.may(acls.READ, acl):
+        acl = self._passed_down(parent_of(path))
+        if not self._writer.may(acls.READ, acl):
             raise _hidden_acl_error(path)
         # The ACL has digests, and only the admin permission would let the user see them.
-        if acl != acls.redact(acl) and not writer.may(acls.ADMIN, acl):
+        if acl != acls.redact(acl) and not self._writer.may(acls.ADMIN, acl):
             self._hidden.add(path)
         return acl
 
