@@ -167,7 +167,7 @@ class Member:
                 await report_group.join(self._client, self._group, self.report.encode(), self._keep_stored)
             except RequestError as error:
                 if str(error) != self._refusal:
-                    self._say(f"cannot report in {self._group}: {error}; still trying")
+                    self._say(f"cannot report in {self._group}, so no push waits for it: {error}; still trying")
                 self._is_stored, self._refusal = False, str(error)
                 self.moved.notify()
             await anyio.sleep(_REFUSED_RETRY_S)
