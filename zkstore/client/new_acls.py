@@ -4,7 +4,7 @@ If the server hides the parent's digest, `auth` replaces it where that gives the
 one. A znode that is copied or brought back keeps its own ACL, unless that opens something; see `restoring.openings`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from zkstore.client.chroot import child_of, parent_of
@@ -12,14 +12,14 @@ from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
 from zkstore.errors import ClientError, NoAuthError, UnimplementedError
 from zkstore.model import acl as acls
-from zkstore.model import paths
 from zkstore.model.acl import Acl, Identity
+from zkstore.model.paths import ROOT
 from zkstore.model.public import opens
 
 UNREADABLE: Final = (Acl(0, "digest", "unknown:x"),)
 """Stands for an ACL that the user may not read. It is closed, and hidden."""
 
-_READS_IN_FLIGHT_MAX: Final = 100
+_READS_IN_FLIGHT_MAX: Final = 500
 
 
 class MissingChrootError(ClientError):
@@ -63,6 +63,15 @@ async def acl_of(client: Operations, path: str) -> tuple[Acl, ...]:
         return UNREADABLE
 
 
+async def acls_of(client: Operations, paths: Iterable[str]) -> dict[str, tuple[Acl, ...]]:
+    """Like `acl_of` for many znodes, with pipelined requests. Missing znodes are left out."""
+    found = {}
+    for batch in in_batches(paths, len, _READS_IN_FLIGHT_MAX):
+        for path, reply in (await client._get_each_acl(batch)).items():
+            found[path] = UNREADABLE if isinstance(reply, NoAuthError) else reply[0]
+    return found
+
+
 async def acl_below(client: Operations, parent: str) -> tuple[Acl, ...]:
     """Return the ACL to send in the creates of new znodes below `parent`, which exists. Raises AclNeededError."""
     acl = await acl_of(client, parent)
@@ -100,11 +109,10 @@ async def acl_of_value(
         raise AclNeededError(parent, f"you may not read {parent}") from None
 
     # The children of the server's own root belong to unrelated programs, and say nothing about a new one.
-    siblings = [] if client._chroot.to_server(parent) == paths.ROOT else [child_of(parent, name) for name in names]
-    for batch in in_batches(sorted({*siblings, *deleted}), len, _READS_IN_FLIGHT_MAX):
-        for path, other in (await client._get_each_acl(batch)).items():
-            if isinstance(other, NoAuthError) or set(other[0]) != set(acl):
-                raise AclNeededError(parent, f"{path} has another ACL than {parent}")
+    siblings = [] if client._chroot.to_server(parent) == ROOT else [child_of(parent, name) for name in names]
+    for path, other in (await acls_of(client, sorted({*siblings, *deleted}))).items():
+        if set(other) != set(acl):
+            raise AclNeededError(parent, f"{path} has another ACL than {parent}")
     return await acl_below(client, parent)
 
 

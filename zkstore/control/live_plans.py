@@ -11,8 +11,19 @@ from contextlib import suppress
 from shlex import quote
 from typing import Final, NamedTuple
 
+from zkstore.client import new_acls
 from zkstore.client.client import Client
-from zkstore.client.restoring import containers, listings, logins, openings, pipelining, planner, refreshing, subtrees
+from zkstore.client.restoring import (
+    containers,
+    interim_acls,
+    listings,
+    logins,
+    openings,
+    pipelining,
+    planner,
+    refreshing,
+    subtrees,
+)
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb
 from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
 from zkstore.history.deleted_records import DeletedRecords
@@ -78,7 +89,8 @@ async def with_chosen_acls(
     client: Client, plan: Plan, were_public: openings.PublicPerms, choice: openings.Choice | None
 ) -> Plan:
     """Apply `openings.decided`, with the ACLs that the parents have now. Raises StorageError and RequestError."""
-    parent_acls = await openings.read_acls(client, openings.parents_to_read(plan, were_public))
+    found = await new_acls.acls_of(client, map(bytes.decode, openings.parents_to_read(plan, were_public)))
+    parent_acls = {path.encode(): interim_acls.lasting(acl) for path, acl in found.items()}
     return openings.decided(plan, were_public, parent_acls, choice)
 
 

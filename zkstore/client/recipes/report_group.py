@@ -15,6 +15,7 @@ from zkstore.errors import InvalidAclError, NoAuthError, NodeExistsError, NoNode
 from zkstore.model.acl import CREATE, OPEN_ACL, READ, READ_ACL, WRITE, Acl, is_hidden
 from zkstore.model.public import public_perms
 
+_PREFIX: Final = "member_"
 _OWN: Final = CREATOR_ACL + READ_ACL  # A follower does not know the login of the push.
 
 
@@ -28,10 +29,10 @@ async def join(client: RecipeClient, group: str, data: bytes, keep: Callable[[Re
     of_group = await acl_of(group)
     for acl in _report_acls(of_group):
         with suppress(InvalidAclError):  # The follower has no login, or may not use a scheme of the group's ACL.
-            async with _Member(client, child_of(group, "member_"), data, sequential=True, acl=acl) as member:
+            async with _Member(client, child_of(group, _PREFIX), data, sequential=True, acl=acl) as member:
                 if public_perms(of_group) & (WRITE | CREATE) or not public_perms(await acl_of(member.path)) & WRITE:
                     return await keep(member)
-    async with _Member(client, child_of(group, "member_"), data, sequential=True) as member:
+    async with _Member(client, child_of(group, _PREFIX), data, sequential=True) as member:
         return await keep(member)
 
 
@@ -47,26 +48,10 @@ def _report_acls(of_group: tuple[Acl, ...]) -> list[tuple[Acl, ...]]:
 
 async def make_group(client: Operations, group: str) -> None:
     """Create a missing group and its parents, but no chroot. Raises RequestError."""
-    if await new_acls.exists(client, group):
-        return None
-
-    async def create(acl: tuple[Acl, ...], above: tuple[Acl, ...]) -> None:
-        transaction = client.transaction()
-        for path in missing:
-            transaction.create(path, acl=acl if path == group else above)
-        try:
-            await transaction.commit()
-        except NodeExistsError:  # Another follower was quicker, perhaps only with a parent.
-            await make_group(client, group)
-
     try:
-        missing = [*await new_acls.missing_parents(client, group), group]
-        parent = parent_of(missing[0])
-        if public_perms(await new_acls.acl_of(client, parent)) & (READ | CREATE) == READ | CREATE:
-            with suppress(InvalidAclError):  # Without a login, nothing sets this follower apart from other clients.
-                return await create(_OWN, acl_of_parents(_OWN))
-        acl = await new_acls.acl_below(client, parent)
-        return await create(acl, acl)
+        while missing := await new_acls.missing_parents(client, child_of(group, _PREFIX)):
+            with suppress(NodeExistsError):  # Another follower was quicker, perhaps only with a parent.
+                await _create_group(client, missing)
     except new_acls.MissingChrootError as error:
         raise NoNodeError(group, reason=str(error)) from None
     except new_acls.AclNeededError, NoAuthError, InvalidAclError:
@@ -75,6 +60,21 @@ async def make_group(client: Operations, group: str) -> None:
             reason="it is missing, and this follower cannot create it with its parent's ACL. Create it with `zkstore"
             " shell create` and an ACL that lets the followers read and create, and the push read",
         ) from None
+
+
+async def _create_group(client: Operations, paths: list[str]) -> None:
+    parent = parent_of(paths[0])
+    if public_perms(await new_acls.acl_of(client, parent)) & (READ | CREATE) == READ | CREATE:
+        with suppress(InvalidAclError):  # Without a login, nothing sets this follower apart from other clients.
+            return await _create(client, dict.fromkeys(paths, acl_of_parents(_OWN)) | {paths[-1]: _OWN})
+    return await _create(client, dict.fromkeys(paths, await new_acls.acl_below(client, parent)))
+
+
+async def _create(client: Operations, acls: dict[str, tuple[Acl, ...]]) -> None:
+    transaction = client.transaction()
+    for path, acl in acls.items():
+        transaction.create(path, acl=acl)
+    await transaction.commit()
 
 
 class _Member(Registration):

@@ -9,9 +9,7 @@ from collections.abc import Iterable, Mapping
 from enum import Enum
 
 from zkstore import errors
-from zkstore.client import new_acls
-from zkstore.client.client import Client
-from zkstore.client.restoring import interim_acls, pipelining, planner
+from zkstore.client.restoring import planner
 from zkstore.client.restoring.planner import Plan, StepVerb, own_acl
 from zkstore.model.acl import READ, WRITE, Acl, is_hidden
 from zkstore.model.paths import parent_of, text_of
@@ -40,19 +38,6 @@ def parents_to_read(plan: Plan, were_public: PublicPerms) -> list[bytes]:
     """Return the existing parents of new znodes, as far as the public could use them in the source."""
     created = {path for path, current, wanted in plan.changes if current is None and wanted is not None}
     return sorted(parent for parent in set(map(parent_of, created)) - created if parent in were_public)
-
-
-async def read_acls(client: Client, paths: list[bytes]) -> Acls:
-    """Return the ACLs of the znodes that exist."""
-
-    async def read(path: str) -> tuple[Acl, ...] | None:
-        try:
-            return interim_acls.lasting(await new_acls.acl_of(client, path))
-        except errors.NoNodeError:
-            return None
-
-    found = pipelining.pipelined([path.decode() for path in paths], read)
-    return {path.encode(): acl async for path, acl in found if acl is not None}
 
 
 def decided(plan: Plan, were_public: PublicPerms, parent_acls: Acls, choice: Choice | None) -> Plan:

@@ -11,22 +11,16 @@ from typing import Final, NamedTuple
 import anyio.to_thread
 
 from zkstore import errors
+from zkstore.client import new_acls
 from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
-from zkstore.client.reply_errors import error_for
 from zkstore.client.restoring.logins import Rights
 from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite
-from zkstore.client.session.frames import PlannedRequest
-from zkstore.client.transaction import in_batches
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
-from zkstore.protocol.opcodes import Opcode
-from zkstore.protocol.records import PathRequest
-from zkstore.protocol.responses import AclResponse
 
 _UNUSED_VERSION: Final = 2**31 - 1  # In practice no znode has this version, so a write that expects it fails.
-_IN_FLIGHT_MAX: Final = 500
 _NEEDED: Final = {
     StepVerb.CREATE: acls.CREATE,
     StepVerb.DELETE: acls.DELETE,
@@ -85,35 +79,15 @@ async def doubtful_steps(client: Client, plan: Plan, rights: Rights) -> list[Sub
     examples = await anyio.to_thread.run_sync(examples_of, plan)
     deciding = {path for path, _ in examples}
     in_plan = await anyio.to_thread.run_sync(_current_acls, plan, deciding)
-    outside, unreadable = await _read_acls(client, sorted(deciding - in_plan.keys()))
-    known = {**in_plan, **outside}
+    outside = await new_acls.acls_of(client, sorted(deciding - in_plan.keys()))
+    unreadable = {path for path, acl in outside.items() if acl == new_acls.UNREADABLE}
+    known = {**in_plan, **{path: acl for path, acl in outside.items() if path not in unreadable}}
 
     by_acl: dict[object, SubtreeWrite] = {}
     for step, path, may_change_acl in await anyio.to_thread.run_sync(denials, examples, known.get, cache(rights.allow)):
         if not (may_change_acl and path in in_plan):
             by_acl.setdefault((known[path], step.verb), step)
     return [*by_acl.values(), *(step for (path, _), step in examples.items() if path in unreadable)]
-
-
-async def _read_acls(client: Client, paths: list[str]) -> tuple[dict[str, tuple[Acl, ...]], set[str]]:
-    """Return the ACLs of the znodes that exist, and the znodes whose ACLs the client may not read.
-
-    A large subtree has many parents, and a task for each would cost more than its request.
-    """
-    found = {}
-    unreadable = set()
-    for batch in in_batches(paths, len, _IN_FLIGHT_MAX):
-        bodies = (PathRequest(client._chroot.to_server(path)).encode() for path in batch)
-        replies = await client._sender.request_all([PlannedRequest(Opcode.GET_ACL, body) for body in bodies])
-        for path, reply in zip(batch, replies, strict=True):
-            if reply.code == 0:
-                entries = AclResponse.decode(reply.body).acl or ()
-                found[path] = tuple(Acl(perms, scheme or "", user or "") for perms, scheme, user in entries)
-            elif reply.code == errors.NoAuthError.code:
-                unreadable.add(path)
-            elif reply.code != errors.NoNodeError.code:
-                raise error_for(reply.code, path, Opcode.GET_ACL, client._chroot.prefix)
-    return found, unreadable
 
 
 def _current_acls(plan: Plan, paths: Collection[str]) -> Mapping[str, tuple[Acl, ...] | None]:

@@ -3,17 +3,16 @@
 from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import NamedTuple
 
-from zkstore.client import new_acls
 from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
-from zkstore.client.restoring import pipelining
+from zkstore.client.new_acls import UNREADABLE, AclNeededError, acl_of_value, acls_of
 from zkstore.control.folders.push_plan import Step, Verb
 from zkstore.model.acl import Acl, is_hidden
 from zkstore.model.public import is_public
 
 
 class Access(NamedTuple):
-    """Who can read what a push writes.
+    """The ACLs of a push, and what they would publish.
 
     Attributes:
         acls: the ACL of each new znode.
@@ -33,13 +32,13 @@ async def decide(
     """Judge a plan's steps. `given` is `--acl`, `files` are the paths of all files, and `closed` is a part of them."""
     try:
         new = await _of_new_znodes(client, steps, given)
-    except new_acls.AclNeededError as error:
+    except AclNeededError as error:
         return Access({}, [str(error)])
     if given and is_public(given):  # The user has said that everybody may read the files.
         return Access(new)
 
     changed = [step.path for step in steps if step.verb is Verb.SET and step.path in (files if given else closed)]
-    written = new | await _read(client, changed)
+    written = new | await acls_of(client, changed)
     if published := [path for path in written if path in closed and is_public(written[path])]:
         reason = "everybody could read {}, but its file is closed to other users"
         # `--acl` applies to all new znodes, so it must not be wider than what any of them gets now.
@@ -52,10 +51,12 @@ async def decide(
         return Access(new, [*map(reason.format, published), advice], offer if is_safe else ())
 
     is_unused = given and not new and any(step.verb is not Verb.CHECK for step in steps)
-    if is_unused and all(map(is_public, (await _read(client, (step.path for step in steps))).values())):
-        reason = "--acl is only for new znodes, and everybody may read all of these; close them first, with"
-        return Access(new, [f"{reason} `zkstore shell setAcl -R`, or leave out --acl"])
-    return Access(new, stay_public=[path for path in changed if is_public(written[path])])
+    if is_unused:
+        unwritten = await acls_of(client, (step.path for step in steps if step.path not in written))
+        if all(map(is_public, (written | unwritten).values())):
+            reason = "--acl is only for new znodes, and everybody may read all of these; close them first, with"
+            return Access(new, [f"{reason} `zkstore shell setAcl -R`, or leave out --acl"])
+    return Access(new, stay_public=[path for path, acl in written.items() if path not in new and is_public(acl)])
 
 
 async def digest_refusals(
@@ -64,14 +65,12 @@ async def digest_refusals(
     """Refuse to put the digest of a closed znode into a public listing. Each of `shared` exists, or is in `new`."""
     written = {step.path for step in steps if step.verb in (Verb.CREATE, Verb.SET)}
     listed = [path for path in shared if parent_of(path) in written]
-    acls = {**new, **await _read(client, set(map(parent_of, listed)) - new.keys())}
-    listed = [path for path in listed if is_public(acls[parent_of(path)])]
-    acls |= await _read(client, set(listed) - new.keys())
+    acls = {**new, **await acls_of(client, {*listed, *map(parent_of, listed)} - new.keys())}
     return [
         f"{path} is closed, but everybody could test guesses against its digest in {parent_of(path)};"
         " give a --merge that does not match it, or close the folder too"
         for path in listed
-        if not is_public(acls[path])
+        if path in acls and not is_public(acls[path]) and is_public(acls.get(parent_of(path), UNREADABLE))
     ]
 
 
@@ -79,7 +78,7 @@ async def _of_new_znodes(
     client: Client, steps: Sequence[Step], given: tuple[Acl, ...] | None
 ) -> dict[str, tuple[Acl, ...]]:
     # One znode stands for all that have its ACL. A value that everybody may read already cannot leak.
-    deletes = await _read(client, (step.path for step in steps if step.verb is Verb.DELETE))
+    deletes = await acls_of(client, (step.path for step in steps if step.verb is Verb.DELETE))
     deleted = list({acl: path for path, acl in deletes.items() if not is_public(acl)}.values())
     acls = {}
     below: dict[str, tuple[Acl, ...]] = {}
@@ -87,10 +86,6 @@ async def _of_new_znodes(
         if step.verb is Verb.CREATE:
             parent = parent_of(step.path)
             if parent not in below:
-                below[parent] = await new_acls.acl_of_value(client, parent, given, deleted=deleted)
+                below[parent] = await acl_of_value(client, parent, given, deleted=deleted)
             acls[step.path] = below[step.path] = below[parent]
     return acls
-
-
-async def _read(client: Client, paths: Iterable[str]) -> dict[str, tuple[Acl, ...]]:
-    return {path: acl async for path, (acl, _) in pipelining.pipelined(list(paths), client.get_acl)}
