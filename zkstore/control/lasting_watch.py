@@ -200,7 +200,7 @@ class LastingWatch:
                 searched_zxid = mirror.zxid
                 if unreadable := await self._unreadable_in(mirror):
                     return unreadable
-                # That search walks the whole copy, so a large one is searched less often.
+                # If the mirror has had to compare, that search walks the whole copy. So a large one waits longer.
                 search_at_s = trio.current_time() + _POLL_INTERVAL_S * max(1, len(mirror) / ZNODES_MAX)
         return []
 

@@ -5,6 +5,7 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import anyio
 import pytest
@@ -18,7 +19,7 @@ from tests.trials import trials
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import OPEN_ACL, Acl, ChangeKind, Client, Watch, Znode, connect
 from zkstore.client.recipes import mirror as mirror_
-from zkstore.client.recipes import mirror_sources
+from zkstore.client.recipes import mirror_copy, mirror_sources
 from zkstore.client.watch_table import PathWatch
 from zkstore.errors import MirrorOverflowError, NoAuthError, RequestError, SessionLostError
 from zkstore.history import mirror_replay
@@ -232,6 +233,46 @@ def test_snapshots_skip_to_the_newest_state_and_end_with_the_mirror(address: str
             await writer.set("/m", b"3")
             assert (await anext(snapshots)).znodes["/m"].data == b"3"
         assert [each async for each in snapshots] == []
+
+    run(main)
+
+
+def test_a_setting_and_a_group_copy_only_their_own_levels(address: str) -> None:
+    async def main() -> None:
+        async with clients(address) as (writer, reader, _):
+            await writer.create("/m/a/before", makepath=True)
+            await writer.create("/m/a/closed", acl=CLOSED)
+            async with reader.setting("/m", bytes) as setting, reader.group("/m") as group:
+                await writer.create("/m/a/after")
+                await writer.create("/m/member", b"idle", ephemeral=True)
+                await setting.set(b"new")
+                await group.sync()
+                assert (setting.value, dict(group)) == (b"new", {"member": b"idle"})
+                assert setting._mirror == await read_tree(writer, "/m", depth=0)
+                assert group._mirror == await read_tree(writer, "/m", depth=1)
+                assert await group._mirror.unreadable() == []
+
+    run(main)
+
+
+@pytest.mark.parametrize("kind", ["stream"], indirect=True)
+def test_a_complete_copy_is_searched_again_only_once_it_may_omit_a_znode(address: str) -> None:
+    async def main() -> None:
+        async with clients(address) as (writer, reader, _), reader.mirror("/") as mirror:
+            assert await mirror.unreadable() == []
+            await writer.transaction().create("/a").create("/b").set("/a", b"1").delete("/b").commit()
+            await mirror.sync()
+            with patch.object(mirror_copy, "Counter", side_effect=AssertionError("it has searched")):
+                assert await mirror.unreadable() == []
+            await writer.create("/closed", acl=CLOSED)
+            await mirror.sync()
+            assert await mirror.unreadable() == await mirror.unreadable() == ["/closed"]
+            await writer.delete("/closed")
+            await mirror.sync()
+            assert await mirror.unreadable() == []
+            await writer.set_acl("/a", CLOSED)
+            await mirror.sync()
+            assert await mirror.unreadable() == ["/a"]
 
     run(main)
 

@@ -7,7 +7,7 @@ A reader is an instance of `Changes`.
 
 import logging
 import weakref
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
@@ -16,7 +16,7 @@ from typing import Final, Self
 import anyio
 import anyio.lowlevel
 
-from zkstore.client.chroot import Chroot, child_of, parent_of
+from zkstore.client.chroot import Chroot, child_of
 from zkstore.client.mistakes import AsyncOnly, NotOpenError
 from zkstore.client.recipes import mirror_sources
 from zkstore.client.recipes.mirror_copy import (
@@ -228,17 +228,19 @@ class Mirror(AsyncOnly, LiveMapping[Znode]):
             for path in await mirror.unreadable():
                 log.warning("no right to read %s", path)
         """
+        is_empty = not self._entered()
+        parents = self._copy.parents_of_omitted()
+        if not parents and not is_empty:
+            return []
         znodes = self.snapshot()
         client = (await self._client.session_lease(is_patient=False)).client
-        shown = Counter(parent_of(path) for path in znodes if path != self.path)
-        omitted = [] if znodes else [self.path]
+        omitted = [self.path] if is_empty else []
         refused = []
-        for parent, znode in znodes.items():
-            if shown[parent] < znode.stat.num_children and self._copy.levels_below(parent):
-                try:
-                    omitted += [child_of(parent, name) for name in await children_or_empty(client, parent)]
-                except NoAuthError:
-                    refused.append(parent)
+        for parent in parents:
+            try:
+                omitted += [child_of(parent, name) for name in await children_or_empty(client, parent)]
+            except NoAuthError:
+                refused.append(parent)
         for path in omitted:
             try:
                 if path not in znodes:
