@@ -1,6 +1,7 @@
 """Files pass through the shell byte for byte."""
 
 import base64
+import os
 import signal
 import subprocess
 import sys
@@ -11,6 +12,7 @@ import pytest
 
 from zkstore.cli.shell.commands import COMMANDS
 from zkstore.cli.shell.syntax import UsageError
+from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
 
 DATA = b"---\r\n" + bytes(range(256)) * 800 + b"\n"
@@ -33,6 +35,32 @@ def test_a_pipe_and_a_file_come_back_as_they_were(shell: list[str], tmp_path: Pa
     (tmp_path / "file").write_bytes(base64.encodebytes(DATA[::-1]))
     assert run(shell, "", f"set /a -b --file {tmp_path}/file".encode()).returncode == 0
     assert run(shell, "get /a --raw").stdout == DATA[::-1]
+
+
+@pytest.mark.parametrize("is_piped", [False, True])
+def test_a_single_command_reads_its_file_without_an_event_loop(
+    shell: list[str], tmp_path: Path, is_piped: bool
+) -> None:
+    (tmp_path / "file").write_bytes(DATA)
+    command = [shell[0], "-X", "importtime", *shell[1:]]
+    result = run(command, f"put /quick/{is_piped} --file {'-' if is_piped else tmp_path / 'file'}", DATA)
+    assert b" zkstore.cli" in result.stderr
+    assert b" trio" not in result.stderr
+    assert run(shell, f"get /quick/{is_piped} --raw").stdout == DATA
+
+
+@pytest.mark.thorough
+def test_a_named_pipe_is_read_once_even_if_the_server_comes_later(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    os.mkfifo(tmp_path / "fifo")
+    shell = [sys.executable, "-m", "zkstore", "shell", "--server", f"127.0.0.1:{port}"]
+    with subprocess.Popen([*shell, "create", "/a", "--file", tmp_path / "fifo"], stderr=subprocess.PIPE) as process:
+        (tmp_path / "fifo").write_bytes(DATA)
+        assert process.stderr is not None
+        assert b"still trying" in process.stderr.readline()
+        with Server(client_port=port):
+            assert process.wait() == 0
+            assert run(shell, "get /a --raw").stdout == DATA
 
 
 @pytest.mark.parametrize("name", ["-", "/dev/stdin", "/proc/self/fd/0"])

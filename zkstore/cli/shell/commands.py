@@ -144,12 +144,17 @@ def is_one_shot(words: list[str]) -> bool:
         line = command.parse(words[1:])
     except UsageError:
         return True
-    if FILE in line.values:  # A pipe may take long, and the session needs its pings meanwhile.
-        return False
     sets_many_acls = command.name == "setAcl" and "-R" in line.flags
     deletes_in_steps = command.name == "deleteall" and bool(line.flags or line.values)
     watches_znodes = "-w" in line.flags or "--data" in line.flags
     return not (command.needs_live_shell or sets_many_acls or deletes_in_steps or watches_znodes)
+
+
+def file_of(words: list[str]) -> str | None:
+    """Return the value of a known command's --file. It is None without that option, and if the usage is wrong."""
+    with suppress(UsageError):
+        return COMMANDS[words[0]].parse(words[1:]).values.get(FILE)
+    return None
 
 
 def _find_command(name: str) -> Command:

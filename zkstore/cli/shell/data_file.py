@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import os
 import stat
+import time
 from typing import Final
 
 lazy import trio
 
 from zkstore.cli.common.credentials import STDIN_NAMES
-from zkstore.cli.shell.shell import Shell
+from zkstore.cli.shell.shell import Settings, Shell
 from zkstore.cli.shell.syntax import FILE, CommandLine, UsageError, data_of
 from zkstore.errors import ClientError
 from zkstore.model.escaping import escape_line
@@ -27,21 +28,56 @@ async def data_of_line(shell: Shell, line: CommandLine) -> bytes:
 
 async def read(shell: Shell, name: str) -> bytes:
     """Return a file's content. Ctrl-C cancels the wait for a pipe. Raises UsageError and ClientError."""
-    if not name or "\0" in name:
-        raise UsageError(f"{FILE} takes the name of a file, or - for standard input")
-    if name in STDIN_NAMES and shell.settings.input_use:
-        raise UsageError(f"{FILE} {name} needs standard input, which carries {shell.settings.input_use}; name a file")
-    if name in STDIN_NAMES and os.isatty(0):
+    content = shell.settings.file_content
+    if isinstance(content, ClientError):
+        raise content
+    if content is not None:
+        return content
+    if problem := _misuse(shell.settings, name):
+        raise UsageError(problem)
+    if _is_typed(name):
         shell.print_error("type the data, and end it with Ctrl-D")
+    return await trio.to_thread.run_sync(_checked_content, name, abandon_on_cancel=True)
+
+
+def read_ahead(settings: Settings, name: str) -> bool:
+    """Read the file of a single command before it connects, and keep the result for `read`.
+
+    A pipe may take long, and a session would need an event loop for its pings meanwhile. Return False without reading
+    if the name is wrong, or if a user would type the data, and should first learn whether the command can work.
+    """
+    if _misuse(settings, name) or _is_typed(name):
+        return False
+    try:
+        settings.file_content = _checked_content(name)
+    except ClientError as error:
+        settings.file_content = error
+    return True
+
+
+def _misuse(settings: Settings, name: str) -> str:
+    if not name or "\0" in name:
+        return f"{FILE} takes the name of a file, or - for standard input"
+    if name in STDIN_NAMES and settings.input_use:
+        return f"{FILE} {name} needs standard input, which carries {settings.input_use}; name a file"
+    return ""
+
+
+def _is_typed(name: str) -> bool:
+    return name in STDIN_NAMES and os.isatty(0)
+
+
+def _checked_content(name: str) -> bytes:
     shown = "standard input" if name == "-" else escape_line(name)
     try:
-        data, mode = await trio.to_thread.run_sync(_content, name, abandon_on_cancel=True)
+        data, mode = _content(name)
     except OSError as error:
         raise ClientError(f"{shown}: cannot be read ({error.strerror})") from None
     if len(data) > _BYTES_MAX:
         raise ClientError(f"{shown}: more than {_BYTES_MAX >> 20} MiB is too much for a znode; nothing was written")
     # Ctrl-C also ends the program that fills the pipe. Let it cancel this command before half of the data is stored.
-    await trio.sleep(_INTERRUPT_S)
+    if not stat.S_ISREG(mode):
+        time.sleep(_INTERRUPT_S)
     is_stream = stat.S_ISFIFO(mode) or (name in STDIN_NAMES and not stat.S_ISREG(mode))
     if not data and is_stream:  # The program before it has failed, or `exec` lacks -i.
         raise ClientError(f"{shown} is empty; nothing was written. For an empty value, give '' instead of {FILE}")

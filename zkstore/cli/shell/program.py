@@ -8,7 +8,8 @@ from collections.abc import Callable
 from zkstore.cli.common import server_options, terminal
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.tls_flags import tls_context
-from zkstore.cli.shell.commands import COMMANDS, execute, is_offline, is_one_shot
+from zkstore.cli.shell import data_file
+from zkstore.cli.shell.commands import COMMANDS, execute, file_of, is_offline, is_one_shot
 from zkstore.cli.shell.shared_options import add_server_arguments, decode_argument, identities_of
 from zkstore.cli.shell.shell import INTERRUPTED, NeedsLiveShellError, Settings, Shell
 from zkstore.client import connect_string
@@ -169,6 +170,8 @@ def _run_blocking(settings: Settings, command: list[str]) -> int | None:
     try:
         servers = connect_string.parse(settings.servers)
     except ConfigError:
+        return None
+    if (name := file_of(command)) is not None and not data_file.read_ahead(settings, name):
         return None
     session = open_session(
         servers.addresses, timeout_ms=settings.timeout_ms, identities=settings.auth, read_only=settings.read_only

@@ -24,7 +24,12 @@ INTERRUPTED: Final = 130
 
 
 class Settings:
-    """The shell's command-line options. `input_use` names what standard input carries, if it is not free for data."""
+    """The shell's command-line options.
+
+    Attributes:
+        input_use: what standard input carries, if it is not free for data.
+        file_content: what came of reading a single command's --file before it connected, if that was done.
+    """
 
     def __init__(
         self,
@@ -46,6 +51,7 @@ class Settings:
         self.auth = auth
         self.tls = tls
         self.input_use = input_use
+        self.file_content: bytes | ClientError | None = None
 
 
 class NeedsLiveShellError(Exception):
