@@ -8,6 +8,7 @@ import os
 import sys
 from collections.abc import Collection, Iterator
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -34,12 +35,16 @@ def is_visible() -> bool:
 
 def tcp_sockets(port: int | None = None) -> set[TcpSocket]:
     """Return the sockets in this network namespace that a process holds, optionally only those bound to `port`."""
-    sockets = set()
+    return set(_each_socket(port))
+
+
+def _each_socket(port: int | None) -> Iterator[TcpSocket]:
+    """Read the tables only as far as the caller asks. Linux lists the listeners first."""
     # A cheap filter, because a busy machine has thousands of lines.
     wanted_text = ":" if port is None else f":{port:04X} "
     for table in ("tcp", "tcp6"):
-        with suppress(OSError):
-            for line in (_PROC / "net" / table).read_text().splitlines()[1:]:
+        with suppress(OSError), (_PROC / "net" / table).open() as lines:
+            for line in islice(lines, 1, None):
                 if wanted_text not in line:
                     continue
                 _, own, remote, state, *_, inode = line.split()[:10]
@@ -47,13 +52,12 @@ def tcp_sockets(port: int | None = None) -> set[TcpSocket]:
                 remote_port = int(remote[-4:], 16)
                 if port in (None, own_port) and inode != "0":  # No process holds a socket whose inode is 0.
                     name = f"socket:[{inode}]"
-                    sockets.add(TcpSocket(_host(own[:-5]), own_port, remote_port, state == _LISTENING, name))
-    return sockets
+                    yield TcpSocket(_host(own[:-5]), own_port, remote_port, state == _LISTENING, name)
 
 
 def listens_on_loopback(port: int) -> bool:
     """Return whether a program is seen to listen at this port of localhost."""
-    return any(each.is_listening and each.host in ("0.0.0.0", "::", "127.0.0.1", "::1") for each in tcp_sockets(port))
+    return any(each.is_listening and each.host in ("0.0.0.0", "::", "127.0.0.1", "::1") for each in _each_socket(port))
 
 
 def processes() -> Iterator[tuple[str, Path]]:

@@ -219,7 +219,8 @@ def _fill_in_login(options: argparse.Namespace, profile: Profile) -> None:
 
 def _has_only_tls_here() -> bool:
     """Return whether this machine listens on the TLS port but not the plain one, as after `zkstore init`."""
-    return listens_on_loopback(profiles.TLS_PORT) and not listens_on_loopback(connect_string.PORT)
+    # The usual port comes first: finding a listener is quick, but ruling one out reads all sockets of the machine.
+    return not listens_on_loopback(connect_string.PORT) and listens_on_loopback(profiles.TLS_PORT)
 
 
 def log_in_as_owner(options: argparse.Namespace, host: str, port: int, *, only_tls: bool = False) -> bool:
