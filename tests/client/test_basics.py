@@ -9,6 +9,7 @@ import pytest
 import trio
 
 import zkstore.client
+from tests.client.threads.wrapper_classes import WRAPPERS
 from zkstore.client import (
     OPEN_ACL,
     Acl,
@@ -25,7 +26,6 @@ from zkstore.client import (
     digest_acl,
 )
 from zkstore.client.session.frames import PlannedRequest, Reply
-from zkstore.client.threads import objects
 from zkstore.errors import ThrottledOpError
 from zkstore.protocol.opcodes import Opcode
 from zkstore.testing.servers import Server
@@ -58,8 +58,8 @@ def test_every_exported_name_is_there_and_listed() -> None:
 
 
 def test_every_blocking_class_that_a_user_can_hold_is_exported() -> None:
-    names = {name for name in vars(objects) if name.startswith("Blocking")}
-    assert names - set(zkstore.client.__all__) == {"BlockingMembers", "BlockingWrapper"}  # only base classes
+    names = {wrapper.__name__ for wrapper in WRAPPERS}
+    assert names - set(zkstore.client.__all__) == {"BlockingMembers"}  # only a base class
 
 
 # --- parents --------------------------------------------------------------------------------------

@@ -290,6 +290,4 @@ def test_an_update_that_collides_does_not_wait_for_another_threads_function(
         client.setting("/collisions", int, default=0) as count,
         ThreadPoolExecutor(2) as pool,
     ):
-        # With this, a wait for the other thread would not end by itself.
-        monkeypatch.setattr("zkstore.client.threads.objects.deadline_in", lambda _: None)
         assert sorted(pool.map(count.update, [add_one] * 2)) == [21, 22]

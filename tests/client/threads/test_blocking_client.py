@@ -18,10 +18,12 @@ from typing import Any
 import anyio
 import pytest
 
+from tests.client.threads.wrapper_classes import WRAPPERS
 from tests.waiting import DEADLINE_MS, DEADLINE_S, wait_until
 from zkstore.client import (
     AddWatchMode,
     BlockingClient,
+    BlockingHeld,
     BlockingWatch,
     EventType,
     SessionState,
@@ -30,8 +32,7 @@ from zkstore.client import (
     connect,
     connect_blocking,
 )
-from zkstore.client.threads import callbacks, feeds, objects
-from zkstore.client.threads.wrappers import BlockingWrapper
+from zkstore.client.threads import callbacks, feeds
 from zkstore.errors import (
     ConfigError,
     ConnectionLossError,
@@ -44,12 +45,6 @@ from zkstore.errors import (
 from zkstore.testing.ports import free_ports
 from zkstore.testing.servers import Server
 
-WRAPPERS = [
-    wrapper
-    for wrapper in vars(objects).values()
-    if inspect.isclass(wrapper) and issubclass(wrapper, BlockingWrapper) and wrapper.__module__ == objects.__name__
-    if wrapper is not objects._BlockingTake  # Its original is a plain context manager, without a class of its own.
-]
 ORIGINALS = {
     name: each
     for module in list(sys.modules.values())
@@ -366,7 +361,7 @@ def test_readers_share_and_a_semaphore_counts(client: BlockingClient) -> None:
 def test_a_leader_runs_for_election_again_after_a_loss(client: BlockingClient, real: Server) -> None:
     fences = []
 
-    def lead(held: objects.BlockingHeld) -> str:
+    def lead(held: BlockingHeld) -> str:
         fences.append(held.fence)
         if len(fences) == 1:
             real.expire(client.session_id)

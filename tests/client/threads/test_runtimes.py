@@ -17,9 +17,9 @@ from typing import Any
 
 import pytest
 
+from tests.client.threads.wrapper_classes import WRAPPERS
 from tests.waiting import DEADLINE_MS, DEADLINE_S, wait_until
-from zkstore.client import BlockingClient, BlockingHeld, BlockingWatch, SessionState, connect_blocking
-from zkstore.client.threads import objects
+from zkstore.client import BlockingClient, BlockingHeld, BlockingIterator, BlockingWatch, SessionState, connect_blocking
 from zkstore.client.threads.loop import LoopThread
 from zkstore.errors import ConnectionLossError, SessionLostError
 from zkstore.testing.servers import Server
@@ -244,7 +244,7 @@ AMONG_GREENLETS = """
 
 @pytest.mark.thorough
 @pytest.mark.localhost
-@pytest.mark.parametrize("before", ["", "import zkstore.client.threads.objects", "client = connect()"])
+@pytest.mark.parametrize("before", ["", "import zkstore.client.threads.client", "client = connect()"])
 @pytest.mark.parametrize("library", PATCHES)
 def test_greenlets_use_it_whenever_the_program_was_patched(run: Any, library: str, before: str) -> None:
     run(before, PATCHES[library], "" if "connect" in before else "client = connect()", AMONG_GREENLETS)
@@ -495,12 +495,29 @@ def test_a_thread_never_sees_half_a_txn_in_a_mirror(client: BlockingClient, monk
             is_asked.set()
 
 
+# --- imports --------------------------------------------------------------------------------------
+
+
+def test_a_program_imports_only_the_recipes_that_it_uses(run: Any) -> None:
+    text = """
+        def recipes():
+            return {name.rpartition(".")[2] for name in sys.modules if ".recipes." in name}
+        client = connect()
+        client.transaction().create("/limit", b"1").commit()
+        assert not recipes() and not {"zkstore.client.history", "msgpack", "json", "uuid"} & set(sys.modules)
+        assert client.setting("/limit", int).open().value == 1
+        assert "setting" in recipes() and not recipes() & {"lock", "queue", "groups", "barrier", "setting_cache"}
+        print("done")
+    """
+    run(text)
+
+
 # --- words ----------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("name", [name for name in vars(objects) if re.fullmatch("Blocking.*", name)])
-def test_the_blocking_docstrings_do_not_mention_event_loops(name: str) -> None:
-    lines = pydoc.render_doc(getattr(objects, name), renderer=pydoc.plaintext).splitlines()
+@pytest.mark.parametrize("kind", [*WRAPPERS, BlockingIterator, BlockingWatch])
+def test_the_blocking_docstrings_do_not_mention_event_loops(kind: type) -> None:
+    lines = pydoc.render_doc(kind, renderer=pydoc.plaintext).splitlines()
     assert [line for line in lines if re.search(r"await |async (with|for)|is cancelled|trio", line)] == []
 
 

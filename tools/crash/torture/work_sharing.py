@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from tools.crash.torture.actor import Recipe, RecipeActor, done, entered
 from tools.crash.torture.evidence import CREATED, DELETED, SET, Evidence, JournalEntry, Violation
-from zkstore.client.threads import objects
+from zkstore.client.threads import partition_calls
 from zkstore.errors import NoNodeError
 
 _TRIES_MAX: Final = 2
@@ -216,7 +216,7 @@ class PartitionerRecipe(Recipe):
                 work(partition, held).send(None)
 
         # If several threads give up, the client logs the later errors. A traceback would count as a worker's failure.
-        objects.log.addFilter(_is_unplanned)
+        partition_calls.log.addFilter(_is_unplanned)
         with suppress(_GivingUpError):
             partitioner = actor.client.partitioner(f"{actor.place}/shared", _PARTITIONS)
             await done(partitioner.run(in_thread if actor.is_thread else work))

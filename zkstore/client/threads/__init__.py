@@ -3,8 +3,9 @@
     with connect_blocking("127.0.0.1:2181") as client, client.lock("/locks/report") as held:
         held.transaction().set("/report", b"done").commit()
 
-The async client runs in its own thread (`loop`). `objects` declares a blocking wrapper for each of its classes, with
-the helpers in `wrappers`. `feeds` delivers events, `callbacks` runs the user's functions, and `waiting` has the
-primitives on which callers block. `green` and `private_loop` keep all this working under gevent and eventlet. `wording`
-adapts the async docstrings for threads, and `exit_hooks` closes open clients when the process exits.
+The async client runs in its own thread (`loop`). `client`, `transaction`, `history` and `recipes/` declare a blocking
+wrapper for each of its classes, with the helpers in `wrappers`. `feeds` delivers events, `callbacks` runs the user's
+functions, and `waiting` has the primitives on which callers block. `green` and `private_loop` keep all this working
+under gevent and eventlet. `wording` adapts the async docstrings for threads, and `exit_hooks` closes open clients when
+the process exits.
 """

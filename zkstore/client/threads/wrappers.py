@@ -1,12 +1,12 @@
 """Helpers that declare a blocking wrapper with one line per member of the async class, and keep its signatures.
 
     class BlockingCounter(BlockingWrapper[Counter]):
-        path = Forwarded[str]()                                     # an attribute or a property
-        add = blocking_method(Counter.add)                          # an async method
-        values = iterator_method(Counter.values)                    # a method that returns an async iterator
+        path = Forwarded[str]()                                            # an attribute or a property
+        add = blocking_method(Counter.add)                                 # an async method
+        values = iterator_method(Counter.values)                           # a method that returns an async iterator
 
     class BlockingClient(BlockingWrapper[Client]):
-        counter = factory_method(Client.counter, BlockingCounter)   # a method whose result needs a wrapper
+        counter = factory_method(Client.counter, lambda: BlockingCounter)  # a method whose result needs a wrapper
 
 The wrapper of a recipe that is used with `async with` derives from `ContextWrapper` or `OpenableWrapper`.
 
@@ -14,8 +14,10 @@ In a forked child, a wrapper recreates its async object on first use, by repeati
 parent, such as `client.counter(path)`. That call uses another wrapper, which recreates its own object in the same way.
 The chain ends at the client, which opens a new session.
 
-A `LoopThread` runs the client's event loop, and `is_inherited` in a forked child. An `OpenBlock` is an `async with`
-block that the loop holds open for a thread. `deadline_in(None)` is the end of the caller's `time_limit`, if any.
+A wrapper's `_object` is its async object, and `_loop_thread` runs that object's event loop. The thread `is_inherited`
+in a forked child, where it does not run. `_inner` and `_loop` are the same two objects, but in a forked child they are
+first recreated. An `OpenBlock` is an `async with` block that the loop holds open for a thread. `deadline_in(None)` is
+the end of the caller's `time_limit`, if any.
 """
 
 import functools
@@ -374,14 +376,18 @@ def plain_method[**P, T](method: Callable[Concatenate[Any, P], T]) -> Callable[C
 
 
 def factory_method[**P, W: BlockingWrapper[Any]](
-    method: Callable[Concatenate[Any, P], Any], wrapper: type[W]
+    method: Callable[Concatenate[Any, P], Any], wrapper: Callable[[], type[W]]
 ) -> Callable[Concatenate[Any, P], W]:
-    """Wrap a synchronous method whose result needs a wrapper too."""
+    """Wrap a synchronous method whose result needs a wrapper too.
+
+    `wrapper` is a lambda that only names the class, so that a lazy import of it waits for the first call.
+    """
+    (wrapper_name,) = wrapper.__code__.co_names
 
     def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> W:
-        return self._wrap(wrapper, _bound(self, method, args, kwargs))
+        return self._wrap(wrapper(), _bound(self, method, args, kwargs))
 
-    return documented_as(method, wrapper.__name__)(call)
+    return documented_as(method, wrapper_name)(call)
 
 
 def chaining_method[**P, W: BlockingWrapper[Any]](

@@ -1,0 +1,46 @@
+"""The blocking wrappers of a queue and its items."""
+
+from contextlib import AbstractAsyncContextManager
+
+from zkstore.client.recipes.queue import Queue, QueueItem
+from zkstore.client.threads.recipes.lock import BlockingHeld
+from zkstore.client.threads.wrappers import (
+    BlockingWrapper,
+    ContextWrapper,
+    Forwarded,
+    blocking_method,
+    factory_method,
+    plain_method,
+)
+
+
+class BlockingQueueItem(BlockingHeld):
+    """A `QueueItem` for threads. The thread keeps running if its claim is lost, but cannot finish the item."""
+
+    id = Forwarded[str]()
+    data = Forwarded[bytes]()
+    tries = Forwarded[int]()
+    requeue = plain_method(QueueItem.requeue)
+
+
+class _BlockingTake(ContextWrapper[AbstractAsyncContextManager[QueueItem]]):
+    def __enter__(self) -> BlockingQueueItem:
+        return self._enter(self._inner, lambda item, block: BlockingQueueItem(self._loop, item, block.body_over))
+
+    def _note_failure(self, value: QueueItem, error: BaseException) -> None:
+        value._fail(error)
+
+
+class BlockingQueue(BlockingWrapper[Queue]):
+    """A `Queue` for threads: `with client.queue("/jobs").take() as item: work(item.data)`."""
+
+    path = Forwarded[str]()
+    tries_max = Forwarded[int | None]()
+    retry_delay_ms = Forwarded[float]()
+    retry_delay_ms_max = Forwarded[float]()
+    put = blocking_method(Queue.put)
+    take = factory_method(Queue.take, lambda: _BlockingTake)
+    size = blocking_method(Queue.size)
+    dead = blocking_method(Queue.dead)
+    put_back = blocking_method(Queue.put_back)
+    discard = blocking_method(Queue.discard)
