@@ -273,9 +273,7 @@ async def test_a_wrong_object_leaves_the_last_good_value_until_it_is_mended(harn
         assert (front.value, front.error) == (Front(), None)
 
 
-def test_an_update_that_collides_does_not_wait_for_another_threads_function(
-    port: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_update_that_collides_does_not_wait_for_another_threads_function(port: int) -> None:
     together = threading.Barrier(2)
 
     def add_one(old: int) -> int:

@@ -33,6 +33,7 @@ from zkstore.client import (
     connect_blocking,
 )
 from zkstore.client.threads import callbacks, feeds
+from zkstore.client.threads.loop import LoopJob, LoopThread
 from zkstore.errors import (
     ConfigError,
     ConnectionLossError,
@@ -149,6 +150,50 @@ def test_operations_transactions_and_history_need_no_await(client: BlockingClien
         client.get("/c")
 
 
+@pytest.fixture
+def jobs(monkeypatch: pytest.MonkeyPatch) -> list[LoopJob[Any]]:
+    """The jobs that threads hand to a client's thread. Each costs two thread switches."""
+    started = []
+    start = LoopThread.start
+
+    def note_and_start(loop: LoopThread, job: LoopJob[Any]) -> None:
+        started.append(job)
+        start(loop, job)
+
+    monkeypatch.setattr(LoopThread, "start", note_and_start)
+    return started
+
+
+@pytest.mark.parametrize("is_guarded", [False, True])
+def test_a_transaction_switches_threads_only_to_commit(client: BlockingClient, jobs: Any, is_guarded: bool) -> None:
+    with client.lock("/lock") as held:
+        jobs.clear()
+        with (held if is_guarded else client).transaction() as writes:
+            writes.create("/a").set("/a", b"1").check("/a").delete("/a")
+            assert (len(writes), jobs) == (4, [])
+            assert writes.commit()[0] == "/a"
+        assert len(jobs) == 1
+
+
+def test_making_a_recipe_switches_no_threads(client: BlockingClient, jobs: Any) -> None:
+    jobs.clear()
+    for make in (client.lock, client.election, client.counter, client.barrier, client.mirror, client.register):
+        make("/a")
+    client.queue("/a").take()
+    client.group("/a").join()
+    client.setting("/a", int, default=1)
+    assert client.history is not None
+    assert jobs == []
+
+
+def test_threads_that_share_a_transaction_lose_no_write(client: BlockingClient) -> None:
+    with client.transaction() as writes, ThreadPoolExecutor(4) as pool:
+        adding = [pool.submit(writes.create, f"/{number}") for number in range(500)]
+        while not all(each.done() for each in adding):
+            writes.commit()
+    assert len(client.children("/")) == 500
+
+
 def test_many_threads_each_get_their_own_results(client: BlockingClient) -> None:
     def write_and_read(number: int) -> bytes | None:
         return client.get(client.create(f"/{number}", b"%d" % number))[0]
@@ -160,6 +205,8 @@ def test_many_threads_each_get_their_own_results(client: BlockingClient) -> None
 def test_a_program_under_trio_may_use_it_too(servers: str) -> None:
     async def main() -> int:
         with connect_blocking(servers) as client, client.lock("/lock") as held:
+            with client.setting("/limit", int, default=0) as limit:
+                limit.set(1)
             return held.fence
 
     assert anyio.run(main, backend="trio") > 0

@@ -405,7 +405,7 @@ def test_a_time_limit_holds_while_the_clients_thread_is_stuck(client: BlockingCl
     may_go_on = threading.Event()
     client._loop.soon(may_go_on.wait)
     try:
-        for call in (lambda: client.get("/"), lambda: client.lock("/lock")):
+        for call in (lambda: client.get("/"), client.states, client.transaction().check("/").commit):
             with pytest.raises(TimeoutError), client.time_limit(1):
                 call()
     finally:

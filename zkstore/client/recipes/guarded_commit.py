@@ -16,7 +16,7 @@ from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import SENDS_MAX, delete_if_exists
 from zkstore.client.recipes.protected import children_or_empty, retry
-from zkstore.client.transaction import Transaction
+from zkstore.client.transaction import Transaction, ops_of
 from zkstore.errors import ConnectionLossError, NoAuthError, NodeExistsError, QuotaExceededError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.protocol.multi import Op, OpResponse, Result
@@ -49,7 +49,7 @@ class GuardedCommits:
             self._markers.add(marker)
             head = self._marking(marker, b"")
             try:
-                guard, marked, *results = await head._send((*head._ops, *writes))
+                guard, marked, *results = await head._send((*ops_of(head._writes), *writes))
             except ConnectionLossError:
                 if (zxid := await self._committed_at(marker)) is None:
                     continue
@@ -63,7 +63,7 @@ class GuardedCommits:
             is_over_quota = any(each.code == QuotaExceededError.code for each in (marked, *results))
             if marked.code == NoAuthError.code or is_over_quota:
                 # The marker may be the cause of the refusal, so try the writes without it.
-                guard_op, _ = head._ops
+                guard_op, _ = ops_of(head._writes)
                 return await head._send((guard_op, *writes))
             if marked.code and not guard.code:
                 # Report the marker's error in the guard's place, since the caller does not know of the marker.

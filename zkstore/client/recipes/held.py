@@ -11,7 +11,7 @@ from zkstore.client.recipes.guarded_commit import GuardedCommits
 from zkstore.client.recipes.protected import why_gone
 from zkstore.client.reply_errors import error_for
 from zkstore.client.session_lease import SessionLease
-from zkstore.client.transaction import Transaction
+from zkstore.client.transaction import Transaction, Write, ops_of
 from zkstore.errors import ConnectionLossError, LockLostError, NoNodeError, SessionExpiredError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
@@ -158,7 +158,9 @@ class Held:
 
     async def _commit_the_rest(self) -> None:
         while self._uncommitted:
-            await next(iter(self._uncommitted)).commit()
+            for transaction in list(self._uncommitted):  # a copy, because any thread may add to it
+                if transaction in self._uncommitted:
+                    await transaction.commit()
 
 
 class GuardedTransaction(Transaction):
@@ -175,9 +177,11 @@ class GuardedTransaction(Transaction):
         self._held = held
 
     def _add(self, path: str, op: Op) -> Transaction:
-        self._held.check()
+        # In this order, a write from any thread is committed, refused, or logged as dropped at the lock's release.
+        super()._add(path, op)
         self._held._uncommitted[self] = None
-        return super()._add(path, op)
+        self._held.check()
+        return self
 
     async def commit(self) -> list[str | Stat | None]:
         """Apply all writes or none, and return one result per write. After a success the transaction is empty again.
@@ -191,14 +195,19 @@ class GuardedTransaction(Transaction):
         the lock is lost before the client learns the outcome. Then the transaction may have been committed, but only
         while the lock was held.
         """
+        return await super().commit()
+
+    def _begin_commit(self) -> list[Write]:
+        self._held._uncommitted.pop(self, None)
+        return super()._begin_commit()
+
+    async def _commit(self, writes: list[Write]) -> list[str | Stat | None]:
         held = self._held
-        held._uncommitted.pop(self, None)
         held.check()
-        ops, paths = tuple(self._ops), tuple(self._paths)
         held._commits_in_doubt += 1
         try:
             # The guard is the transaction's first operation, which checks that the holder's znode exists.
-            guard, *results = await held._commits.send(ops, paths)
+            guard, *results = await held._commits.send(ops_of(writes), [path for path, _ in writes])
         except (SessionLostError, SessionExpiredError, NoNodeError) as error:
             if not isinstance(error, NoNodeError):
                 held._lose_with_session()
@@ -214,7 +223,6 @@ class GuardedTransaction(Transaction):
             held.check()
         if guard.code != 0:
             raise error_for(guard.code, held.znode)
-        values = self._values(results, paths)
-        # Keep any writes that another task has added during the commit.
-        del self._ops[: len(ops)], self._paths[: len(ops)]
+        values = self._values(results, writes)
+        self._forget(writes)
         return values

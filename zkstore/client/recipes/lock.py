@@ -233,8 +233,6 @@ class Lock(AsyncOnly, RecipeBase):
                     yield held
                     if commits:
                         await held._commit_the_rest()
-                    elif held._uncommitted:
-                        _log.warning("writes under %s were dropped: call commit() before release()", self.path)
             finally:
                 await held._body.wait_for_tasks(is_lost=held.is_lost)
         except Exception as error:
@@ -251,6 +249,8 @@ class Lock(AsyncOnly, RecipeBase):
             await self._withdraw_after_threads(claim, held)
         if held.is_lost:
             raise held._error()
+        if held._uncommitted:
+            _log.warning("writes under %s were dropped: call commit() before release()", self.path)
         if claim.error is not None:
             raise claim.error
 

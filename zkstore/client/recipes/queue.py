@@ -441,9 +441,8 @@ class _TakeAttempt:
         def fill(transaction: Transaction) -> None:
             # `found` was read before the claim, which has raised the item's version by one.
             self._search.remove(transaction, found, found.stat.version + 1)
-            for writes in item._uncommitted:
-                transaction._ops += writes._ops
-                transaction._paths += writes._paths
+            for pending in list(item._uncommitted):  # a copy, because any thread may add to it
+                transaction._writes += pending._writes
 
         item.check()
         self._body_over.set()

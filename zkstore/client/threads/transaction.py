@@ -8,8 +8,8 @@ from typing import (
 from zkstore.client.threads.wrappers import (
     BlockingWrapper,
     Forwarded,
-    blocking_method,
     chaining_method,
+    documented_as,
     plain_method,
 )
 from zkstore.client.transaction import Transaction
@@ -26,15 +26,21 @@ class BlockingTransaction(BlockingWrapper[Transaction]):
     set = chaining_method(Transaction.set)
     delete = chaining_method(Transaction.delete)
     check = chaining_method(Transaction.check)
-    commit = blocking_method(Transaction.commit)
     results = Forwarded[list[str | Stat | None]]()
 
+    @documented_as(Transaction.commit)
+    def commit(self) -> list[str | Stat | None]:
+        # Take the writes in this thread. After a time limit, the loop might otherwise send those that it adds next.
+        return self._call(partial(self._inner._commit, self._inner._begin_commit()))
+
     def __enter__(self) -> Self:
-        self._loop.run_sync(self._inner._enter_block)
+        self._inner._enter_block()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is None:
-            self._call(partial(self._inner.__aexit__, None))
-        else:
-            self._loop.run_sync(self._inner._leave_block)
+        transaction = self._inner
+        try:
+            if kind is None and transaction._is_unsent:
+                self.commit()
+        finally:
+            transaction._leave_block()

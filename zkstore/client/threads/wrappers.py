@@ -42,7 +42,10 @@ _POLL_INTERVAL_S: Final = 0.05
 
 
 class BlockingWrapper[A]:
-    """Wraps an async object for use from threads. Only the loop's thread changes the object itself."""
+    """Wraps an async object for use from threads.
+
+    Once the loop uses the object, other threads change it only through `plain_method` and `chaining_method`.
+    """
 
     _survives_fork: ClassVar[bool] = True
 
@@ -97,7 +100,8 @@ class BlockingWrapper[A]:
         return BlockingIterator(self._loop, self._loop.run_sync(function))
 
     def _wrap[W: BlockingWrapper[Any]](self, wrapper: type[W], function: Callable[[], Any]) -> W:
-        given = wrapper(self._loop, self._loop.run_sync(function))
+        """Wrap the new object that `function` makes in this thread. Its constructor must not use an event loop."""
+        given = wrapper(self._loop, function())
         given._make = functools.partial(self._wrap, wrapper, function)
         return given
 
@@ -367,10 +371,10 @@ def blocking_method[**P, T](method: Callable[Concatenate[Any, P], Awaitable[T]])
 
 
 def plain_method[**P, T](method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
-    """Wrap a synchronous method whose result needs no wrapper."""
+    """Wrap a synchronous method that any thread may call, and whose result needs no wrapper."""
 
     def call(self: BlockingWrapper[Any], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self._loop.run_sync(_bound(self, method, args, kwargs))  # type: ignore[no-any-return]
+        return getattr(self._inner, method.__name__)(*args, **kwargs)  # type: ignore[no-any-return]
 
     return documented_as(method)(call)
 
@@ -393,10 +397,10 @@ def factory_method[**P, W: BlockingWrapper[Any]](
 def chaining_method[**P, W: BlockingWrapper[Any]](
     method: Callable[Concatenate[Any, P], Any],
 ) -> Callable[Concatenate[W, P], W]:
-    """Wrap a synchronous method that returns `self`."""
+    """Wrap a synchronous method that any thread may call, and that returns `self`."""
 
     def call(self: W, /, *args: P.args, **kwargs: P.kwargs) -> W:
-        self._loop.run_sync(_bound(self, method, args, kwargs))
+        getattr(self._inner, method.__name__)(*args, **kwargs)
         return self
 
     return documented_as(method, "Self")(call)

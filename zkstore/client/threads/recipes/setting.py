@@ -18,7 +18,7 @@ from zkstore.errors import InvalidSettingError
 class BlockingLiveSetting[T](LiveWrapper[LiveSetting[T]]):
     """A `LiveSetting` for threads.
 
-    `validate` and `parse` run in the client's thread, so they must not block or use the client.
+    `validate` and `parse` get stored values in the client's thread, so they must not block or use the client.
 
     Example:
         with client.setting("/config/limit", int, default=10) as limit:
