@@ -2,11 +2,14 @@
 
 import asyncio
 import os
+import socket
+import ssl
 import subprocess
 import sys
 import time
 import weakref
 from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +20,8 @@ import trio
 from tests.authority import Authority
 from tests.waiting import DEADLINE_S
 from zkstore.client import Acl, Address, SessionState, Watch, connect, connect_blocking, dial_tls, loops
-from zkstore.errors import LockLostError, NoWatcherError, SessionLostError
+from zkstore.client.session.connection import ServerConnection
+from zkstore.errors import ConnectionLossError, LockLostError, NoWatcherError, SessionLostError
 from zkstore.model.txns import CloseSessionTxn
 from zkstore.offline.inspection.source import open_source
 from zkstore.offline.inspection.txn_listing import ending_of
@@ -61,6 +65,51 @@ def test_watches_and_states_end_with_the_errors_of_the_loop(live: Server, run: R
         assert [state async for state in states] == [SessionState.CONNECTED, SessionState.CLOSED]
 
     run(use)
+
+
+def test_more_requests_and_replies_than_the_sockets_hold_arrive_intact(live: Server, run: Run) -> None:
+    values = [os.urandom(size) for size in (1, 5000, 70_000, *[900_000] * 12, 2)]
+    read = {}
+
+    async def use() -> None:
+        async with connect(live.address) as client, anyio.create_task_group() as group:
+
+            async def write_and_read(value: bytes) -> None:
+                path = await client.create("/large-", value, ephemeral=True, sequential=True)
+                read[value] = (await client.get(path))[0]
+
+            for value in values:
+                group.start_soon(write_and_read, value)
+
+    run(use)
+    assert [read[value] == value for value in values] == [True] * len(values)
+
+
+def test_what_a_server_sends_just_before_it_closes_arrives_through_tls(run: Run, tmp_path: Path) -> None:
+    authority, sent = Authority(tmp_path), os.urandom(40_000)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(authority.server_file)
+
+    def serve() -> None:
+        with context.wrap_socket(listener.accept()[0], server_side=True) as secured:
+            secured.recv(1)
+            secured.sendall(sent)
+
+    async def use() -> None:
+        stream = await dial_tls(authority.client_context())(Address("localhost", listener.getsockname()[1]))
+        connection, received = ServerConnection(stream), b""
+        await connection.send(b"?")
+        served.result(DEADLINE_S)  # This blocks the loop, which then finds the data and the end together.
+        with pytest.raises(ConnectionLossError):
+            while True:
+                received += await connection.receive_bytes()
+        await connection.aclose()
+        assert received == sent
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        listener.settimeout(DEADLINE_S)
+        served = pool.submit(serve)
+        run(use)
 
 
 def test_a_client_is_entered_in_one_task_and_left_in_another(live: Server, run: Run) -> None:

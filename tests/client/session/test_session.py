@@ -490,6 +490,14 @@ async def test_frames_may_arrive_in_any_pieces(server: Any, connect: Connect, au
             assert await client.get("/a") == (b"x", STAT)
 
 
+@pytest.mark.parametrize("step", [1, 2, 3, 4, 5, 9, 13, 1000])
+async def test_frames_are_returned_once_they_are_complete_however_they_are_cut(step: int) -> None:
+    payloads = [b"hello", b"", b"x" * 300, b"", b"end"]
+    data = b"".join(map(jute.buffer, payloads))
+    frames = FrameBuffer()
+    assert [each for at in range(0, len(data), step) for each in frames.add(data[at : at + step])] == payloads
+
+
 async def test_a_reply_may_be_as_long_as_the_servers_znodes() -> None:
     frames = FrameBuffer()
     assert frames.add(jute.buffer(b"hello")) == [b"hello"]

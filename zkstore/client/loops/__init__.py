@@ -77,6 +77,9 @@ class Loop(Protocol):
     async def start_tls(self, stream: Any, context: ssl.SSLContext, host: str) -> ByteStream:
         """Do the TLS handshake on a stream from `open_tcp`. The stream is closed if that fails."""
 
+    def direct(self, stream: Any) -> Any:
+        """Return the cheapest way to use a stream that nobody else uses. Its sending need not be a checkpoint."""
+
 
 def running() -> str | None:
     """Return "asyncio" or "trio" for the caller's loop, or None outside of a loop. It imports neither library."""

@@ -9,6 +9,8 @@ from typing import Any, Final, cast
 
 _TIMER_S_MAX: Final = 24 * 60 * 60  # A longer or infinite timeout is cut to one day.
 _UNREAD_BYTES_MAX: Final = 1 << 20
+_BUFFER_BYTES_MIN: Final = 1 << 12
+_BUFFER_BYTES_MAX: Final = 1 << 18
 
 _tasks: set[asyncio.Task[None]] = set()  # asyncio keeps only weak references to its tasks.
 
@@ -18,15 +20,21 @@ def _release(future: asyncio.Future[None] | None) -> None:
         future.set_result(None)
 
 
-class _TransportStream(asyncio.Protocol):
-    """Adapts an asyncio transport to trio's stream interface. It raises OSError when the connection is broken."""
+class _TransportStream(asyncio.BufferedProtocol):
+    """Adapts an asyncio transport to trio's stream interface. It raises OSError when the connection is broken.
 
-    __slots__ = ("_end", "_is_full", "_loop", "_reader", "_unread", "_writer", "transport")
+    It has a buffer of its own, which grows with the replies. For a plain protocol, asyncio allocates 256 KiB at each
+    read, which can take three system calls.
+    """
+
+    __slots__ = ("_buffer", "_buffer_bytes", "_end", "_is_full", "_loop", "_reader", "_unread", "_writer", "transport")
 
     transport: asyncio.Transport
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
+        self._buffer = memoryview(b"")
+        self._buffer_bytes = _BUFFER_BYTES_MIN  # the least size for the next read
         self._unread = b""
         self._end: Exception | None = None
         self._is_full = False
@@ -36,8 +44,15 @@ class _TransportStream(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
 
-    def data_received(self, data: bytes) -> None:
-        self._unread += data
+    def get_buffer(self, sizehint: int) -> memoryview:
+        # With TLS, the hint is what has arrived. When the server closes, asyncio drops what does not fit.
+        if (size := max(sizehint, self._buffer_bytes)) > len(self._buffer):
+            self._buffer = memoryview(bytearray(size))
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._unread += self._buffer[:nbytes]
+        self._buffer_bytes = min(4 * nbytes, _BUFFER_BYTES_MAX)
         if len(self._unread) > _UNREAD_BYTES_MAX:
             self.transport.pause_reading()
         _release(self._reader)
@@ -137,4 +152,7 @@ class AsyncioLoop:
                 raise ssl.SSLEOFError from error
             raise
         stream.transport = cast(asyncio.Transport, secured)
+        return stream
+
+    def direct(self, stream: Any) -> Any:
         return stream

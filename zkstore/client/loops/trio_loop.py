@@ -1,6 +1,7 @@
 """Implements `loops.Loop` for trio."""
 
 import contextvars
+import os
 import socket
 import ssl
 from collections.abc import Callable, Coroutine, Generator
@@ -39,6 +40,33 @@ class _Latch:
     def _abort(self, _: object) -> Abort:
         self._task = None
         return Abort.SUCCEEDED
+
+
+class _DirectStream:
+    """Uses a stream's socket directly. The stream itself yields in each call, and tries to read before it waits."""
+
+    def __init__(self, stream: trio.SocketStream) -> None:
+        self._stream = stream
+        self.aclose = stream.aclose
+
+    async def send_all(self, data: bytes) -> None:
+        try:
+            sent = os.write(self._stream.socket.fileno(), data)
+        except BlockingIOError:
+            sent = 0
+        except OSError as error:
+            raise trio.BrokenResourceError from error
+        if sent < len(data):
+            await self._stream.send_all(memoryview(data)[sent:])
+
+    async def receive_some(self, max_bytes: int) -> bytes:
+        await trio.lowlevel.wait_readable(self._stream.socket)
+        try:
+            return os.read(self._stream.socket.fileno(), max_bytes)
+        except BlockingIOError:
+            return await self._stream.receive_some(max_bytes)
+        except OSError as error:
+            raise trio.BrokenResourceError from error
 
 
 class TrioLoop:
@@ -93,3 +121,7 @@ class TrioLoop:
             await trio.aclose_forcefully(secured)
             raise
         return secured
+
+    def direct(self, stream: Any) -> Any:
+        is_file = isinstance(stream, trio.SocketStream) and os.name == "posix"  # Windows' sockets are not files.
+        return _DirectStream(stream) if is_file else stream

@@ -115,27 +115,36 @@ class FrameBuffer:
     """Buffers received bytes, and splits them into frames."""
 
     def __init__(self) -> None:
-        self._received = bytearray()
+        # The chunks are joined only once they complete a length or a payload, so that a large one is copied once.
+        self._chunks: list[bytes | bytearray] = []
+        self._missing_bytes = 4
+        self._length: int | None = None  # that of the payload with which the chunks begin, if they do
         self._length_max = CONNECT_RESPONSE_BYTES_MAX  # The first frame is the handshake's. Later ones have no limit.
 
     def add(self, data: bytes | bytearray) -> list[bytes]:
         """Return the payloads of the frames that `data` completes. Raises ProtocolError for an invalid length."""
-        self._received += data
-        received = self._received
+        self._chunks.append(data)
+        self._missing_bytes -= len(data)
+        if self._missing_bytes > 0:
+            return []
+        received = b"".join(self._chunks)
         size = len(received)
+        length = self._length
         frames = []
         offset = 0
-        while size - offset >= 4:
-            (length,) = unpack_int32(received, offset)
-            if not 0 <= length <= self._length_max:
-                raise ProtocolError(f"the server sent a frame of {length} bytes; is it a ZooKeeper client port?")
-            end = offset + 4 + length
-            if size < end:
-                break
-            frames.append(bytes(received[offset + 4 : end]))
+        while (end := offset + (4 if length is None else length)) <= size:
+            if length is None:
+                (length,) = unpack_int32(received, offset)
+                if not 0 <= length <= self._length_max:
+                    raise ProtocolError(f"the server sent a frame of {length} bytes; is it a ZooKeeper client port?")
+                self._length_max = _LENGTH_MAX
+            else:
+                frames.append(received[offset:end])
+                length = None
             offset = end
-            self._length_max = _LENGTH_MAX
-        del received[:offset]
+        self._chunks = [received[offset:]] if offset < size else []
+        self._missing_bytes = end - size
+        self._length = length
         return frames
 
 

@@ -10,10 +10,13 @@ import socket
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from zkstore.client.threads import green
 from zkstore.common.system import clock_s
+
+_BUSY_POLL_INTERVAL_S: Final = 0.0005
+"""While the loop has work, it looks at its sockets only this often. A request takes several turns of the loop."""
 
 
 class _PollSelector(selectors.SelectSelector):
@@ -28,6 +31,7 @@ class _PollSelector(selectors.SelectSelector):
         self._poll = green.original("select", "poll")()
         self._in, self._out = green.original("select", "POLLIN"), green.original("select", "POLLOUT")
         self._keys: dict[int, selectors.SelectorKey] = {}
+        self._polled_s = -math.inf
 
     def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
         key = super().register(fileobj, events, data)
@@ -47,6 +51,8 @@ class _PollSelector(selectors.SelectSelector):
         return self.register(fileobj, events, data)
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        if timeout == 0 and clock_s() < self._polled_s + _BUSY_POLL_INTERVAL_S:
+            return []
         ready = []
         for fd, found in self._poll.poll(None if timeout is None else math.ceil(max(timeout, 0) * 1000)):
             # An error wakes both the reader and the writer.
@@ -56,6 +62,7 @@ class _PollSelector(selectors.SelectSelector):
             if found & ~self._in:
                 events |= selectors.EVENT_WRITE
             ready.append((self._keys[fd], events & self._keys[fd].events))
+        self._polled_s = clock_s()
         return ready
 
 
@@ -129,6 +136,11 @@ class PrivateLoop(asyncio.SelectorEventLoop):
             raise
         return native
 
+    def _read_from_self(self) -> None:
+        """Read the wake-up bytes once. asyncio would read until that fails, and this loop gets no signals."""
+        with suppress(BlockingIOError):
+            self._ssock.recv(4096)
+
     def _make_self_pipe(self) -> None:
         """Override how asyncio creates the sockets that wake its loop, so that they are not monkey-patched."""
         base: Any = super()
@@ -138,7 +150,7 @@ class PrivateLoop(asyncio.SelectorEventLoop):
         self._ssock, self._csock = _socket.socketpair()
         self._ssock.setblocking(False)
         self._csock.setblocking(False)
-        base._add_reader(self._ssock.fileno(), base._read_from_self)
+        base._add_reader(self._ssock.fileno(), self._read_from_self)
 
 
 def hub_of_running_loop() -> green.Hub | None:
