@@ -320,10 +320,12 @@ class LoopThread:
         """If gevent or eventlet has patched threads, give the loop their scheduler (the hub), to run callbacks in."""
         assert self._loop is not None
         if self._loop.hub is None and green.is_patched("_thread") and (hub := green.current_hub()) is not None:
-            self._loop.use_hub(hub)
+            self._loop.hub = hub
             # Keep one greenlet waiting until the loop ends. Otherwise gevent would think that a program which only
             # waits for a callback is deadlocked.
             hub.spawn(partial(self._gone.wait, None))
+        if self._loop.hub is not None:
+            self._loop.send_logs_to_hub()
 
     def check_process(self) -> None:
         if self.is_inherited:

@@ -75,6 +75,7 @@ class PrivateLoop(asyncio.SelectorEventLoop):
 
     def __init__(self) -> None:
         self.hub: green.Hub | None = None
+        self._logger_count = 0  # how many loggers the process had at the last `send_logs_to_hub`
         try:
             selector: selectors.BaseSelector = _PollSelector()
         except AttributeError:  # Windows has no poll.
@@ -85,11 +86,15 @@ class PrivateLoop(asyncio.SelectorEventLoop):
         """Read a clock that freezegun does not patch, so that the client still pings in a test that freezes time."""
         return clock_s()
 
-    def use_hub(self, hub: green.Hub) -> None:
-        self.hub = hub
-        for name in list(logging.root.manager.loggerDict):
+    def send_logs_to_hub(self) -> None:
+        """Give each of the client's loggers the filter for that. A recipe's logger appears with its first use."""
+        if len(logging.root.manager.loggerDict) == self._logger_count:
+            return
+        names = list(logging.root.manager.loggerDict)
+        for name in names:
             if f"{name}.".startswith("zkstore.client."):
                 logging.getLogger(name).addFilter(_log_in_hub)
+        self._logger_count = len(names)
 
     def run_in_executor[T](self, executor: Any, func: Callable[..., T], *args: Any) -> asyncio.Future[T]:  # type: ignore[override]
         """Run `func`, such as a name look-up, in a daemon thread instead of asyncio's pool.
