@@ -27,6 +27,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
         (["verify", "DIR"], ["66%, about ", "step 2/3: "]),
         (["diff", "DIR", "--from", "0x1"], ["100%: ", "znodes compared"]),
         (["backup", "DIR", "NEW"], ["100%: ", "znodes written"]),
+        (["backup", "--history", "DIR", "NEW"], ["oldest tree written", "oldest tree read back", "znodes read back"]),
         (["restore", "DIR", "NEW"], ["reading back: ", "trying a start on it: "]),
     ],
     ids=lambda value: value[0],
