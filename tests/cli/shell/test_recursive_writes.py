@@ -226,7 +226,7 @@ async def test_a_dry_run_of_set_acl_says_who_loses_access(live, run, capsys):
     assert await run(f"setAcl -R /a/d {APP_TEXT} --dry-run") == 0
     assert capsys.readouterr().out.splitlines() == [
         "world:anyone loses all permissions on /a/d, /a/d/lock",
-        "digest:app keeps all permissions on /a/d, /a/d/lock",
+        "digest:app gets its own entry with all permissions on /a/d, /a/d/lock",
         "live ephemerals come under a stricter ACL, so their owners may be unable to release them: /a/d/lock",
         "would change 2 ACLs; nothing was done",
     ]

@@ -123,7 +123,7 @@ def _effects(old: tuple[Acl, ...], new: tuple[Acl, ...]) -> Iterator[str]:
         if lost:
             yield f"{name} loses {_permissions(lost)}"
         if identity in added and after[identity] and not gained and not lost:
-            yield f"{name} keeps {_permissions(after[identity])}"
+            yield f"{name} gets its own entry with {_permissions(after[identity])}"
 
 
 def _new_access(plan: Plan) -> list[str]:
