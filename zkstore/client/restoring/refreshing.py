@@ -5,17 +5,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from zkstore import errors
 from zkstore.client.client import Client
 from zkstore.client.restoring import interim_acls, logins, pipelining, planner, subtrees
 from zkstore.client.restoring.planner import Omission, Plan, RecordChange, own_acl
+from zkstore.common.slicing import sorted_in_steps
 from zkstore.model import record
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.stat import Stat
+lazy from zkstore.model.listing import is_listing
 lazy from zkstore.model.trial_listing import is_only_rewritten
 
 
@@ -110,7 +112,18 @@ async def verify_unchanged(
 
     by_path = {change.path.decode(): change for change in changes}
     await client.sync()
-    return [change async for _, change in pipelining.pipelined(list(by_path), compare_if_readable)]
+    paths = [change.path.decode() for change in listings_last(by_path.values())]
+    compared = {path: change async for path, change in pipelining.pipelined(paths, compare_if_readable)}
+    return [compared[path] for path in by_path]
+
+
+def listings_last(changes: Iterable[RecordChange]) -> list[RecordChange]:
+    """Order the changes for a comparison, so that a refusal names a changed file rather than its folder's listing."""
+    return sorted_in_steps(changes, key=_has_listing)
+
+
+def _has_listing(change: RecordChange) -> bool:
+    return change.current is not None and is_listing(record.data_of(change.current))
 
 
 def verified(change: RecordChange, live: bytes | None, advice: str) -> RecordChange:
