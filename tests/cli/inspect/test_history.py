@@ -128,7 +128,7 @@ WIDE = "ö".encode() * 70
         (b"x\na\ny\nz\n", b"x\nb\ny\nz\n", ["@@ -1,3 +1,3 @@", " x", "-a", "+b", " y"]),
         (b"a\r\n", b"a\n", ["  only line ends differ"]),
         (b"x" * 99 + b"a", b"x" * 99 + b"b", ["- from byte 89: xxxxxxxxxxa", "+ from byte 89: xxxxxxxxxxb"]),
-        (MANY_LINES + b"a", MANY_LINES + b"b", ["- from byte 7,000: 0123456789a", "+ from byte 7,000: 0123456789b"]),
+        (MANY_LINES + b"a", MANY_LINES + b"b", ["@@ -7000,2 +7000,2 @@", " ", "-0123456789a", "+0123456789b"]),
         (WIDE + b"\xc3\xa9", WIDE + b"\xc3\xa8", ["- from byte 120: ööööööööööé", "+ from byte 120: ööööööööööè"]),
     ],
 )
