@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final
 
 from zkstore import errors
+from zkstore.client import new_acls
 from zkstore.client.client import Client
 from zkstore.client.restoring import executor, logins, planner, preview, refreshing, scheduling, subtrees
 from zkstore.client.restoring.executor import Outcome, Stop
@@ -25,18 +26,24 @@ from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.paths import is_at_or_below, is_reserved, parent_of
 from zkstore.model.record import acl_of, children_ever, czxid_of, stat_of
+from zkstore.model.stat import Stat
 from zkstore.net.http import memory
 from zkstore.server.runtime import report_thread
-from zkstore.web.writing import actions
+from zkstore.web.writing import actions, single
 from zkstore.web.writing.actions import COPIES, PLANNED_ZNODE_BYTES, Action, Writer
 from zkstore.web.writing.single import ConflictError
 
 _COPIED_BYTES_MAX: Final = 64 << 20  # the server holds the whole subtree in memory while it copies
+_PARENT_STAT: Final = Stat(
+    0, 0, 0, 0, 0, cversion=1, aversion=0, ephemeral_owner=0, data_length=0, num_children=1, pzxid=0
+)
 _NEEDED_ON_PARENTS: Final = acls.READ | acls.CREATE | acls.DELETE
 
 
 async def plan(writer: Writer, top: str, target: str, *, moves: bool) -> Action:
     """Plan to copy or move a subtree, with its ACLs. Ephemerals belong to their sessions, so they are not copied.
+
+    The target's missing parents are created first.
 
     By confirming the preview, the user agrees to the ACLs that occur in the subtree. The preview stays valid if only
     the subtree's znodes and values change.
@@ -55,8 +62,27 @@ async def plan(writer: Writer, top: str, target: str, *, moves: bool) -> Action:
         raise ConflictError(f"{living.decode()} is ephemeral: it cannot be {'moved' if moves else 'copied'}")
     await logins.resume_login(writer.client, wanted.values())
     existing = await _read(writer.client, writer.tree, target)
-    wanted, opened = await report_thread.run(_with_chosen_acls, writer, top.encode(), target.encode(), wanted)
-    return await report_thread.run(_Copy(writer, top, target, moves, source, wanted, existing, opened).action)
+    parents = await _missing_parents(writer, target)
+    wanted, opened = await report_thread.run(_with_chosen_acls, writer, top.encode(), target.encode(), parents | wanted)
+    parents = {path: wanted.pop(path) for path in parents}
+    copy = _Copy(writer, top, target, moves, source, wanted, existing, opened, parents)
+    return await report_thread.run(copy.action)
+
+
+async def _missing_parents(writer: Writer, target: str) -> dict[bytes, bytes]:
+    """Return the records of the parents to create, from the top down. They get the ACL of the one that exists."""
+    paths = [path.encode() for path in single.missing_parents(writer.tree.get, target, writer.bytes_max)]
+    if not paths:
+        return {}
+    writer.check_parent(paths[0], acls.CREATE)
+    try:
+        acl = writer.as_stored(paths[0], await new_acls.acl_below(writer.client, parent_of(paths[0]).decode()))
+    except new_acls.AclNeededError as error:
+        raise ConflictError(
+            f"{paths[0].decode()} needs an ACL of its own, because {error.reason}. Create it first"
+        ) from None
+    memory.borrow(len(paths) * (PLANNED_ZNODE_BYTES + COPIES * acls.expanded_bytes(acl)))
+    return dict.fromkeys(paths, records_.make(b"", _PARENT_STAT, acl))
 
 
 def _with_chosen_acls(
@@ -82,11 +108,12 @@ class _Copy:
     wanted: dict[bytes, bytes]
     existing: dict[bytes, bytes]
     opened: Mapping[bytes, int]
+    parents: dict[bytes, bytes]
 
     # --- planning ---------------------------------------------------------------------------------
 
     def action(self) -> Action:
-        creates = self._plan_creates(self.wanted, self.existing)._replace(openings=self.opened)
+        creates = self._plan_creates(self.parents | self.wanted, self.existing)._replace(openings=self.opened)
         planner.check_digests(creates)
         cautions: list[str] = []
         deletes = Plan([], [])
@@ -100,7 +127,7 @@ class _Copy:
         executor.check_request_sizes(whole, self.writer.bytes_max)
         if self.existing:
             cautions += self._check_resumable(deletes)
-        else:
+        elif not self.parents:
             self.writer.check_parent(self.target.encode(), acls.CREATE)
 
         is_one_step = not self.existing and self._is_one_transaction(whole)
@@ -114,6 +141,7 @@ class _Copy:
     def _terms(self) -> Iterator[Iterable[object]]:
         """Yield what the user agrees to by confirming the preview; see `Action.terms`."""
         yield self.top, self.target, self.moves, bool(self.existing)
+        yield from ((path, own_acl(record)) for path, record in self.parents.items())
         yield from map(own_acl, self.wanted.values())
 
     @staticmethod

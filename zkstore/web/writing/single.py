@@ -4,12 +4,14 @@
 write raises RequestTooLargeError before it is sent.
 """
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 from zkstore import errors
 from zkstore.client.chroot import Chroot
 from zkstore.client.client import Client
 from zkstore.client.transaction import create_operation
+from zkstore.history.tree_at import RecordOf
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import parent_of
 from zkstore.model.stat import Stat
@@ -17,6 +19,7 @@ from zkstore.protocol.records import DeleteRequest, SetAclRequest, SetDataReques
 
 ANY_VERSION: Final = -1
 _HEADER_BYTES: Final = 8  # a request's xid and opcode
+_MULTI_HEADER_BYTES: Final = 9  # before each operation of a multi, and after the last
 
 
 class ConflictError(errors.ZkStoreError):
@@ -38,12 +41,44 @@ def check_acl_size(path: str, acl: tuple[Acl, ...], bytes_max: int) -> None:
     _check_size(path, SetAclRequest(path.encode(), acl, ANY_VERSION).encode(), bytes_max)
 
 
+def missing_parents(record_of: RecordOf, path: str, bytes_max: int) -> list[str]:
+    """Return the ancestors of `path` that do not exist, from the top down. They must fit into one request."""
+    missing = []
+    size = 0
+    parent = parent_of(path.encode())
+    while record_of(parent) is None:
+        if (size := size + len(parent)) > bytes_max:
+            raise errors.RequestTooLargeError(path, size, bytes_max)
+        missing.append(parent.decode())
+        parent = parent_of(parent)
+    return missing[::-1]
+
+
 async def create(
-    client: Client, path: str, data: bytes | None, *, bytes_max: int, acl: tuple[Acl, ...] = OPEN_ACL, **kind: Any
+    client: Client,
+    path: str,
+    data: bytes | None,
+    *,
+    bytes_max: int,
+    acl: tuple[Acl, ...] = OPEN_ACL,
+    parents: Sequence[str] = (),
+    **kind: Any,
 ) -> str:
-    """Like `Client.create`, but check the request's size first."""
-    _check_size(path, create_operation(Chroot(""), path, data, acl, **kind).request.encode(), bytes_max)
-    return await client.create(path, data, acl=acl, **kind)
+    """Like `Client.create`, but check the request's size first. The same txn creates `parents`, with the same ACL."""
+    request = create_operation(Chroot(""), path, data, acl, **kind).request.encode()
+    if not parents:
+        _check_size(path, request, bytes_max)
+        return await client.create(path, data, acl=acl, **kind)
+
+    transaction = client.transaction()
+    size = _HEADER_BYTES + len(request) + 2 * _MULTI_HEADER_BYTES
+    for parent in parents:
+        size += _MULTI_HEADER_BYTES + len(create_operation(Chroot(""), parent, b"", acl).request.encode())
+        if size > bytes_max:
+            raise errors.RequestTooLargeError(path, size, bytes_max)
+        transaction.create(parent, b"", acl=acl)
+    transaction.create(path, data, acl=acl, **kind)
+    return str((await transaction.commit())[-1])
 
 
 async def set_data(client: Client, path: str, data: bytes | None, version: int, *, bytes_max: int) -> Stat:
