@@ -129,13 +129,14 @@ async def test_a_past_value_needs_read_in_the_past_and_the_current_acl(
             "search": bool((await ask("search", text="secret", values="true", at=at))[-1]["found"]),
             "versions": encoded in json.dumps(await ask("versions", path="/app/key")),
             "changes": bool((await ask("changes", path="/app", since=at, until=hex(zxid + 1)))["changes"]),
-            "undo since": encoded in json.dumps(await ask("plan", what="since", path="/app", at=at)),
+            "difference": "secret" in json.dumps(await ask("changes", path="/app/key", since=at, until=hex(zxid + 1))),
+            "undo since": "secret" in json.dumps(await ask("plan", what="since", path="/app", at=at)),
         }
         assert shows == dict.fromkeys(shows, sees == SHOWN)
 
         # The undo of one txn refuses after a later change, and only a caller who may see the znode learns why.
         undone = await ask("plan", what="txn", at=hex(zxid + 1))
-        assert (encoded in json.dumps(undone)) == (sees == SHOWN and then == now)
+        assert ("secret" in json.dumps(undone)) == (sees == SHOWN and then == now)
         assert (undone.get("kind") == "ChangedSince") == (sees == SHOWN and then != now)
 
 

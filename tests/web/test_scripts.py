@@ -100,7 +100,10 @@ def test_a_zxid_is_shown_with_its_own_time_not_that_of_the_last_mark_before_it(p
       document.body.innerHTML = '<footer id="time"></footer>';
       const begin = new Date(2020, 1, 3, 8).getTime();
       const answers = {{
-        reach: {{ first_ms: begin, last_ms: begin + 7200_000, ticks: [["0x10", begin], ["0x20", begin + 7200_000]] }},
+        reach: {{
+          first_zxid: "0x0", first_ms: begin, last_ms: begin + 7200_000,
+          ticks: [["0x10", begin], ["0x20", begin + 7200_000]],
+        }},
         moment: {{ zxid: "0x1f", time_ms: begin + 7140_000 }},
       }};
       window.fetch = async (url) => new Response(JSON.stringify(answers[/api.(\\w+)/.exec(url)[1]]));
@@ -387,7 +390,7 @@ def test_an_undo_says_all_at_once_only_where_it_is(page: Page) -> None:
 
 def test_one_line_and_one_znode_are_in_the_singular(page: Page) -> None:
     script = f"""async () => {{{assets.script("diff")}
-      return $diff.difference("a", "b\\n".repeat(4999) + "b").lastChild.textContent;
+      return $diff.rowsShown([["+", "b"], ["more", 1]]).lastChild.textContent;
     }}"""
     assert page.evaluate(script) == "1 more line"
     script = f"""async () => {{{assets.script("search")}
@@ -398,44 +401,6 @@ def test_one_line_and_one_znode_are_in_the_singular(page: Page) -> None:
       return search.found.textContent;
     }}"""
     assert page.evaluate(script).replace("/x", "").endswith("1 match in 1 znode")
-
-
-def test_data_that_differs_is_never_said_not_to(page: Page) -> None:
-    script = f"""async () => {{{assets.script("versions")}
-      const text = (value) => new TextEncoder().encode(value);
-      const gzip = async (value) => new Uint8Array(
-        await new Response(new Blob([value]).stream().pipeThrough(new CompressionStream("gzip"))).arrayBuffer());
-      const pairs = [
-        [new Uint8Array([0, 1]), new Uint8Array([0, 2])],
-        [await gzip("size=1"), await gzip("size=2")],
-        [text('{{"a":1}}'), text('{{"a": 1}}')],
-        [text("a"), text("\ufeffa")],
-        [text("x".repeat(100_000) + "1"), text("x".repeat(100_000) + "2")],
-      ];
-      const found = [];
-      for (const pair of pairs) {{
-        const versions = pair.map((data, at) => ({{
-          zxid: `0x${{at}}`, czxid: "0x0", what: "data", version: at, session: "", is_whole: data.length < 9999,
-          data: btoa(String.fromCharCode(...data.slice(0, 9999))),
-        }}));
-        window.fetch = async (url) => {{
-          const at = new URL(url, "http://localhost").searchParams.get("at");
-          return new Response(at ? pair[Number(at)] : JSON.stringify({{ versions: versions.reverse() }}));
-        }};
-        const body = document.createElement("div");
-        await $versions.versions(body, {{ path: "/a", format: "", version: "" }});
-        const said = ["old", "new"].map((kind) => body.querySelector(`.diff-line.${{kind}}`)?.lastChild.data);
-        found.push(said.map((line) => line?.replace(/ +/g, " ").slice(-60)));
-      }}
-      return found;
-    }}"""
-    assert page.evaluate(script) == [
-        ["000000 00 01 ··", "000000 00 02 ··"],
-        ["size=1", "size=2"],
-        ['{"a":1}', '{"a": 1}'],
-        ["000000 61 a", "000000 ef bb bf 61 ···a"],
-        ["x" * 59 + "1", "x" * 59 + "2"],
-    ]
 
 
 def test_the_keys_lead_through_what_was_found_and_back(page: Page) -> None:
@@ -463,20 +428,6 @@ def test_yaml_may_have_keys_of_any_script(page: Page) -> None:
       return texts.map((text) => $formats.recognise(new TextEncoder().encode(text)));
     }}"""
     assert page.evaluate(script, texts) == ["yaml", "text", "yaml", "yaml"]
-
-
-def test_history_shows_which_entries_of_an_acl_came_and_went(page: Page) -> None:
-    script = f"""async () => {{{assets.script("versions")}
-      const world = {{ scheme: "world", id: "anyone", may: ["read"] }};
-      const one = {{ scheme: "ip", id: "10.0.0.1", may: ["read", "write"] }};
-      const both = {{ czxid: "0x1", zxid: "0x1", data: "", session: "", is_whole: true }};
-      const versions = [{{ ...both, what: "acl", acl: [one] }}, {{ ...both, what: "created", acl: [world] }}];
-      window.fetch = async () => new Response(JSON.stringify({{ versions }}));
-      const body = document.createElement("div");
-      await $versions.versions(body, {{ path: "/a", format: "", version: "" }});
-      return ["old", "new"].map((kind) => body.querySelector(`.diff-line.${{kind}}`).lastChild.data);
-    }}"""
-    assert page.evaluate(script) == ["world:anyone: read", "ip:10.0.0.1: read, write"]
 
 
 def test_a_value_saved_from_history_is_the_historical_one(page: Page) -> None:

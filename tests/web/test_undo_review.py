@@ -1,10 +1,7 @@
 """The web UI's preview of an undo."""
 
-import base64
 from functools import partial
 from typing import Any
-
-import pytest
 
 from zkstore.client.restoring import executor, planner
 from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
@@ -23,20 +20,22 @@ def test_an_undo_takes_as_many_requests_as_its_bytes_need_and_not_its_letters() 
     assert not preview_of(steps)["is_at_once"]
 
 
-@pytest.mark.parametrize(
-    ("was", "to", "shown"),
-    [
-        (b"x=1\n" * 2_000 + b"end=1", b"x=1\n" * 2_000 + b"end=2", ("end=1", "end=2")),
-        (("ж" * 3_000 + "1").encode(), ("ж" * 3_000 + "2").encode(), ("ж" * 100 + "1", "ж" * 100 + "2")),
-        (("a" + "ж" * 3_000 + "1").encode(), ("a" + "ж" * 3_000).encode(), ("ж" * 100 + "1", "ж" * 100)),
-        (b"1" + b"x" * 3_000, b"2" + b"x" * 3_000, ("1" + "x" * 1_999, "2" + "x" * 1_999)),
-        (b"x\n" * 3_000, b"x\n" * 3_000 + b"y", ("", "y")),
-        (None, b"x" * 3_000, ("", "x" * 2_000)),
-    ],
-)
-def test_an_undo_shows_the_part_of_long_data_that_it_changes(
-    was: bytes | None, to: bytes, shown: tuple[str, str]
-) -> None:
-    [step] = preview_of([SubtreeWrite(StepVerb.SET, "/a", to, was=was)])["steps"]
-    assert tuple(base64.b64decode(step[name]["data"]).decode() for name in ("was", "to")) == shown
-    assert not step["to"]["is_whole"]
+def test_a_preview_of_a_long_value_has_each_line_that_differs_and_no_other() -> None:
+    was = b"".join(b"key%d = value\n" % number for number in range(20_000))
+    data = was.replace(b"key3 =", b"a longer key3 =").replace(b"key19000 = value\n", b"")
+    [step] = preview_of([SubtreeWrite(StepVerb.SET, "/a", data, was=was)])["steps"]
+    changed = [row for row in step["difference"] if row[0] in "-+"]
+    assert changed == [("-", "key3 = value"), ("+", "a longer key3 = value"), ("-", "key19000 = value")]
+    assert step["bytes_left_out"] == 0
+
+
+def test_a_preview_says_how_much_of_a_new_value_it_leaves_out() -> None:
+    [step] = preview_of([SubtreeWrite(StepVerb.CREATE, "/a", "ж".encode() * 3_000)])["steps"]
+    assert (step["difference"], step["bytes_left_out"]) == ([("+", "ж" * 1_000)], 4_000)
+
+
+def test_a_preview_of_many_long_values_names_all_and_compares_the_first() -> None:
+    was, data = b"x" * 1_000_000, b"y"
+    steps = preview_of([SubtreeWrite(StepVerb.SET, f"/{number}", data, was=was) for number in range(20)])["steps"]
+    assert [bool(step["difference"]) for step in steps] == [True] * 9 + [False] * 11
+    assert steps[-1]["bytes_left_out"] == 1_000_001

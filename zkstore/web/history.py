@@ -7,6 +7,7 @@ from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import DamageError, NoNodeError, StorageError
 from zkstore.history import deploys, walk
 from zkstore.history.past import in_both
+from zkstore.history.tree_at import TreeAt
 from zkstore.history.trees import CachedHistory
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
@@ -20,7 +21,7 @@ from zkstore.offline.inspection import txn_listing, znode_versions
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
 from zkstore.offline.inspection.znode_versions import ChangeKind, ZnodeVersion
-from zkstore.web import values
+from zkstore.web import differences, values
 from zkstore.web.reading import UserView
 
 _VERSIONS_MAX: Final = 500
@@ -61,7 +62,7 @@ def reach(reader: UserView) -> dict[str, Any]:
         "first_zxid": zxids.text(trees.first_zxid),
         "end_zxid": zxids.text(end),
         "first_ms": times_ms[0] if times_ms else None,
-        "last_ms": times_ms[-1] if times_ms else None,
+        "last_ms": times_ms[-1] if times_ms else _time_ms(source, end),
         "ticks": ticks,
     }
 
@@ -133,6 +134,8 @@ def versions(reader: UserView, path: bytes) -> dict[str, Any]:
             found.appendleft(_version_value(reader, version, origins))
     if not found and current is None:
         raise NoNodeError(path)
+    if found and found[-1]["what"] == ChangeKind.FOUND.value:  # The tree of its own txn is gone.
+        found[-1]["found_at"] = zxids.text(begin)
     return {"path": values.text(path), "versions": list(found), "is_cut": len(found) == _VERSIONS_MAX}
 
 
@@ -241,7 +244,10 @@ def _deploy_label(zxid: int, txn: Txn, event_filter: walk.BackwardEventFilter | 
 
 
 def changes(reader: UserView, below: bytes, since: str, until: str, *, has_trials: bool = False) -> dict[str, Any]:
-    """Return the znodes at or below a path that differ between two points in time, found from the txns in between."""
+    """Return the znodes at or below a path that differ between two points in time, found from the txns in between.
+
+    `own` in the result shows how the znode at the path itself differs, or is null.
+    """
     trees = reader.trees
     access = reader.access
     before, after = trees.at(since), trees.at(until)
@@ -268,9 +274,22 @@ def changes(reader: UserView, below: bytes, since: str, until: str, *, has_trial
         if len(found) == _CHANGES_MAX:
             is_cut = True
             break
-        found.append({"path": values.text(path), "what": what, "was": _size(old), "size": _size(new)})
+        zxid = None if new is None else zxids.text(records_.stat_of(new).mzxid)
+        found.append({"path": values.text(path), "what": what, "was": _size(old), "size": _size(new), "zxid": zxid})
     ends = {"since": zxids.text(before.zxid), "until": zxids.text(after.zxid)}
-    return {**ends, "changes": found, "is_cut": is_cut, "has_hidden": has_hidden}
+    own = _own_change(reader, below, before, after) if paths[:1] == [below] else None
+    return {**ends, "changes": found, "own": own, "is_cut": is_cut, "has_hidden": has_hidden}
+
+
+def _own_change(reader: UserView, path: bytes, before: TreeAt, after: TreeAt) -> dict[str, Any] | None:
+    """Return how one znode's data and ACL differ between two trees, or None if the reader may not see that."""
+    old, new = before.get(path), after.get(path)
+    if old == new or not reader.access.may_see_change(old, new, reader.trees.current_record(path)):
+        return None
+    own: dict[str, Any] = {"difference": differences.rows(old and records_.data_of(old), new and records_.data_of(new))}
+    if old and new and records_.acl_of(old) != records_.acl_of(new):
+        own["acls"] = [values.acl_value(acls.redact(records_.acl_of(each))) for each in (old, new)]
+    return own
 
 
 def _is_by_deploys(path: bytes, old: bytes | None, new: bytes | None, reports: deploys.RoutineReports) -> bool:

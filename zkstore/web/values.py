@@ -63,15 +63,15 @@ def kind_value(record: bytes) -> dict[str, Any]:
     return {"kind": "persistent"}
 
 
-def data_value(data: bytes | None, bytes_max: int = DATA_BYTES_MAX, begin: int = 0) -> dict[str, Any]:
+def data_value(data: bytes | None, bytes_max: int = DATA_BYTES_MAX) -> dict[str, Any]:
     """Return data as JSON, truncated if it is large. `size` is the full size, or -1 for null."""
     if data is None:
         return {"size": -1, "data": "", "is_whole": True}
-    part = _beginning(data[begin:], bytes_max)
+    part = beginning(data, bytes_max)
     return {"size": len(data), "data": base64.b64encode(part).decode(), "is_whole": len(part) == len(data)}
 
 
-def _beginning(data: bytes, bytes_max: int) -> bytes:
+def beginning(data: bytes, bytes_max: int) -> bytes:
     """Truncate data at a UTF-8 character boundary. A partial character would make text look like binary data."""
     end = bytes_max
     # A character has up to three continuation bytes, which start with the bits 10.

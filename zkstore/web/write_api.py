@@ -1,7 +1,8 @@
-"""The web UI's POST endpoints: login, writes of one znode, and registering znodes for live updates."""
+"""The web UI's POST endpoints: login, edits and writes of one znode, and registering znodes for live updates."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 import trio
@@ -9,7 +10,7 @@ import trio
 from zkstore.client import new_acls
 from zkstore.client.acls import CREATOR_ACL
 from zkstore.client.client import Client
-from zkstore.errors import AuthFailedError, NoAuthError, NoNodeError
+from zkstore.errors import AuthFailedError, NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import CREATE, OPEN_ACL, Acl, has_super
 from zkstore.model.paths import parent_of
@@ -18,13 +19,14 @@ from zkstore.model.record import TTL_MS_MAX, acl_of
 from zkstore.net.http import json_text, owner_link
 from zkstore.net.http.messages import HttpError, Request, Response
 from zkstore.net.http.routes import Route
-from zkstore.web import login_form, parameters, server_status, values
+from zkstore.web import differences, login_form, parameters, server_status, values
 from zkstore.web.app import WebApp, json_handler
 from zkstore.web.change_stream import ChangeStream
 from zkstore.web.users import LogIn, WebUser
 from zkstore.web.writing import single
 
 _WRONG_PASSWORD_S: Final = 0.5  # The reply to a failed login waits this long, to slow down guessing.
+_CREATE_TRIES_MAX: Final = 3
 _MODES: Final = ("persistent", "ephemeral", "container", "ttl")
 
 
@@ -44,9 +46,13 @@ class WriteApi:
             "create": self._create,
             "preview/create": self._preview_create,
             "set": self._set,
+            "difference": self._difference,
+            "line-ends": self._line_ends,
         }
+        value_counts = {"difference": 2, "line-ends": 2}
+        bytes_max = self._app.body_bytes_max
         return [
-            Route("POST", f"/api/{name}", json_handler(work), self._app.body_bytes_max, changes=True)
+            Route("POST", f"/api/{name}", json_handler(work), bytes_max * value_counts.get(name, 1), changes=True)
             for name, work in handlers.items()
         ]
 
@@ -105,6 +111,24 @@ class WriteApi:
             "changes": [{"path": values.text(path), "what": what} for path, what in changes],
         }
 
+    # --- editing ----------------------------------------------------------------------------------
+
+    async def _difference(self, request: Request) -> Any:
+        """Tell how `data` differs from `was`."""
+        return await self._compare(request, differences.rows)
+
+    async def _line_ends(self, request: Request) -> Any:
+        """Return the edited text `data` with the line ends of `was`."""
+        restore = differences.with_original_line_ends
+        return await self._compare(request, lambda was, data: restore(was.decode(), data.decode()))
+
+    async def _compare[T](self, request: Request, work: Callable[[bytes, bytes], T]) -> T:
+        if not self._app.may_write(request):
+            raise NoAuthError
+        given = await parameters.body(request)
+        was, data = (parameters.data_of({"data": given.get(name)}) or b"" for name in ("was", "data"))
+        return await self._app.read(partial(work, was, data), is_past=False)
+
     # --- writing ----------------------------------------------------------------------------------
 
     async def _create(self, request: Request) -> Any:
@@ -112,30 +136,37 @@ class WriteApi:
         client, user = await self._app.client(request)
         mode = parameters.choice(given, "mode", _MODES, "persistent")
         wanted = parameters.text_path(given)
-        try:
-            acl = await self._acl_for_create(request, given, client, wanted)
-            path = await single.create(
-                client,
-                wanted,
-                parameters.data_of(given),
-                bytes_max=self._app.frame_bytes_max,
-                acl=acl,
-                ephemeral=mode == "ephemeral",
-                container=mode == "container",
-                ttl_ms=parameters.integer(given, "ttl_ms", 1, TTL_MS_MAX) if mode == "ttl" else None,
-                sequential=parameters.flag(given, "sequential"),
-            )
-        except NoNodeError as error:
-            raise single.missing_parent_error(wanted) from error
-        return self._done(request, user, {"path": path})
+        bytes_max = self._app.frame_bytes_max
+        single.check_path_size(wanted, bytes_max)
+        create = partial(
+            single.create,
+            client,
+            wanted,
+            parameters.data_of(given),
+            bytes_max=bytes_max,
+            ephemeral=mode == "ephemeral",
+            container=mode == "container",
+            ttl_ms=parameters.integer(given, "ttl_ms", 1, TTL_MS_MAX) if mode == "ttl" else None,
+            sequential=parameters.flag(given, "sequential"),
+        )
+        for _ in range(_CREATE_TRIES_MAX):
+            await client.sync()
+            parents = single.missing_parents(self._app.trees.current_record, wanted, bytes_max)
+            try:
+                acl = await self._acl_for_create(request, given, client, (*parents, wanted)[0])
+                return self._done(request, user, {"path": await create(acl=acl, parents=parents)})
+            except (NoNodeError, NodeExistsError) as error:  # Somebody may have created or deleted a parent meanwhile.
+                if isinstance(error, NodeExistsError) and error.path not in parents:
+                    raise
+        raise single.ConflictError(f"{wanted} was not created, because others keep changing its parents; try again")
 
     async def _acl_for_create(
         self, request: Request, given: Mapping[str, Any], client: Client, path: str
     ) -> tuple[Acl, ...]:
+        """Return the ACL for all new znodes, of which `path` is the topmost."""
         parent = parent_of(path.encode())
         if given.get("acl"):
             return new_acls.exactly(self._app.entered_acl(request, given, path, shown_at=parent))
-        single.check_path_size(path, self._app.frame_bytes_max)
         try:
             return OPEN_ACL if self._app.inherits_acl else await new_acls.acl_below(client, parent.decode())
         except new_acls.AclNeededError as error:

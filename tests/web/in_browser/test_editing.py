@@ -88,9 +88,10 @@ def test_two_users_who_edit_one_znode_are_notified_of_each_other(
         page.get_by_role("button", name="Show the difference").click()
     confirm(pages[0], "Save")
     pages[1].get_by_role("button", name="Save").click()
-    expect(pages[1].get_by_role("heading", name="Somebody else has changed")).to_be_visible()
+    expect(pages[1].get_by_label("Their version")).to_have_value("mine 0")
     assert client.get("/app/database")[0] == b"mine 0"
-    confirm(pages[1], "Overwrite their change")
+    pages[1].get_by_role("button", name="Show the difference").click()
+    confirm(pages[1], "Save")
     assert client.get("/app/database")[0] == b"mine 1"
 
 
@@ -125,8 +126,7 @@ def test_you_can_go_on_writing_after_you_cancel_a_review(
     page.get_by_label("Data", exact=True).fill("long work")
     page.get_by_role("button", name="Show the difference").click()
     page.get_by_role("button", name="Save").click()
-    page.get_by_role("dialog", name="Somebody else has changed").get_by_role("button", name="Cancel").click()
-    page.get_by_role("dialog", name="Save /app/database?").get_by_role("button", name="Cancel").click()
+    expect(page.get_by_label("Their version")).to_have_value("theirs")
     expect(page.get_by_label("Data", exact=True)).to_have_value("long work")
     assert client.get("/app/database")[0] == b"theirs"
 
@@ -136,11 +136,11 @@ def test_a_new_znode_is_named_by_a_whole_path_too(browser: Browser, server: WebU
     page.get_by_role("button", name="New").click()
     page.get_by_role("button", name="Create").click()
     expect(page.locator("input:invalid")).to_be_focused()
-    for name, words in (("a/b", "because its parent /app/a does not exist"), ("/app/database", "already exists")):
-        page.get_by_role("textbox", name="Name").fill(name)
-        page.get_by_role("button", name="Create").click()
-        expect(page.get_by_role("alert")).to_contain_text(words)
-    page.get_by_role("textbox", name="Name").fill("/app/database/new")
+    page.get_by_role("textbox", name="Name").fill("/app/database")
+    page.get_by_role("button", name="Create").click()
+    expect(page.get_by_role("alert")).to_contain_text("already exists")
+    page.get_by_role("textbox", name="Name").fill("/app/database/a/b/new")
+    expect(page.get_by_text("The missing parents below /app/database are created too")).to_be_visible()
     page.get_by_role("button", name="Create").click()
     expect(page.get_by_role("heading", name="new")).to_be_visible()
 

@@ -84,7 +84,10 @@ def test_what_was_deleted_is_brought_back(browser: Browser, server: WebUiServer,
     deleted = page.get_by_role("article").filter(has_text="/app with 1 znode below")
     deleted.get_by_role("button").first.click()
     confirm(page, "Make 2 writes")
-    expect(deleted.first).to_contain_text("2 znodes recreated since")
+    for _ in range(2):
+        expect(deleted.first.get_by_role("link", name="exists again")).to_be_visible()
+        expect(deleted.first.get_by_role("button")).to_have_count(0)
+        page.reload()
     assert json.loads(client.get("/app/database")[0]) == DATABASE
 
 

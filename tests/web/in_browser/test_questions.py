@@ -124,8 +124,14 @@ def test_an_acl_is_saved_after_somebody_elses_change_has_been_shown(
     page.get_by_role("button", name="Keep editing").click()
     client.set_acls("/app", [make_acl("world", "anyone", all=True), make_acl("ip", "10.1.2.3", read=True)])
     page.get_by_role("button", name="Save").click()
-    expect(page.locator("dialog").nth(1)).to_contain_text("10.1.2.3")
-    confirm(page, "Change the ACLs" if with_subtree else "Overwrite it")
+    if not with_subtree:
+        expect(page.locator(".sides .box")).to_contain_text("ip:10.1.2.3: read")
+        expect(page.get_by_role("checkbox", name="write")).not_to_be_checked()
+        page.get_by_role("button", name="Save").click()
+    review = page.locator("dialog").nth(1)
+    expect(review.locator(".diff-line.old", has_text="10.1.2.3")).to_be_visible()
+    review.get_by_role("button", name="Change the ACLs" if with_subtree else "Save").click()
+    expect(page.locator("dialog")).to_have_count(0)
     assert [each.perms for each in client.get_acls("/app")[0]] == [29]
 
 

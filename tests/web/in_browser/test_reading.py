@@ -114,29 +114,6 @@ def test_formats_are_recognised_and_shown_without_loss(browser: Browser) -> None
     ]
 
 
-def test_a_difference_holds_both_texts(browser: Browser) -> None:
-    assert (
-        browser.new_page().evaluate(
-            f"""async () => {{{assets.script("diff")}
-          const {{ compare }} = $diff;"""
-            """
-          let seed = 7;
-          const random = (below) => (seed = (seed * 48271) % 2147483647) % below;
-          const text = () => Array.from({ length: random(12) }, () => "abc"[random(3)]).join("\\n");
-          const side = (pieces, left) =>
-            pieces.filter((piece) => piece.kind !== left).map((piece) => piece.line).join("\\n");
-          for (let round = 0; round < 3000; round++) {
-            const [old, young] = [text(), text()];
-            const pieces = compare(old, young);
-            if (side(pieces, "new") !== old || side(pieces, "old") !== young) return [old, young];
-          }
-          return null;
-        }"""
-        )
-        is None
-    )
-
-
 def test_a_user_is_told_of_the_link_which_makes_the_owner_super_until_a_logout(
     browser: Browser, server: WebUiServer, client: KazooClient
 ) -> None:

@@ -1,13 +1,15 @@
 import { about } from "./about.js";
 import { apiGet } from "./api.js";
 import { serverNow } from "./clock.js";
-import { counted, exactTime, passed, size, time } from "./display.js";
+import { rowsShown } from "./diff.js";
+import { counted, exactTime, passed, size, time, zxidBefore } from "./display.js";
 import { button, escaped, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { go, link } from "./router.js";
 import { undo } from "./subtrees.js";
+import { pastLink } from "./timeline.js";
 import { TxnFeed } from "./txn_feed.js";
-import { who } from "./versions.js";
+import { versionTab, who } from "./versions.js";
 import { doing } from "./writes.js";
 import { crumbs } from "./znode.js";
 
@@ -112,12 +114,13 @@ export class ChangesView {
     fill(
       list,
       h("p", { class: "quiet" }, `${found.is_cut ? "More than " : ""}${counted(found.changes.length, "znode differs", "znodes differ")} from ${found.since} to ${found.until}`),
+      found.own?.difference.length > 0 && found.changes[0]?.path === place.path && [h("h2", {}, place.path), rowsShown(found.own.difference)],
       found.changes.map((/** @type {any} */ change) =>
         h(
           "div",
           { class: "event" },
           h("span", { class: `tag ${change.what.replace(" ", "-")}` }, WHAT[change.what]),
-          h("a", { href: link({ view: "tree", path: change.path, at: change.what === "deleted" ? place.at : "", tab: change.what === "deleted" ? "" : "history" }) }, change.path),
+          h("a", { href: link({ view: "tree", path: change.path, at: change.what === "deleted" ? place.at : "", tab: change.what === "deleted" ? "" : change.what === "acl" ? "access" : versionTab(change.zxid) }) }, change.path),
           h("small", {}, [change.was, change.size].filter((each) => each !== null).map(size).join(" → ")),
         ),
       ),
@@ -125,18 +128,19 @@ export class ChangesView {
   }
 }
 
-/** @param {[string, string]} change */
-function changeShown([what, path]) {
+/** @param {[string, string]} change @param {string} zxid */
+function changeShown([what, path], zxid) {
   // A long path loses its middle, such as a lock's UUID. Its end has the sequence number.
   const letters = [...path];
   const shown = letters.length <= PATH_WHOLE ? path : [letters.slice(0, -PATH_END), letters.slice(-PATH_END)].map((half) => h("span", {}, half.join("")));
-  const name = h("a", { href: link({ view: "tree", path, at: "", tab: "history" }), title: escaped(path), "aria-label": path }, shown);
+  const name = h("a", { href: link({ view: "tree", path, at: "", tab: versionTab(zxid) }), title: escaped(path), "aria-label": path }, shown);
   return h("div", { class: "change" }, h("span", { class: `tag ${what}` }, NAMES[what] ?? what), " ", name);
 }
 
 /** @param {any} txn */
 export function txnShown(txn) {
   const more = txn.count - txn.changes.length;
+  const changes = txn.changes.map((/** @type {[string, string]} */ change) => changeShown(change, txn.zxid));
   return h(
     "article",
     { class: "event txn" },
@@ -144,20 +148,20 @@ export function txnShown(txn) {
     h(
       "div",
       {},
-      "deploy" in txn && h("strong", {}, `Deploy ${txn.deploy}`),
-      txn.changes.slice(0, SHOWN).map(changeShown),
+      "deploy" in txn && [h("strong", {}, `Deploy ${txn.deploy}`), " ", pastLink({ at: zxidBefore(txn.zxid) }, "See the tree before it", { class: "before" })],
+      changes.slice(0, SHOWN),
       txn.count > SHOWN
         ? h(
             "details",
             {},
             h("summary", {}, `and ${counted(txn.count - SHOWN, "more change")}`),
-            txn.changes.slice(SHOWN).map(changeShown),
+            changes.slice(SHOWN),
             more > 0 ? h("div", { class: "quiet" }, `and ${counted(more, "other")}`) : null,
           )
         : null,
     ),
     who(txn),
-    h("a", { class: "zxid", href: link({ view: "tree", at: txn.zxid }), title: "See the tree then" }, txn.zxid),
+    pastLink({ at: txn.zxid }, txn.zxid, { class: "zxid", title: "See the tree then" }),
     about.may_write ? button({ icon: "undo", label: "Undo this", onclick: doing(() => undo(`Undo ${txn.zxid}`, { what: "txn", at: txn.zxid })) }) : null,
   );
 }

@@ -10,6 +10,32 @@ import { who } from "./versions.js";
 import { doing } from "./writes.js";
 import { crumbs } from "./znode.js";
 
+/** A plan is costly, so only the newest rows of at most so many znodes are checked unasked. */
+const CHECKED_ROWS = 10;
+const CHECKED_ZNODES = 1000;
+
+/** Whether Bring back has nothing left to write, by `keyOf`. @type {Map<string, Promise<boolean>>} */
+const isBack = new Map();
+
+/** @param {any} deleted */
+const keyOf = (deleted) => deleted.zxid + deleted.path;
+
+/** @param {any} deleted */
+const requestOf = (deleted) => ({ what: "gone", path: deleted.path, at: deleted.as_of, until: deleted.zxid });
+
+/** That the znodes exist does not tell, because a program may have recreated them empty. @param {any[]} deletions */
+function check(deletions) {
+  /** @type {Promise<any>} */
+  let earlier = Promise.resolve();
+  deletions.forEach((deleted, index) => {
+    const key = keyOf(deleted);
+    if (deleted.recreated < deleted.count) isBack.delete(key);
+    else if (about.may_write && !isBack.has(key) && index < CHECKED_ROWS && deleted.count <= CHECKED_ZNODES) {
+      isBack.set(key, (earlier = earlier.then(() => apiGet("plan", requestOf(deleted))).then((plan) => !plan.count, () => false)));
+    }
+  });
+}
+
 /** The tab that folds nothing. With a zxid, the list begins before it. @param {string} before */
 const unfoldedTab = (before) => (before ? `all-${before}` : "all");
 
@@ -48,6 +74,7 @@ export class DeletedView {
     if (list.isConnected) this.news.known = before ? null : { list, path, zxid: found.until };
     list.querySelectorAll(before ? ":scope > .further, :scope > p" : ":scope > *").forEach((each) => each.remove());
     const tab = unfoldedTab(before); // The links in an older batch must lead to the same batch.
+    check(found.gone);
     list.append(...found.gone.map((/** @type {any} */ each) => shown(each, tab)));
     list.append(...found.folded.map((/** @type {any} */ each) => folded(each, tab)));
     const left = found.folded_count - found.folded.length;
@@ -84,7 +111,12 @@ function extent({ path, count, tops, top_count, recreated, is_routine }, tab) {
 
 /** @param {any} deleted @param {string} tab */
 function shown(deleted, tab) {
-  const which = { what: "gone", path: deleted.path, at: deleted.as_of, until: deleted.zxid };
+  const bringBack = doing(async () => {
+    if (await undo(`Bring back ${deleted.path}`, requestOf(deleted))) isBack.set(keyOf(deleted), Promise.resolve(true));
+  });
+  const kind = deleted.recreated < deleted.count ? "main" : "";
+  const action = button({ icon: "undo", text: about.may_write ? "Bring back" : "Show what it held", kind, onclick: bringBack });
+  isBack.get(keyOf(deleted))?.then((is) => is && action.replaceWith(h("a", { class: "tag create", href: link({ view: "tree", path: deleted.path, at: "" }) }, "exists again")));
   return h(
     "article",
     { class: "event" },
@@ -96,6 +128,6 @@ function shown(deleted, tab) {
       h("span", { class: "quiet" }, extent(deleted, tab)),
       who(deleted),
     ),
-    button({ icon: "undo", text: about.may_write ? "Bring back" : "Show what it held", kind: "main", onclick: doing(() => undo(`Bring back ${deleted.path}`, which)) }),
+    action,
   );
 }

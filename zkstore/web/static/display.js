@@ -104,6 +104,9 @@ export const isPlaceholder = (address) => /^0\.0\.0\.0(:\d+)?$/.test(address);
 /** @param {string} address */
 export const clientAddress = (address) => (isPlaceholder(address) ? "the HTTP port" : address);
 
+/** Return the point in time just before a txn. @param {string} zxid */
+export const zxidBefore = (zxid) => `0x${(BigInt(zxid) - 1n).toString(16)}`;
+
 /** @param {string} path */
 export function nameOf(path) {
   return path === "/" ? "/" : path.slice(path.lastIndexOf("/") + 1);

@@ -1,11 +1,13 @@
 /** The editor for ACLs. */
 import { apiGet, apiPost } from "./api.js";
+import { Conflict } from "./conflict.js";
 import { choice, confirmDialog, dialog, note } from "./dialog.js";
+import { aclDifference } from "./diff.js";
 import { counted } from "./display.js";
 import { button, fill, h } from "./dom.js";
-import { aclDifference, review } from "./preview.js";
+import { review } from "./preview.js";
 import { rerender } from "./router.js";
-import { requests, RIGHTS, seen } from "./writes.js";
+import { aclLines, holderOf, requests, RIGHTS, seen } from "./writes.js";
 
 /** @typedef {import("./writes.js").Entry} Entry */
 
@@ -16,7 +18,32 @@ export function editAcl(znode) {
   const entries = structuredClone(znode.acl);
   const below = h("input", { type: "checkbox" });
   const warning = h("p", { class: "alarm", role: "status", hidden: true });
-  const editor = aclEditor(entries);
+  const editor = h("div", {}, aclEditor(entries));
+  // Nobody could retype a digest, because it is not shown.
+  const take = (/** @type {Entry} */ theirs) => {
+    const at = entries.findIndex((entry) => holderOf(entry) === holderOf(theirs));
+    entries[at < 0 ? entries.length : at] = structuredClone(theirs);
+    fill(editor, aclEditor(entries));
+    editor.dispatchEvent(new Event("input", { bubbles: true }));
+  };
+  const offered = (/** @type {Entry} */ entry) =>
+    h("div", { class: "value-head" }, h("code", {}, aclLines([entry])), button({ text: "Take", title: "Put this entry into your version", onclick: () => take(entry) }));
+  const conflict = new Conflict(editor);
+  /** The version to replace, which after a conflict is the other writer's. */
+  let stored = znode;
+  const saveAlone = async () => {
+    /** @type {import("./writes.js").Znode | undefined} */
+    let theirs;
+    const act = async () => (theirs = await save(stored, entries));
+    if (conflict.count) {
+      const body = [h("p", {}, "If you save, you change their version like this:"), aclDifference(stored.acl, entries)];
+      if (!(await confirmDialog({ title: `Save the ACL of ${znode.path}?`, isWide: true, body, act }))) return false;
+    } else await act();
+    if (!theirs) return true;
+    conflict.add(aclDifference(stored.acl, theirs.acl), h("div", { class: "box part" }, theirs.acl.map(offered)));
+    stored = theirs;
+    return false;
+  };
   let stayOpen = "";
   const show = () => {
     warning.hidden = !stayOpen || below.checked;
@@ -43,11 +70,11 @@ export function editAcl(znode) {
   dialog({
     title: `Edit the ACL of ${znode.path}`,
     isWide: true,
-    body: [editor, warning, h("label", { class: "check" }, below, "Apply to all znodes below too, after a preview")],
+    body: [conflict.element, warning, h("label", { class: "check" }, below, "Apply to all znodes below too, after a preview")],
     act: async () => {
       if (!below.checked) {
         await counting;
-        const isSaved = await save(znode, entries);
+        const isSaved = await saveAlone();
         if (isSaved && stayOpen) note(stayOpen); // The user may have been quicker than the count.
         return isSaved;
       }
@@ -63,25 +90,16 @@ export function editAcl(znode) {
 /** @param {number} count */
 const did = (count) => `Changed the ACL of ${counted(count, "znode")}`;
 
-/** @param {import("./writes.js").Znode} znode @param {Entry[]} acl @returns {Promise<boolean>} whether it was saved */
+/** Save, or return the znode as another writer has left it. @param {import("./writes.js").Znode} znode @param {Entry[]} acl */
 async function save(znode, acl) {
   try {
     await apiPost("acl", { path: znode.path, acl, ...seen(znode), version: znode.stat.acl_version });
   } catch (error) {
     if (/** @type {any} */ (error).kind !== "BadVersion") throw error;
-    const now = await apiGet("znode", { path: znode.path });
-    return confirmDialog({
-      title: "The ACL has changed since you opened it",
-      does: "Overwrite it",
-      isDangerous: true,
-      isWide: true,
-      body: [h("p", {}, "This is the change:"), aclDifference(znode.acl, now.acl), h("p", {}, "If you save, you change the new ACL like this:"), aclDifference(now.acl, acl)],
-      act: () => save(now, acl),
-    });
+    return apiGet("znode", { path: znode.path });
   }
   note(did(1));
   rerender();
-  return true;
 }
 
 /** Return the controls for an ACL. They change `entries` in place. @param {Entry[]} entries @returns {HTMLElement} */

@@ -2,7 +2,7 @@
 import { about } from "./about.js";
 import { apiGet } from "./api.js";
 import { meter } from "./charts.js";
-import { clientAddress, counted, duration, exactTime, number, size } from "./display.js";
+import { clientAddress, counted, duration, exactTime, number, size, zxidBefore } from "./display.js";
 import { fill, h, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { largestShown } from "./largest.js";
@@ -85,7 +85,7 @@ function sessions({ open, open_count, ended, ended_count }) {
   ];
   const rest = (/** @type {number} */ count) => count > 0 && h("p", { class: "quiet" }, `And ${number(count)} more; `, h("code", {}, "zkstore inspect PATH sessions"), " lists all.");
   const openRows = open.map((/** @type {any} */ row) => [who(row), row.timeout_ms === null ? "no such session" : duration(row.timeout_ms), owned(row, here().at)]);
-  const endedRows = ended.map((/** @type {any} */ row) => [who(row), [row.ending, h("small", {}, `${exactTime(row.time_ms)} · ${row.zxid}`)], owned(row, `0x${(BigInt(row.zxid) - 1n).toString(16)}`)]);
+  const endedRows = ended.map((/** @type {any} */ row) => [who(row), [row.ending, h("small", {}, `${exactTime(row.time_ms)} · ${row.zxid}`)], owned(row, zxidBefore(row.zxid))]);
   return [
     listed("Open", ["Session", "Timeout", "Ephemerals"], openRows, "No session is open."),
     rest(open_count - open.length),

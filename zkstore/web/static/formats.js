@@ -101,23 +101,6 @@ export async function show(data, format) {
 }
 
 /**
- * Render two values as text for a diff. If their most readable renderings are equal, fall back to plain text and then
- * to hex, so that a difference in the bytes stays visible.
- * @param {Uint8Array<ArrayBuffer>} before @param {Uint8Array<ArrayBuffer>} after @returns {Promise<[string, string]>}
- */
-export async function comparable(before, after) {
-  for (const format of /** @type {(Format | "")[]} */ (["", "text"])) {
-    try {
-      const [old, young] = [await show(before, format || recognise(before)), await show(after, format || recognise(after))];
-      if (old !== young) return [old, young];
-    } catch {
-      // The data is not valid in this format, so try the next.
-    }
-  }
-  return [hex(before), hex(after)];
-}
-
-/**
  * Decompress gzip data. If it is truncated, return as much as can be read.
  * @param {Uint8Array<ArrayBuffer>} data @returns {Promise<{inner: Uint8Array, isWhole: boolean}>}
  */

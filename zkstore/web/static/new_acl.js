@@ -7,18 +7,26 @@ import { RIGHTS } from "./writes.js";
 
 /** @typedef {import("./writes.js").Entry} Entry */
 
-/** Return the controls, and the functions that update and read them. @param {string} selected the parent at first */
-export function newAcl(selected) {
+/** @param {Entry[]} acl */
+const publicRights = (acl) => new Set(acl.flatMap(({ scheme, may }) => (scheme === "world" ? may : [])));
+
+/**
+ * Return the controls, and the functions that update and read them.
+ * @param {string} selected the parent at first @param {Entry[]} [own] an ACL to preselect, unless it is more open than the parent's
+ */
+export function newAcl(selected, own) {
+  const parents = h("p", { class: "box", hidden: true });
   const choiceBox = h("div", {});
   const warning = h("p", { class: "alarm", hidden: true });
   const editor = h("div", { hidden: true });
   /** @type {{parent: string, acl: Entry[], needs_acl: string, is_protected: boolean}} */
   let usual = { parent: selected, acl: [], needs_acl: "", is_protected: false };
   /** @type {Entry[]} */
-  let entries = [];
+  let entries = own ?? [];
   let typedPath = selected;
-  let isEdited = false;
-  let select = choice({}, "parent", "ACL");
+  let isEdited = Boolean(own);
+  let select = choice({}, own ? "own" : "parent", "ACL");
+  if (own) fill(editor, aclEditor(entries));
 
   const update = () => {
     editor.hidden = select.value !== "own";
@@ -41,8 +49,13 @@ export function newAcl(selected) {
   const ask = async (path) => {
     typedPath = path;
     const found = await apiPost("preview/create", { path });
-    if (path !== typedPath || JSON.stringify(found) === JSON.stringify(usual)) return;
+    if (path !== typedPath) return;
+    parents.hidden = found.parent === path;
+    fill(parents, `${path} does not exist. The missing parents below ${found.parent} are created too, empty and with the same ACL.`);
+    if (JSON.stringify(found) === JSON.stringify(usual)) return;
     usual = found;
+    // The parent may have been closed since.
+    if (entries === own && publicRights(own).has("read") && !publicRights(own).isSubsetOf(publicRights(usual.acl))) isEdited = false;
     draw();
   };
   /** Return the chosen ACL for a child of `path`, or undefined for the server's default. @param {string} path */
@@ -55,5 +68,5 @@ export function newAcl(selected) {
 
   editor.addEventListener("input", () => (isEdited = true));
   ask(selected).catch(() => {}); // Create asks again, and reports any error.
-  return { controls: [choiceBox, warning, editor], follow: async (/** @type {string} */ path) => (path === typedPath ? undefined : ask(path)), read };
+  return { controls: [parents, choiceBox, warning, editor], follow: async (/** @type {string} */ path) => (path === typedPath ? undefined : ask(path)), read };
 }

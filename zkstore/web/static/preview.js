@@ -1,13 +1,11 @@
 /** The one dialog that shows a write of many znodes before it is made, and the report that follows it. */
 import { about } from "./about.js";
-import { bytes } from "./api.js";
 import { confirmDialog, note } from "./dialog.js";
-import { difference } from "./diff.js";
-import { counted, number } from "./display.js";
+import { aclDifference, rowsShown } from "./diff.js";
+import { counted, number, size } from "./display.js";
 import { fill, h } from "./dom.js";
-import { comparable } from "./formats.js";
 import { Questions } from "./questions.js";
-import { aclText, ownWrite } from "./writes.js";
+import { aclLines, ownWrite } from "./writes.js";
 
 /** @typedef {Record<string, string>} Answers the parameters that answer a preview's questions */
 
@@ -35,6 +33,7 @@ export async function review(action) {
   const questions = new Questions((chosen) => {
     answers = chosen;
     content.ariaBusy = "true";
+    fill(content.closest("form").querySelector(":scope > [role=alert]")); // It may have asked for this choice.
     renewals = renewals
       .then(renew)
       .catch((error) => questions.refuse(error.message))
@@ -43,12 +42,12 @@ export async function review(action) {
       });
   });
   if (about.may_write) questions.add(plan);
-  const steps = h("div", { class: "plan" }, await planShown(plan));
+  const steps = h("div", { class: "plan" }, planShown(plan));
   const content = h("div", { class: "preview", tabindex: "0" }, questions.element, steps);
   const renew = async () => {
     plan = await action.plan(answers);
     questions.add(plan);
-    fill(steps, await planShown(plan));
+    fill(steps, planShown(plan));
     content.scrollTop = 0;
     fill(content.closest("form").querySelector("[type=submit]"), action.does(plan.count));
   };
@@ -90,7 +89,7 @@ async function report(action, { count, omitted, warnings }) {
 }
 
 /** @param {any} plan */
-async function planShown(plan) {
+function planShown(plan) {
   const access = [...plan.access, ...plan.new_access];
   const ephemerals = plan.ephemerals ? [`${counted(plan.ephemerals, "ephemeral znode")}, because ephemerals belong to their sessions`] : [];
   const left = plan.count - plan.steps.length;
@@ -101,7 +100,7 @@ async function planShown(plan) {
     section("Take care", plan.cautions, true),
     section("Left out", [...plan.omissions, ...ephemerals], plan.omissions.length > 0),
     h("h3", {}, plan.count ? `${counted(plan.count, "write")}, ${manner}` : "There is nothing to write."),
-    h("div", { class: "steps" }, await Promise.all(plan.steps.map(stepShown))),
+    h("div", { class: "steps" }, plan.steps.map(stepShown)),
     left > 0 ? h("p", { class: "quiet" }, `and ${counted(left, "more write")}`) : null,
   ];
 }
@@ -114,26 +113,18 @@ function section(title, sentences, isAlarming) {
 }
 
 /** @param {any} step */
-async function stepShown(step) {
-  const head = [VERBS[step.do], " ", h("code", {}, step.path), step.do === "create" ? h("small", {}, aclText(step.acl)) : null];
+function stepShown(step) {
+  const head = [VERBS[step.do], " ", h("code", {}, step.path), step.do === "create" ? h("small", {}, aclLines(step.acl).join("\n")) : null];
   if (step.do === "setAcl") {
     return h("details", { open: true }, h("summary", {}, head), aclDifference(step.acl_was, step.acl));
   }
-  if (step.was.size <= 0 && step.to.size <= 0) return h("p", {}, head);
-  const isWhole = step.was.is_whole && step.to.is_whole;
+  const { difference: rows, bytes_left_out: left } = step;
+  if (!rows.length && !left) return h("p", {}, head);
   return h(
     "details",
     { open: step.do === "set" },
     h("summary", {}, head),
-    difference(...(await comparable(bytes(step.was.data), bytes(step.to.data)))),
-    isWhole ? null : h("p", { class: "quiet" }, `Only a part of the data is shown, from byte ${number(step.skipped)} on.`),
+    rows.length > 0 && rowsShown(rows),
+    left > 0 && h("p", { class: "quiet" }, rows.length ? `Only the beginning is shown, without ${size(left)}.` : "This preview has too much data to compare this value too."),
   );
-}
-
-/** @param {import("./writes.js").Entry[]} before @param {import("./writes.js").Entry[]} after */
-export function aclDifference(before, after) {
-  if (aclText(before) === aclText(after) && after.some((entry) => entry.scheme === "digest")) {
-    return h("p", { class: "quiet box" }, "The users and permissions are the same, but a password may differ. Digests are not shown.");
-  }
-  return difference(aclText(before), aclText(after));
 }

@@ -32,7 +32,7 @@ export function copy(znode, moves) {
   dialog({
     title: `${verb} ${znode.path}`,
     does: "Preview",
-    body: [field("To", target, `This includes everything below the znode, with data and ACLs. ${ephemerals}`)],
+    body: [field("To", target, `This includes everything below the znode, with data and ACLs. Missing parents are created. ${ephemerals}`)],
     act: () =>
       review({
         title: `${verb} ${znode.path} to ${target.value}?`,
@@ -77,12 +77,13 @@ export function importFile(path) {
 
 /** @param {string} title @param {{what: string, path?: string, at: string, until?: string}} which */
 export function undo(title, which) {
+  const isInPast = here().view === "tree" && which.what === "since";
   return review({
     title,
     plan: (answers) => (Object.keys(answers).length ? apiPost("preview/take-back", { ...which, ...answers }) : apiGet("plan", which)),
     write: (mark, answers) => apiPost("take-back", { ...which, ...answers, mark }),
     does: (count) => `Make ${counted(count, "write")}`,
-    did: (count) => `Undone with ${counted(count, "write")}`,
-    showResult: rerender,
+    did: (count) => `${isInPast || which.what === "gone" ? "Brought back" : "Undone"} with ${counted(count, "write")}`,
+    showResult: () => (isInPast ? go({ at: "" }) : rerender()),
   });
 }

@@ -2,7 +2,7 @@ import { about } from "./about.js";
 import { apiGet } from "./api.js";
 import { serverNow } from "./clock.js";
 import { attempt, note } from "./dialog.js";
-import { duration, time } from "./display.js";
+import { duration, exactTime, time } from "./display.js";
 import { button, fill, h, icon, svg } from "./dom.js";
 import { momentOf } from "./parse_time.js";
 import { go, here, link } from "./router.js";
@@ -12,6 +12,22 @@ const BARS = 100;
 
 /** Files may be years old, so their newest tree is not that of now. */
 const latest = () => (about.is_live ? "Now" : "End of the files");
+
+/** The oldest zxid that has a tree, once it is known. */
+let firstZxid = 0n;
+
+/** Turn a link to a tree that the history no longer has into text. @param {HTMLElement} anchor */
+function checked(anchor) {
+  if (BigInt(anchor.dataset.at ?? 0) < firstZxid) {
+    anchor.removeAttribute("href");
+    anchor.title = "The history does not reach back to this tree";
+    anchor.hidden = anchor.matches(".button, .before");
+  }
+  return anchor;
+}
+
+/** Return a link to the tree as of a zxid. @param {Partial<import("./router.js").Place>} place @param {string} text @param {object} [props] */
+export const pastLink = (place, text, props) => checked(h("a", { href: link({ view: "tree", ...place }), "data-at": place.at, ...props }, text));
 
 /**
  * A slider over the whole history, with bars that show the write rate. Busy periods get more width than quiet ones,
@@ -73,6 +89,8 @@ export class Timeline {
   async learn() {
     if (!about.sees_past) return;
     const reach = await apiGet("reach");
+    firstZxid = BigInt(reach.first_zxid);
+    for (const anchor of /** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll("[data-at]"))) checked(anchor);
     this.times = reach.ticks.map((/** @type {[string, number]} */ tick) => tick[1]).sort((/** @type {number} */ one, /** @type {number} */ other) => one - other);
     this.zxids = new Map(reach.ticks);
     this.first = reach.first_ms ?? 0;
@@ -84,13 +102,16 @@ export class Timeline {
   draw() {
     const { at } = here();
     document.body.classList.toggle("is-past", Boolean(at));
-    if (!(this.first || at) || !about.sees_past) return fill(this.element);
+    if (!(this.first || at) || !about.sees_past) {
+      const isDated = !about.is_live && this.last > 1;
+      return fill(this.element, isDated && [h("span", { class: "moment" }, icon("clock"), `As of ${exactTime(this.last)}`), h("span", { class: "quiet" }, "These files have no history.")]);
+    }
     if (!this.first && at !== this.learntFor) {
       this.learntFor = at; // a new server had no history when the page last asked
       this.learn().catch(() => {});
     }
     this.slider.disabled = !this.first;
-    if (!this.element.childElementCount) {
+    if (!this.element.contains(this.slider)) {
       fill(this.element, h("span", { class: "moment" }, icon("clock"), this.moment), h("div", { class: "strip" }, this.bars, this.slider), this.exact, this.more);
     }
     const chosen = at ? this.timeOf(at) : this.last;

@@ -1,12 +1,13 @@
 import { about } from "./about.js";
-import { apiGet, bytes, wholeData } from "./api.js";
-import { difference } from "./diff.js";
-import { ago, clientAddress, exactTime, time } from "./display.js";
+import { apiGet, bytes } from "./api.js";
+import { aclDifference, rowsShown } from "./diff.js";
+import { ago, clientAddress, exactTime, time, zxidBefore } from "./display.js";
 import { button, fill, h } from "./dom.js";
-import { comparable } from "./formats.js";
-import { aclDifference } from "./preview.js";
-import { link } from "./router.js";
+import { fillOrExplain } from "./fallbacks.js";
+import { recognise, show } from "./formats.js";
+import { here, link } from "./router.js";
 import { undo } from "./subtrees.js";
+import { pastLink } from "./timeline.js";
 import { doing } from "./writes.js";
 
 const DONE = /** @type {Record<string, string>} */ ({
@@ -17,27 +18,24 @@ const DONE = /** @type {Record<string, string>} */ ({
   deleted: "deleted",
 });
 
-/**
- * The format and version that the user selected for a znode. "" means the detected format, or the newest version.
- * @typedef {{path: string, format: import("./formats.js").Format | "", version: string}} Chosen
- */
+/** The tab of a znode's history that shows one txn. @param {string} zxid */
+export const versionTab = (zxid) => `history-${zxid}`;
 
-/** Render a znode's versions on the left, and the selected one's diff on the right. @param {HTMLElement} body @param {Chosen} chosen */
-export async function versions(body, chosen) {
-  const { path } = chosen;
+/** Render a znode's versions on the left, and on the right the txn that the URL names, or else the newest. @param {HTMLElement} body @param {string} path */
+export async function versions(body, path) {
   fill(body, h("p", { class: "quiet" }, "Reading the history …"));
   const { versions: found, is_cut: isCut } = await apiGet("versions", { path });
   if (!found.length) return fill(body, h("p", { class: "quiet box" }, "You may not see this znode's history, because its earlier ACL did not let you read it."));
-  const compared = h("div", { class: "compared" });
-  const items = found.map((/** @type {any} */ version, /** @type {number} */ index) =>
+  const compared = h("div");
+  const items = found.map((/** @type {any} */ version) =>
     h(
       "button",
       {
         type: "button",
-        class: `version ${version.what.replace(" ", "-")}`,
+        class: version.what === "deleted" ? "version deleted" : "version",
         onclick: () => {
-          chosen.version = index || version.is_trial ? version.zxid : "";
-          choose(index);
+          keep(version.zxid);
+          choose(version);
         },
       },
       h("strong", {}, version.what === "data" ? `Version ${version.version}${version.is_trial ? ", by a trial" : ""}` : (DONE[version.what] ?? version.what)),
@@ -45,49 +43,53 @@ export async function versions(body, chosen) {
       who(version),
     ),
   );
-  let chosenNow = -1;
-  const choose = async (/** @type {number} */ index) => {
-    chosenNow = index;
-    items.forEach((/** @type {Element} */ item, /** @type {number} */ at) => item.setAttribute("aria-pressed", String(at === index)));
-    const version = found[index];
-    const before = found[index + 1];
-    const old = before && before.czxid === version.czxid ? before : null;
-    const change = version.what === "acl" ? [aclDifference(old?.acl ?? [], version.acl)] : await changeShown(path, old, version);
-    if (chosenNow !== index) return; // another version was chosen meanwhile
-    fill(
-      compared,
-      h("div", { class: "value-head" }, [
-        h("span", {}, old ? "What changed" : "As it was"),
-        h(
-          "div",
-          { class: "actions" },
-          h("a", { class: "button", href: link({ at: version.what === "deleted" ? before?.zxid : version.zxid, tab: "" }) }, "See the tree then"),
-          about.may_write && version.what !== "found" && !version.is_trial
-            ? button({ icon: "undo", text: "Undo this", onclick: doing(() => undo("Undo this change", { what: "txn", path, at: version.zxid })) })
-            : null,
-        ),
-      ]),
-      change,
-    );
+  const choose = async (/** @type {any} */ version) => {
+    found.forEach((/** @type {any} */ each, /** @type {number} */ at) => items[at].setAttribute("aria-pressed", String(each === version)));
+    const shown = h("div", { class: "compared" }, h("p", { class: "quiet" }, "Reading the history …"));
+    fill(compared, shown); // The buttons of the version before must not wait for a press meanwhile.
+    await fillOrExplain(shown, "this znode's history", async () => fill(shown, await changeShown(path, version)));
   };
+  const list = h("div", { class: "version-list", role: "group", "aria-label": "Versions" }, items);
   fill(
     body,
-    h("div", { class: "versions" }, h("div", { class: "version-list", role: "group", "aria-label": "Versions" }, items), compared),
+    h("div", { class: "versions" }, list, compared),
     isCut ? h("p", { class: "quiet" }, "There are older versions. ", h("code", {}, "zkstore inspect DIR history PATH"), " lists them all.") : null,
   );
-  await choose(Math.max(0, found.findIndex((/** @type {any} */ version) => (chosen.version ? version.zxid === chosen.version : !version.is_trial))));
+  const [, named] = here().tab.split("-");
+  const wanted = found.find((/** @type {any} */ version) => (named ? version.zxid === named : !version.is_trial));
+  if (wanted) list.scrollTop = items[found.indexOf(wanted)].offsetTop - items[0].offsetTop - list.clientHeight / 3;
+  await choose(wanted ?? (named ? { zxid: named } : found[0])); // A txn may be older than the listed ones.
 }
 
-/** Render a version's diff. @param {string} path @param {any} old the previous version, or null @param {any} version */
-async function changeShown(path, old, version) {
-  const nothing = { data: "", is_whole: true };
-  const both = /** @type {const} */ ([old ?? nothing, version]);
-  const isLong = both.some((each) => !each.is_whole);
-  const whole = isLong && (await Promise.all(both.map((each) => (each.is_whole ? bytes(each.data) : wholeData(path, each.zxid)))).catch(() => null));
-  const [before, after] = whole || both.map((each) => bytes(each.data));
+/** Name a txn in the URL, so that neither a reload nor a newer change replaces it. @param {string} zxid */
+const keep = (zxid) => history.replaceState(null, "", link({ tab: versionTab(zxid) }));
+
+/** Render what one txn did to a znode, with its buttons. @param {string} path @param {any} version */
+async function changeShown(path, version) {
+  const { zxid, found_at: foundAt } = version;
+  const keeps = () => keep(zxid);
+  const head = (/** @type {string} */ title, /** @type {any[]} */ ...actions) =>
+    h("div", { class: "value-head" }, h("span", {}, title), h("div", { class: "actions", onpointerenter: keeps, onfocusin: keeps }, actions));
+  const tree = (/** @type {string} */ at, /** @type {string} */ text) => pastLink({ at, tab: "" }, text, { class: "button" });
+  if (foundAt) {
+    const data = bytes(version.data);
+    const value = h("pre", { class: "value", tabindex: "0" }, await show(data, recognise(data)).catch(() => show(data, "hex")));
+    const oldest = foundAt !== about.zxid && tree(foundAt, "See the oldest tree");
+    return [head("As it was", oldest), data.length > 0 && value, !version.is_whole && h("p", { class: "quiet" }, "Only the beginning is shown.")];
+  }
+  const before = zxidBefore(zxid);
+  const { own } = await apiGet("changes", { path, since: before, until: zxid, all: "true" });
+  if (!own && !version.what) throw new Error(`The history that you may see has no change of this znode at ${zxid}.`);
+  const undoes = doing(() => undo(`Undo ${zxid}`, { what: "txn", path, at: zxid }));
   return [
-    difference(...(await comparable(before, after))),
-    isLong && !whole ? h("p", { class: "quiet" }, "Only the beginning is compared, because the history no longer has the whole value.") : null,
+    head(
+      `What ${zxid} changed`,
+      version.what !== "created" && tree(before, "See the tree before"),
+      version.what !== "deleted" && tree(zxid, "See the tree then"),
+      about.may_write && !version.is_trial && button({ icon: "undo", text: "Undo this", onclick: undoes }),
+    ),
+    own?.acls && aclDifference(own.acls[0], own.acls[1]),
+    (!own?.acls || own.difference.length > 0) && rowsShown(own?.difference ?? []),
   ];
 }
 

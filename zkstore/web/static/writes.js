@@ -40,9 +40,12 @@ export const requests = (name, order) => ({
   write: (/** @type {string} */ mark, answers = {}) => apiPost(name, { ...order, ...answers, mark }),
 });
 
+/** Name whom an ACL entry is for, without a digest. @param {Entry} entry */
+export const holderOf = ({ scheme, id }) => `${scheme}:${scheme === "digest" ? id.split(":")[0] : id}`;
+
 /** Format an ACL with one entry per line, and without digests. @param {Entry[]} acl */
-export function aclText(acl) {
-  return acl.map(({ scheme, id, may }) => `${scheme}:${scheme === "digest" ? id.split(":")[0] : id}: ${may.join(", ")}`).join("\n");
+export function aclLines(acl) {
+  return acl.map((entry) => `${holderOf(entry)}: ${RIGHTS.filter((right) => entry.may.includes(right)).join(", ")}`);
 }
 
 /** Wrap an action as a click handler that ignores further clicks until it has finished. @param {() => any} act */

@@ -13,12 +13,14 @@ import { HostsPanel } from "./hosts.js";
 import { panel } from "./recipes.js";
 import { here, link, ROOT_TAB } from "./router.js";
 import { copy, importFile, remove, undo } from "./subtrees.js";
+import { pastLink } from "./timeline.js";
 import { versions } from "./versions.js";
 import { VirtualList } from "./virtual_list.js";
 import { doing, RIGHTS } from "./writes.js";
 
 /** @typedef {import("./writes.js").Znode} Znode */
 /** @typedef {import("./router.js").Place} Place */
+/** @typedef {{path: string, format: import("./formats.js").Format | ""}} Chosen "" means the detected format */
 
 const FEW_CHILDREN = 1000;
 const COLOURED_MAX = 50_000;
@@ -42,8 +44,8 @@ export class ZnodePane {
     this.isRenewing = false;
     this.use = panel();
     this.hosts = new HostsPanel();
-    /** @type {import("./versions.js").Chosen} the user's selection, which is kept when the znode changes */
-    this.chosen = { path: "/", format: "", version: "" };
+    /** @type {Chosen} the user's selection, which is kept when the znode changes */
+    this.chosen = { path: "/", format: "" };
   }
 
   /** @param {Place} place */
@@ -94,9 +96,10 @@ export class ZnodePane {
   draw(place, znode) {
     this.missing = "";
     this.renewed = null;
-    if (this.chosen.path !== znode.path) this.chosen = { path: znode.path, format: "", version: "" };
+    if (this.chosen.path !== znode.path) this.chosen = { path: znode.path, format: "" };
     fill(this.count, number(znode.stat.num_children));
-    const tab = place.tab in TABS ? place.tab : "";
+    const [name] = place.tab.split("-"); // A zxid may follow.
+    const tab = name in TABS ? name : "";
     const body = h("div", { class: "tab-body", role: "tabpanel" });
     const controls = () => /** @type {HTMLElement[]} */ ([...this.element.querySelectorAll(".actions > .button, .tabs a")]);
     const focused = controls().find((each) => each === document.activeElement)?.textContent;
@@ -136,7 +139,7 @@ export class ZnodePane {
       },
       children: () => (this.renewed = children(body, place)),
       access: () => access(body, znode, place),
-      history: () => versions(body, this.chosen),
+      history: () => versions(body, znode.path),
     });
     fillOrExplain(body, tab === "history" ? "this znode's history" : "this znode", draw[tab]);
   }
@@ -198,14 +201,13 @@ export class ZnodePane {
         h("p", {}, isGone ? (place.at ? "It did not exist at this moment." : "It may have been deleted, or never existed.") : error.message),
         isGone ? h("a", { class: "button", href: link({ view: "gone", path: place.path, at: "" }) }, "Look for it under Deleted") : null,
         isGone && about.is_super ? h("a", { class: "button", href: link({ view: "changes", path: place.path, at: "" }) }, "What happened here?") : null,
-        isGone && about.is_super && place.tab !== "history" ? h("a", { class: "button", href: link({ tab: "history", at: "" }) }, "See its history") : null,
+        isGone && about.is_super && !place.tab.startsWith("history") ? h("a", { class: "button", href: link({ tab: "history", at: "" }) }, "See its history") : null,
       ]),
     );
-    if (!isGone || !about.is_super || place.tab !== "history") return;
+    if (!isGone || !about.is_super || !place.tab.startsWith("history")) return;
     const past = h("div", { class: "tab-body" });
     this.element.append(past);
-    if (this.chosen.path !== place.path) this.chosen = { path: place.path, format: "", version: "" };
-    versions(past, this.chosen).catch(() => past.remove()); // the znode never existed
+    versions(past, place.path).catch(() => past.remove()); // the znode never existed
   }
 }
 
@@ -279,7 +281,7 @@ function tags(znode) {
     : h("span", { class: "tag" }, znode.kind === "ttl" ? `TTL ${duration(znode.ttl_ms ?? 0)}` : znode.kind);
 }
 
-/** @param {HTMLElement} body @param {Znode} znode @param {string} at @param {HTMLElement} figures @param {import("./versions.js").Chosen} chosen */
+/** @param {HTMLElement} body @param {Znode} znode @param {string} at @param {HTMLElement} figures @param {Chosen} chosen */
 async function value(body, znode, at, figures, chosen) {
   const data = bytes(znode.data);
   const recognised = recognise(data);
@@ -336,7 +338,7 @@ function fact(name, text, ...more) {
 
 /** Render a Stat's zxid as a link to the tree at that zxid. @param {string} name @param {string} zxid */
 function moment(name, zxid) {
-  return h("small", {}, `${name} `, about.sees_past ? h("a", { href: link({ at: zxid }), title: "See the tree as of this zxid" }, zxid) : zxid);
+  return h("small", {}, `${name} `, about.sees_past ? pastLink({ at: zxid }, zxid, { title: "See the tree as of this zxid" }) : zxid);
 }
 
 /** @param {HTMLElement} body @param {Place} place @returns {() => Promise<void>} a function that reloads the list */

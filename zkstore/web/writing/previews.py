@@ -4,7 +4,6 @@ Call these functions in a thread, because plans can be large.
 """
 
 import hashlib
-from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
@@ -14,15 +13,16 @@ from zkstore.client.restoring.counters import DEFAULT_ALLOWANCE, Allowance
 from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.escaping import shorten
-from zkstore.web import values
+from zkstore.web import differences, values
 from zkstore.web.writing.actions import Action
 
 STEPS_SHOWN_MAX: Final = 200
 _PATH_AND_ACL_BYTES_MAX: Final = 256 << 10  # the limit for all shown steps together
 _SENTENCES_MAX: Final = 100  # the limit for each list of messages, such as the cautions
 _SENTENCE_CHARACTERS_MAX: Final = 1_000
-_PREVIEW_BYTES: Final = 2000
-_LEAD_BYTES: Final = 200  # the most unchanged context to show before a change
+_STEP_CHARACTERS_MIN: Final = 4_000  # how much of a step's difference is shown, however many steps there are
+_BEGINNING_BYTES: Final = 2_000  # how much is shown of a value that is created or deleted
+_COMPARED_BYTES_MAX: Final = 8 << 20  # the limit for all shown steps together
 _TERMS_MAX: Final = 100
 
 
@@ -102,9 +102,19 @@ def _first_steps(plan: Plan) -> Iterator[dict[str, Any]]:
     old_records = {
         path.decode(): current for path, current, _ in plan.changes if current is not None and path in with_new_acl
     }
-    size = 0
+    characters_max = max(_STEP_CHARACTERS_MIN, differences.CHARACTERS_MAX // max(1, len(steps)))
+    size = compared_bytes = 0
     for step in steps:
-        shown = _step_value(step)
+        shown: dict[str, Any] = {"do": step.verb.value, "path": step.path, "acl": None}
+        if step.verb is not StepVerb.SET:
+            was, data = (values.beginning(each or b"", _BEGINNING_BYTES) for each in (step.was, step.data))
+            shown["difference"] = differences.rows(was, data, characters_max)
+            shown["bytes_left_out"] = _data_bytes(step) - len(was) - len(data)
+        elif compared_bytes < _COMPARED_BYTES_MAX:
+            shown |= {"difference": differences.rows(step.was, step.data, characters_max), "bytes_left_out": 0}
+            compared_bytes += _data_bytes(step)
+        else:
+            shown |= {"difference": [], "bytes_left_out": _data_bytes(step)}
         size += len(step.path) + acls.expanded_bytes(step.acl)
         if step.verb is StepVerb.CREATE:  # The new znode may inherit digests that the user may not see.
             shown["acl"] = values.acl_value(acls.redact(step.acl))
@@ -117,29 +127,5 @@ def _first_steps(plan: Plan) -> Iterator[dict[str, Any]]:
             return
 
 
-def _step_value(step: SubtreeWrite) -> dict[str, Any]:
-    """Return one write as JSON. For large data, show only the changed part, which starts after `skipped` bytes."""
-    skipped = 0
-    if step.verb is StepVerb.SET and max(len(step.data or b""), len(step.was or b"")) > _PREVIEW_BYTES:
-        skipped = _begin_of_change(step.was or b"", step.data or b"")
-    return {
-        "do": step.verb.value,
-        "path": step.path,
-        "to": values.data_value(step.data, _PREVIEW_BYTES, skipped),
-        "was": values.data_value(step.was, _PREVIEW_BYTES, skipped),
-        "skipped": skipped,
-        "acl": None,
-    }
-
-
-def _begin_of_change(before: bytes, after: bytes) -> int:
-    """Return an offset shortly before the first difference, at the start of a line or of a UTF-8 character."""
-    # Find the length of the common prefix: one less than the shortest length at which the prefixes differ.
-    lengths = range(min(len(before), len(after)) + 1)
-    common = bisect_left(lengths, True, key=lambda length: before[:length] != after[:length]) - 1
-    line = before.rfind(b"\n", max(0, common - _LEAD_BYTES), common) + 1
-    begin = line or max(0, common - _LEAD_BYTES)
-    # Step back over the continuation bytes of a UTF-8 character, which has at most three.
-    while begin and common - begin < _LEAD_BYTES + 3 and before[begin : begin + 1] and before[begin] & 0xC0 == 0x80:
-        begin -= 1
-    return begin
+def _data_bytes(step: SubtreeWrite) -> int:
+    return len(step.was or b"") + len(step.data or b"")
