@@ -13,6 +13,7 @@ from tests.interop.processes import run_zkstore
 from tests.web.browsers import WebUiServer, confirm, open_page
 from tests.web.files_page import files_page
 from tests.web.in_browser.test_deploys import write
+from tools.harness.fake_apache import formats as f
 
 pytestmark = pytest.mark.heavy
 
@@ -71,6 +72,9 @@ def test_a_txn_that_is_not_listed_is_never_replaced_by_another(
     expect(page.locator(".compared")).to_contain_text("has no change of this znode")
     expect(page.get_by_role("button", name="Undo this")).to_have_count(0)
 
+    page.goto(f"{server.address}#/tree/busy?tab=history-garbage")
+    expect(page.locator(".compared")).to_contain_text("garbage, which is not a zxid")
+
     def cut(route: Route) -> None:  # A real list is cut after hundreds of versions.
         found = route.fetch().json()
         route.fulfill(json=found | {"versions": found["versions"][:1], "is_cut": True})
@@ -103,6 +107,17 @@ def test_bringing_back_a_past_state_leads_to_the_present(
     expect(page.get_by_role("button", name="Edit")).to_be_visible()
     expect(page.locator("pre.value")).to_have_text("right")
     expect(page.get_by_role("button", name="Bring this back")).to_have_count(0)
+
+
+def test_the_first_txn_of_an_epoch_has_a_tree_before_it(browser: Browser, tmp_path: Path) -> None:
+    zxids = (0x100000003, 0x200000001)
+    sets = [f.body(zxid, f.SET_DATA, f.set_data("/app", b"v%d" % at, at)) for at, zxid in enumerate(zxids, 1)]
+    snapshot = f.snapshot([*f.RESERVED, f.node("/app", b"v0", persisted=f.stat(0x100000002))])
+    with files_page(f.place(tmp_path, {"snapshot.100000002": snapshot, "log.100000003": f.log(sets)})) as address:
+        page = open_page(browser, f"{address}#/tree/app?tab=history-0x200000001")
+        expect_change(page, "v1", "v2")
+        page.get_by_role("link", name="See the tree before").click()
+        expect(page.locator("pre.value")).to_have_text("v1")
 
 
 def test_a_backup_without_history_offers_no_other_tree(

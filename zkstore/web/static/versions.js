@@ -77,19 +77,22 @@ async function changeShown(path, version) {
     const oldest = foundAt !== about.zxid && tree(foundAt, "See the oldest tree");
     return [head("As it was", oldest), data.length > 0 && value, !version.is_whole && h("p", { class: "quiet" }, "Only the beginning is shown.")];
   }
+  if (!/^0x[0-9a-f]+$/.test(zxid)) throw new Error(`This link names ${zxid}, which is not a zxid. Choose a version.`);
   const before = zxidBefore(zxid);
   const { own } = await apiGet("changes", { path, since: before, until: zxid, all: "true" });
   if (!own && !version.what) throw new Error(`The history that you may see has no change of this znode at ${zxid}.`);
+  const isCreateOrDelete = ["created", "deleted"].includes(version.what);
+  const rows = own?.difference ?? [];
   const undoes = doing(() => undo(`Undo ${zxid}`, { what: "txn", path, at: zxid }));
   return [
     head(
-      `What ${zxid} changed`,
+      `What ${zxid} ${isCreateOrDelete ? version.what : "changed"}`,
       version.what !== "created" && tree(before, "See the tree before"),
       version.what !== "deleted" && tree(zxid, "See the tree then"),
       about.may_write && !version.is_trial && button({ icon: "undo", text: "Undo this", onclick: undoes }),
     ),
     own?.acls && aclDifference(own.acls[0], own.acls[1]),
-    (!own?.acls || own.difference.length > 0) && rowsShown(own?.difference ?? []),
+    isCreateOrDelete && !rows.length ? h("p", { class: "quiet box" }, "A znode without data.") : (rows.length > 0 || !own?.acls) && rowsShown(rows),
   ];
 }
 
