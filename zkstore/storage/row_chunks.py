@@ -2,7 +2,9 @@
 
 LMDB stores a long value on contiguous pages. If history is purged as fast as it is written, the free pages are
 scattered, and the search for contiguous runs dominates the cost of a write. Even chunks of two or four pages are too
-long: the free list then keeps growing, and each commit has to rewrite it.
+long: the free list then keeps growing, and each commit has to rewrite it. Chunks of 64 KiB are a fifth faster while all
+rows are long. But once short rows have passed through the log, they cost several times the CPU, and the file grows by a
+third.
 
 The segment's checksum detects a missing chunk. `zkstore manual formats` has the layout.
 """
