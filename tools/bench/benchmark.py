@@ -128,6 +128,7 @@ def make_plan(options: argparse.Namespace) -> MeasurePlan:
         losses=3 if quick else 10,
         behind_txns=50_000 if quick else 1_000_000,
         big_nodes=(50_000 if several else 100_000) if quick else 1_000_000,
+        history_bytes=(32 if quick else 256) << 20,
         ours=under_test.zkstore(options.zkstore_command, is_pure=options.pure),
         theirs=under_test.apache(options.version_command) if has_apache else None,
     )

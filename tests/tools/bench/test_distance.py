@@ -8,7 +8,7 @@ import pytest
 
 from tests.tools.bench.sample_results import result, rows
 from tools.bench.benchmark import make_plan, read_options
-from tools.bench.measures import distance, failover, manual_page
+from tools.bench.measures import distance, failover, full_log, manual_page
 from tools.harness.report import NOT_SLOWER, LoadRow, ValueRow
 from tools.harness.servers.under_test import CHECKOUT
 
@@ -36,7 +36,8 @@ def test_a_run_replaces_the_results_of_the_manuals_page_and_nothing_else(tmp_pat
     rate = LoadRow("regions: insert 6x16", NOT_SLOWER, [result(17_502)], [result(9_043)])
     wait, lost = failover.CHANGES[2].rows()
     wait.ours, wait.theirs, lost.ours, lost.theirs = [0.01, 0.0184, 0.9], [10.6], [0], [100]
-    text = manual_page.text({1: loads, 3: [*loads, latency, rate, wait, lost]}, "Apache", "Two cores")
+    full = LoadRow(full_log.LOADS[1].name, NOT_SLOWER, [replace(result(900), p99_us=15_490)], [result(600)])
+    text = manual_page.text({1: [*loads, full], 3: [*loads, latency, rate, wait, lost]}, "Apache", "Two cores")
     manual_page.write(read_options([f"--page={page}"]).page, text)
     head, tail = page.read_text().split(text)
     assert head == before[: before.index("## Results")] + "## Results\n\n"
@@ -44,6 +45,8 @@ def test_a_run_replaces_the_results_of_the_manuals_page_and_nothing_else(tmp_pat
     words = " ".join(text.split())
     assert "| regions: one writer | 62 | 63 | 64 |" in words
     assert "| regions: insert 6x16 | 17,500 | 9,040 | 1.94 |" in words
+    assert "| full log: large 12x1 | 900 | 600 | 1.50 | 15 ms | 0.001 ms |" in words
+    assert words.count("full log: large") == 1
     assert "with three servers on `large 12x1` (0.50)." in words
     assert "| `kill -9` | 0.018 s | 11 s | 0 % | 100 % |" in words
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from tools.bench.measures import distance, failover, summary, workloads
+from tools.bench.measures import distance, failover, full_log, summary, workloads
 from tools.bench.measures.plan import MeasurePlan, Rows, measure_loads, progress
 from tools.harness import report
 from tools.harness.report import LoadRow, ValueRow
@@ -44,20 +44,25 @@ def measure(plan: MeasurePlan, work: Path) -> dict[int, Rows]:
             loads = measure_loads(plan, subjects, [each.entry(servers) for each in LOADS])
             progress(f"with {summary.SIZES[servers]}:\n{report.load_table(loads)}")
             results[servers] = [*loads, *distance.measure_on(distant, subjects, delays, distance.names(servers))]
-    return {**results, SERVERS: [*results[SERVERS], *changes]}
+    purging = full_log.measure(replace(plan, only=(full_log.NAME,)), work)
+    return {1: [*results[1], *purging], SERVERS: [*results[SERVERS], *changes]}
 
 
 def text(results: Mapping[int, Rows], theirs: str, conditions: str) -> str:
     """Format the section as Markdown."""
     labels = {each.name: each.name for each in LOADS}
     rows = [row for each in results.values() for row in each]
-    rates = [[row.name, *summary.cells(row)] for row in rows if isinstance(row, LoadRow) and row.name not in labels]
+    purging = full_log.own_rows(rows)
+    delayed = [row for row in rows if isinstance(row, LoadRow) and row.name not in labels and row not in purging]
+    rates = [[row.name, *summary.cells(row)] for row in delayed]
     values = [row for row in rows if isinstance(row, ValueRow)]
     near = {servers: [row for row in each if row.name in labels] for servers, each in results.items()}
     return "\n\n".join(
         [
             textwrap.fill(f"{conditions}.", summary.LINE_WIDTH),
             summary.text(near, theirs, labels),
+            "With [a log at its budget](#a-full-log), on one server:",
+            full_log.table(purging, theirs),
             "With [slow disks and distance](#slow-disks-and-distance):",
             report.latency_table([row for row in values if row.limit is not None], theirs),
             report.table(["cycles/s", "zkstore", theirs, "ratio"], rates),

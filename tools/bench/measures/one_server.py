@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tools.bench import fanout
-from tools.bench.measures import workloads
+from tools.bench.measures import full_log, workloads
 from tools.bench.measures.plan import (
     PARENTS,
     SIZE,
@@ -35,7 +35,9 @@ WATCHERS = 100
 FANOUTS = (1000, 5000)
 RECOVERY_TXNS = 100_000
 """Txns to replay after the newest checkpoint. By default, both servers take the next checkpoint at this count."""
-MEASURES = ("get", "set", "mix", "create", "fanout", "watches", "start", "big", "stall", "recovery", "workloads")
+MEASURES = (
+    "get", "set", "mix", "create", "fanout", "watches", "start", "big", "stall", "recovery", "purge", "workloads",
+)  # fmt: skip
 
 LOADS: Loads = (
     ("get", 1, 1, 1.3),
@@ -64,7 +66,7 @@ WATCH_BYTES = Goal(BoundKind.VALUE_AT_MOST, 250)
 def measure(plan: MeasurePlan, work: Path) -> list[LoadRow | ValueRow]:
     """Run the selected measurements."""
     rows: list[LoadRow | ValueRow] = [*workloads.measure(plan, work, 1), *measure_chosen_loads(plan, work)]
-    for each in (measure_fanout, measure_watches, measure_empty_start, measure_big_tree):
+    for each in (full_log.measure, measure_fanout, measure_watches, measure_empty_start, measure_big_tree):
         rows += each(plan, work)
     return rows
 

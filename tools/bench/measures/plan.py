@@ -43,6 +43,7 @@ class MeasurePlan(ServerPair):
     losses: int
     behind_txns: int
     big_nodes: int
+    history_bytes: int
     theirs_is_release: bool = False
     first_run_s: float = 2.0  # Each load first runs unmeasured, to fill the caches.
 
