@@ -1,17 +1,12 @@
 """Deploys in the web UI: the table of hosts, and their entries in Changes."""
 
-from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
-from typing import Any
-
 import pytest
-import trio
 from kazoo.client import KazooClient
 from playwright.sync_api import Browser, Page, expect
 
 from tests.client.recipes import offering
 from tests.web.browsers import WebUiServer, confirm, open_page
-from zkstore.client import connect
+from tests.web.pushers import write
 from zkstore.model.pushed_versions import PushedVersion
 from zkstore.model.reports import Report
 
@@ -19,17 +14,6 @@ pytestmark = pytest.mark.heavy
 
 MARKUP = "<img src=x onerror=alert(1)>"
 SELECTED = "getSelection().toString()"
-
-
-def write(server: WebUiServer, act: Callable[..., Awaitable[Any]], *arguments: Any) -> None:
-    """Make one of a pusher's writes, in a session that then ends. Playwright has a loop in this thread already."""
-
-    async def run() -> None:
-        async with connect(server.hosts) as pusher:
-            await act(pusher, *arguments)
-
-    with ThreadPoolExecutor() as threads:
-        threads.submit(trio.run, run).result()
 
 
 def report(client: KazooClient, host: str = "web1", problem: str = "") -> None:

@@ -12,7 +12,7 @@ from tests.client.recipes import offering
 from tests.interop.processes import run_zkstore
 from tests.web.browsers import WebUiServer, confirm, open_page
 from tests.web.files_page import files_page
-from tests.web.in_browser.test_deploys import write
+from tests.web.pushers import write
 from tools.harness.fake_apache import formats as f
 
 pytestmark = pytest.mark.heavy
