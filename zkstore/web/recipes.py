@@ -92,10 +92,14 @@ class _ReaderView:
 
 
 def at_znode(reader: UserView, path: bytes, moment: str, rows: int) -> dict[str, Any]:
-    """Return the recipe at a znode, with its first `rows` participants."""
+    """Return the recipe at a znode, with its first `rows` participants, or the `owner` of a living ephemeral."""
     tree = reader.trees.partial_at(moment)
-    reader.record(tree, path)  # Raises unless the znode exists and the user may read it.
-    return {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), Filter())}
+    record = reader.record(tree, path)  # Raises unless the znode exists and the user may read it.
+    found = {"zxid": zxids.text(tree.zxid), "use": _recipe_at(reader, tree, path, min(rows, ROWS_MAX), Filter())}
+    session_id = records_.stat_of(record).ephemeral_owner
+    if session_id and reader.sees_sessions and reader.trees.is_live and not moment:
+        return {**found, "owner": {"session": hex_text(session_id)}}
+    return found
 
 
 def below(

@@ -1,5 +1,7 @@
 """The status of the server, and its ensemble's health, size and load, as JSON for the web UI."""
 
+import math
+from collections.abc import Mapping
 from typing import Any
 
 import trio
@@ -7,6 +9,7 @@ import trio
 from zkstore.consensus.membership import WILDCARDS, ServerLine, host_and_port
 from zkstore.model import zxid as zxids
 from zkstore.model.integers import hex_text
+from zkstore.replica.load.accounting import MINUTE_MS
 from zkstore.replica.replica import Replica
 from zkstore.server import events
 from zkstore.server.health.facts import Facts
@@ -128,6 +131,36 @@ def watched_by(replica: Replica, path: bytes) -> dict[str, Any] | None:
     return {"count": len(watchers), "first": hex_text(watchers[0].session_id)} if watchers else None
 
 
+def silence(by_server: Mapping[str, Fields]) -> Fields:
+    """Return the fields that tell the page which members have sent no report, and why. See `static/unknown.js`."""
+    troubles = {name: each["trouble"] for name, each in by_server.items() if "trouble" in each}
+    return {"silent": list(troubles), "troubles": [f"Server {name} {trouble}" for name, trouble in troubles.items()]}
+
+
+def _begin_ms(report: Fields) -> float:
+    """Return the first minute that a member's load report covers. That of a silent member covers none."""
+    if "trouble" in report:
+        return math.inf
+    first_ms: int = min((minute["time_ms"] for minute in report["minutes"]), default=report["time_ms"])
+    return first_ms - first_ms % MINUTE_MS
+
+
+def _load(by_server: Mapping[str, Fields], minute_ms: int | None) -> Fields:
+    """Merge the load reports. The whole and each minute name the members that they lack, as `silent`.
+
+    A member that answers also lacks the minutes before its last start.
+    """
+    begins_ms = {name: _begin_ms(each) for name, each in by_server.items()}
+
+    def lacking(time_ms: int) -> list[str]:
+        return [name for name, begin_ms in begins_ms.items() if time_ms < begin_ms]
+
+    load = load_merging.merged(by_server, minute_ms)
+    for minute in load["minutes"]:
+        minute["silent"] = lacking(minute["time_ms"])
+    return load | {"silent": silence(by_server)["silent"] if minute_ms is None else lacking(minute_ms)}
+
+
 async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
     """Return the data of the overview page.
 
@@ -164,7 +197,8 @@ async def overview(view: ServerView, rights: HttpRights, minute: str) -> Fields:
     return found | {
         "health": _for_page(judge_reports(reports)),
         "warnings": list(warnings.values()),
-        "load": await report_thread.run(load_merging.merged, by_server, own["minute_ms"]),
+        "load": await report_thread.run(_load, by_server, own["minute_ms"]),
+        **silence(by_server),
         "events": recent,
         "states": _states(reports),
         "data_bytes": replica.tree.data_bytes,

@@ -18,7 +18,7 @@ from zkstore.server.reports import ensemble_reports
 from zkstore.server.reports.ensemble_reports import Fields
 from zkstore.server.runtime import report_thread
 from zkstore.server.view import ServerView
-from zkstore.web import parameters, values
+from zkstore.web import parameters, server_status, values
 
 _ROWS_MAX: Final = 500
 _PATHS_MAX: Final = 50
@@ -60,10 +60,17 @@ class Location(NamedTuple):
     server: str = ""
 
 
-async def locations(view: ServerView, rights: HttpRights, wanted: Collection[int] | None) -> dict[int, Location]:
-    """Return the locations of these sessions, or of all, as far as they are connected.
+class Locations(NamedTuple):
+    """The sessions that are known to be connected. `silence` has the fields of `server_status.silence`."""
 
-    A member that is slow to answer is left out, because who holds a lock matters more than where it is.
+    by_session: Mapping[int, Location] = frozendict()
+    silence: Mapping[str, Any] = frozendict()
+
+
+async def locations(view: ServerView, rights: HttpRights, wanted: Collection[int] | None) -> Locations:
+    """Return the locations of these sessions, or of all, and the silent members if they might know more.
+
+    A member that is slow to answer counts as silent, because who holds a lock matters more than where it is.
     """
     own_id = view.member.peer.state.settings.server_id
     by_server = {"" if view.queries is None else str(own_id): await report(view, rights, _ADDRESSES_ONLY)}
@@ -84,9 +91,13 @@ async def locations(view: ServerView, rights: HttpRights, wanted: Collection[int
     if view.queries is not None and not are_all_here:
         with trio.move_on_after(_LOCATING_S):
             async with trio.open_nursery() as nursery:
-                for server_id in view.member.members.by_id.keys() - {own_id}:
+                for server_id in sorted(view.member.members.by_id.keys() - {own_id}):
+                    by_server[str(server_id)] = {"trouble": f"has not answered within {_LOCATING_S:g} s"}
                     nursery.start_soon(ask, server_id)
-    return await report_thread.run(located)
+    found = await report_thread.run(located)
+    is_complete = wanted is not None and len(found) == len(wanted)
+    silence = server_status.silence(by_server)
+    return Locations(found, silence if silence["silent"] and not is_complete else {})
 
 
 async def table(view: ServerView, rights: HttpRights, request: Request) -> Fields:
@@ -118,9 +129,23 @@ async def table(view: ServerView, rights: HttpRights, request: Request) -> Field
             watches = _watches(replica, each.session_id, visible_paths)
         return {**_row(each, timeouts.get(each.session_id), paths), **watches}
 
+    silence = server_status.silence(by_server)
+    # Only its own server knows a local session. All sessions of a server in read-only mode are local.
+    may_lack_sessions = bool(silence["silent"]) and (view.config().local_sessions or view.config().read_only_mode)
+
+    def absence() -> str:
+        """Say why the selected session is not listed."""
+        if selected_id is None:
+            return "invalid"
+        # A local session stays on the server that has opened it, whose id ends in the session id's top byte.
+        is_of_silent = any(int(name) & 0xFF == selected_id >> 56 & 0xFF for name in silence["silent"])
+        return "unknown" if may_lack_sessions and is_of_silent else "ended"
+
     def page() -> Fields:
         timeouts = view.session_timeouts()
         sessions = _all_sessions(timeouts, by_server)
+        if selected_id is not None and any(each.get("has_selected") for each in by_server.values()):
+            sessions.setdefault(selected_id, _Session(selected_id))
         matching = sorted_in_steps([each for each in sessions.values() if _matches(each, words)], key=key)
         if is_descending:
             matching.reverse()
@@ -132,7 +157,9 @@ async def table(view: ServerView, rights: HttpRights, request: Request) -> Field
             "matching": len(matching),
             "first": begin,
             "work_ms": sum(each.usage[_WORK] for each in sessions.values() if each.usage),
-            "troubles": [f"Server {name} {each['trouble']}" for name, each in by_server.items() if "trouble" in each],
+            "absence": absence() if query.get("session") and selected_id not in sessions else None,
+            "may_lack_sessions": may_lack_sessions,
+            **silence,
         }
 
     return await report_thread.run(page)
@@ -236,6 +263,12 @@ async def report(view: ServerView, rights: HttpRights, query: Mapping[str, str])
             rows.append(session)
 
         busiest = sorted_in_steps(rows, key=_by_figure(_WORK))[-_REPORTED_MAX:]
-        return {"rows": busiest, "selected": _watches(replica, _selected(query), rights.path_filter())}
+        selected_id = _selected(query)
+        return {
+            "rows": busiest,
+            "selected": _watches(replica, selected_id, rights.path_filter()),
+            # A local session has no row while its client reconnects, or if it is not among the busiest.
+            "has_selected": selected_id is not None and selected_id in replica.local_sessions,
+        }
 
     return await report_thread.run(addresses if query == _ADDRESSES_ONLY else fields)

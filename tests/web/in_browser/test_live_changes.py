@@ -206,7 +206,7 @@ def test_a_page_goes_on_while_its_ensemble_changes_its_leader(browser: Browser, 
         ensemble.leader().crash()
         ensemble.wait_until_serving()
         expect(page.get_by_role("region", name="Recent events")).to_contain_text("clients are served again")
-        expect(members.locator(".faulty", has_text="missing").get_by_role("cell").first).to_have_text("\N{EN DASH}")
+        expect(members.locator(".faulty", has_text="missing").get_by_role("cell").first).to_have_text("unknown")
         page.get_by_role("link", name="Tree").click()
         page.get_by_role("button", name="New").click()
         page.get_by_role("textbox", name="Name").fill("after")

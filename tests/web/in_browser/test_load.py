@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from tests.waiting import wait_until
-from tests.web.browsers import confirm, open_page
+from tests.web.browsers import WebUiServer, confirm, open_page
 from zkstore.client import connect_blocking
 from zkstore.model.acl import ALL, Acl
 from zkstore.testing.servers.ensemble import Ensemble
@@ -81,3 +81,29 @@ def test_a_client_of_another_server_is_found_limited_and_ended(browser: Browser,
         page.get_by_role("link", name="Overview").click()
         expect(page.get_by_text("2 of 3 servers")).to_be_visible()
         expect(page.get_by_role("region", name="Faults")).to_contain_text("Start it.")
+
+
+def test_a_client_that_causes_nearly_all_of_a_light_load_is_named_calmly(browser: Browser, server: WebUiServer) -> None:
+    page = open_page(browser, server.address)
+    real = page.request.get(f"{server.address}api/overview").json()
+    for requests, work_ms, notices in ((400, 9.8, 1), (400, 5, 0), (3, 9.8, 0)):
+        row = {
+            "kind": "session",
+            "session": "0x1",
+            "address": "a:1",
+            "requests": requests,
+            "work_ms": work_ms,
+            "bytes": 0,
+        }
+        load = real["load"] | {
+            "clients": [row],
+            "minutes": [],
+            "standout": None,
+            "total": real["load"]["total"] | {"work_ms": 10},
+        }
+        page.route("**/api/overview", lambda route, _, load=load: route.fulfill(json=real | {"load": load}))
+        page.reload()
+        expect(page.get_by_role("region", name="Busiest clients")).to_contain_text("a:1")
+        assert (
+            page.locator(".notice:not(.standout) strong").all_inner_texts() == ["a:1 causes 98% of the load"] * notices
+        )

@@ -115,7 +115,7 @@ class _Call(Call):
             if order.path in replica.tree.records:  # Deleting a missing znode would put a failure into the audit log.
                 is_ignored = await _delete_all(client, [order]) > 0
             if is_ignored and not is_global:
-                raise CommandError(404, f"no server has the {order.target}; it may have ended already")
+                raise CommandError(404, f"no server that answers has the {order.target}; it may have ended already")
             if is_ignored and session_id in replica.tree.sessions:
                 raise CommandError(503, "the session has not ended in time; try again")
             await _until(lambda: session_id not in replica.tree.sessions)

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
-from zkstore.errors import NoAuthError, ZkStoreError
+from zkstore.errors import ConnectionLossError, NoAuthError, ZkStoreError
 from zkstore.model.escaping import quoted
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request
@@ -31,6 +31,16 @@ class CommandError(ZkStoreError):
         self.status = status
 
 
+def reason_of(error: Exception) -> str:
+    """Describe an error of a client that the server has connected to itself.
+
+    The message of a lost connection would name a placeholder address, and advise to check it.
+    """
+    if isinstance(error, ConnectionLossError):
+        return "no confirmation has come, as when this server loses its quorum"
+    return str(error)
+
+
 class Call:
     """One call of a command. `subject` describes the call for the audit log, and is None until its body is parsed."""
 
@@ -45,7 +55,7 @@ class Call:
 
     def explain(self, error: Exception) -> str:
         """Return what the caller is told about an error that has interrupted the command."""
-        reason = str(error) or f"no result within {TIMEOUT_S} s"
+        reason = reason_of(error) or f"no result within {TIMEOUT_S} s"
         return f"this may not have taken effect ({reason}); try again"
 
 

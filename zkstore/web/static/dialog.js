@@ -1,4 +1,5 @@
 import { button, fill, h } from "./dom.js";
+import { focusPane, rememberFocus } from "./focus.js";
 
 /**
  * Open a modal form. If `act` fails, the dialog stays open and shows the error.
@@ -14,6 +15,7 @@ import { button, fill, h } from "./dom.js";
  * @returns {HTMLDialogElement}
  */
 export function dialog({ title, body, does = "Save", declines = "Cancel", isDangerous = false, isWide = false, isDraft = true, act }) {
+  const restoreFocus = rememberFocus(document.body); // the browser cannot do that once the view has been redrawn
   const wrong = h("p", { class: "wrong", role: "alert" });
   const yes = button({ text: does, kind: isDangerous ? "danger" : "main", type: "submit" });
   const dismiss = (/** @type {Event} */ event) => {
@@ -29,7 +31,11 @@ export function dialog({ title, body, does = "Save", declines = "Cancel", isDang
     {
       class: isWide ? "wide" : "",
       "aria-label": title,
-      onclose: () => element.remove(),
+      onclose: () => {
+        element.remove();
+        restoreFocus();
+        if (document.activeElement === document.body) focusPane();
+      },
       oninput: () => element.classList.toggle("written", isDraft),
       // A page may block `cancel` only once in a row, so handle the key too. File inputs also fire `cancel`.
       onkeydown: (/** @type {KeyboardEvent} */ event) => event.key === "Escape" && !event.isComposing && dismiss(event),

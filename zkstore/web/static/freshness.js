@@ -33,6 +33,12 @@ export function markFailure(element, error) {
   else delete element.dataset.held;
 }
 
+/** Label a part that shows what it has read earlier, until `markFailure` is called. @param {HTMLElement} element */
+export function markOld(element) {
+  element.classList.add("is-stale");
+  element.dataset.held = "Updating …";
+}
+
 /** Label a part whose update hangs although the server still sends its status. @param {HTMLElement} element @param {number} askedMs */
 export function markIfLate(element, askedMs) {
   if (performance.now() - askedMs > LATE_MS) markFailure(element, new Error("The server is slow to answer"));

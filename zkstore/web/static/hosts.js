@@ -1,8 +1,9 @@
 import { apiGet } from "./api.js";
 import { counted, number } from "./display.js";
-import { fill, h, table } from "./dom.js";
-import { claim, markFailure } from "./freshness.js";
-import { Refresher, refill } from "./refresh.js";
+import { h, table } from "./dom.js";
+import { refill } from "./focus.js";
+import { claim } from "./freshness.js";
+import { Refresher } from "./refresh.js";
 import { link } from "./router.js";
 
 const TAGS = /** @type {Record<string, string>} */ ({ current: "created", failed: "deleted", behind: "deleted" });
@@ -24,10 +25,8 @@ export class HostsPanel {
   turnTo(path) {
     if (path !== this.path) {
       this.path = path;
-      this.drawn = this.zxid = this.refresher.drawnHealth = "";
-      this.refresher.turn++;
-      markFailure(this.element, null);
-      fill(this.element);
+      this.drawn = this.zxid = "";
+      this.refresher.clear();
     }
     this.renew();
   }
@@ -38,12 +37,11 @@ export class HostsPanel {
 
   /** @param {{zxid?: string}} facts */
   hear({ zxid }) {
-    if (this.path && (zxid !== this.zxid || this.refresher.nextMs === Infinity)) this.refresher.hear();
+    if (this.path) this.refresher.hear(zxid !== this.zxid || this.element.matches(".is-stale") ? 0 : Infinity);
   }
 
   /** A refusal takes the table's place, and so does any failure while there are no rows to turn grey. */
   ask() {
-    this.zxid = "";
     return apiGet("hosts", { path: this.path }).catch((error) => {
       if (this.drawn && error.status !== 403) throw error;
       return { error: error.message };

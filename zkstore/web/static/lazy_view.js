@@ -1,5 +1,6 @@
 import { h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
+import { rememberFocus } from "./focus.js";
 import { reloadWhenReady } from "./live.js";
 import { here } from "./router.js";
 
@@ -35,7 +36,9 @@ export class LazyView {
       setTimeout(reloadWhenReady, 3000);
       throw new Error("The server has not sent this view. The page reloads as soon as the server answers.");
     }
+    const restoreFocus = rememberFocus(this.element);
     this.element.replaceWith(this.view.element);
+    restoreFocus();
     this.element = this.view.element;
   }
 

@@ -8,6 +8,7 @@ import { rerender } from "./router.js";
 import { doing } from "./writes.js";
 
 /** @typedef {{session: string | null, host?: string | null, identity?: string, path?: string | null}} Client */
+/** @typedef {{limits?: any[], error?: string}} Limits */
 
 const PATHS = 8;
 const DURATIONS = { 600: "10 minutes", 3600: "1 hour", 86400: "1 day", "": "until it is lifted" };
@@ -65,7 +66,8 @@ function refuse(host) {
 
 /** @param {string} session */
 async function end(session) {
-  const { selected } = await apiGet("sessions", { session, count: 0 });
+  const { selected, absence, troubles } = await apiGet("sessions", { session, count: 0 });
+  if (absence === "unknown") throw new Error(`${troubles.join(". ")}. So session ${session} cannot be ended now.`);
   if (!selected) throw new Error(`Session ${session} has ended already.`);
   const { names, address, ephemerals, ephemerals_count: count } = selected;
   const who = [names.join(", ") || "Its client", address && `at ${clientAddress(address)}`].filter(Boolean).join(" ");
@@ -81,11 +83,12 @@ async function end(session) {
   });
 }
 
-/** Fetch the limits in force, or none if the user may not see them. @returns {Promise<any[]>} */
-export const askLimits = async () => (about.is_super ? (await apiGet("limits").catch(() => ({ limits: [] }))).limits : []);
+/** Fetch the limits in force, or none if the user may not see them. @returns {Promise<Limits>} */
+export const askLimits = async () => (about.is_super ? apiGet("limits").catch(({ message }) => ({ error: message })) : {});
 
-/** @param {any[]} limits */
-export function limitsShown(limits) {
+/** @param {Limits} found */
+export function limitsShown({ limits = [], error }) {
+  if (error) return h("p", { class: "unknown" }, `The limits in force are unknown: ${error}`);
   const row = (/** @type {any} */ { target, action, kind, rate, until_ms, who, since_ms }) => {
     const does = action === "refuse" ? "refused" : `${number(rate)} requests/s`;
     const lift = () => confirm(`Lift the limit of ${target}?`, "Lift", [h("p", {}, `Now: ${does}.`)], async () => {

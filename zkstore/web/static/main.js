@@ -7,11 +7,13 @@ import { join, nameOf, parentOf, renewTimes, time } from "./display.js";
 import { button, escaped, fill, h, icon } from "./dom.js";
 import { edit } from "./edit_data.js";
 import { showLimits } from "./fallbacks.js";
-import { Freshness } from "./freshness.js";
+import { focusPane, refill, rememberFocus } from "./focus.js";
+import { Freshness, markOld } from "./freshness.js";
 import { LazyView } from "./lazy_view.js";
 import { Live, reloadWhenReady } from "./live.js";
 import { OverviewView } from "./overview.js";
 import { RecipesView } from "./recipes.js";
+import { markAbsentOld, renewShown } from "./refresh.js";
 import { go, here, HOME, link, ROOT_TAB } from "./router.js";
 import { Search } from "./search.js";
 import { remove } from "./subtrees.js";
@@ -99,7 +101,7 @@ function watch() {
 
 function top() {
   const { view } = here();
-  fill(
+  refill(
     /** @type {HTMLElement} */ (document.getElementById("top")),
     h("a", { class: "brand", href: link({ view: HOME, path: "/", at: "", tab: "" }), title: about.name }, icon("logo"), h("span", {}, "zkstore")),
     h("nav", { "aria-label": "Views" }, offered().map(([name, text]) =>
@@ -111,8 +113,21 @@ function top() {
   );
 }
 
+/** Put a view on the page, unless it is there. It gets the focus, and looks old until it has been read again. @param {HTMLElement} element */
+function enter(element) {
+  if (main.firstElementChild === element) return;
+  if (element === treeView && pane.znode) markOld(pane.element);
+  const isFirst = !main.querySelector(".pane");
+  fill(main, element);
+  if (isFirst) return; // a ring around the tree would greet every visitor
+  focusPane();
+  if (element === treeView) tree.element.focus({ preventScroll: true });
+}
+
 async function show() {
   const place = here();
+  const restoreFocus = rememberFocus(document.body);
+  markAbsentOld();
   top();
   search.follow(place.at);
   if (!about.is_live) showFiles(place.at);
@@ -122,13 +137,14 @@ async function show() {
   document.title = `${place.view === "tree" ? escaped(place.path) : VIEWS.find(([name]) => name === place.view)?.[1]} – zkstore ${about.name}`;
   main.classList.toggle("has-znode", place.path !== "/" || Boolean(place.tab));
   if (place.view === "tree") {
-    if (main.firstElementChild !== treeView) fill(main, treeView);
+    enter(treeView);
     await Promise.all([pane.show(place), tree.show(place.path, place.at)]);
   } else {
     const view = { ...views, ...(about.is_live ? {} : filesViews) }[/** @type {keyof typeof views} */ (place.view)];
-    if (main.firstElementChild !== view.element) fill(main, view.element);
+    enter(view.element);
     await view.show(place);
   }
+  restoreFocus();
   if (!about.is_live && place.at) {
     await learn(); // a past tree may come with a warning of its own
     showLimits(freshness, lostLogIn);
@@ -180,8 +196,7 @@ async function refreshAfterReconnect(wasAway) {
 /** Bring the view up to date after a doubt. Live updates do that for the tree and the history, unless the server was away. @param {boolean} wasAway */
 async function readAgain(wasAway) {
   await refreshAfterReconnect(wasAway);
-  const polled = [views.overview.refresher, views.servers.view?.refresher, views.sessions.view?.refresher, views.recipes.found, pane.use, pane.hosts];
-  if (!wasAway) await Promise.all(polled.filter((each) => each?.element.isConnected).map((each) => each?.renew()));
+  if (!wasAway) await renewShown();
 }
 
 /** Name the files in the header, and the point in time that is shown. @param {string} at */
@@ -234,8 +249,10 @@ function press(event) {
   const { target } = event;
   if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
   if ((target instanceof HTMLInputElement && target.type !== "range") || target instanceof HTMLTextAreaElement || target instanceof HTMLSelectElement) return;
+  // Only the panes scroll, so these keys would do nothing in the header.
+  if (event.key.startsWith("Page") && !(target instanceof HTMLInputElement) && !main.querySelector(":focus")) focusPane();
   const place = here();
-  const { znode } = pane;
+  const znode = pane.znode?.path === place.path ? pane.znode : null; // the pane may still show the previous znode
   const may = (/** @type {string} */ right) => about.may_write && freshness.doubt !== "silent" && !place.at && place.view === "tree" && znode?.may.includes(right);
   const acts = /** @type {Record<string, () => any>} */ ({
     "/": () => search.input.focus(),
@@ -272,6 +289,10 @@ async function begin() {
     shown = attempt(show);
   });
   addEventListener("keydown", press);
+  document.querySelector(".skip")?.addEventListener("click", (event) => {
+    event.preventDefault(); // the router would take its address for the overview
+    focusPane();
+  });
   addEventListener("loginwanted", logIn);
   addEventListener("beforeunload", (event) => document.querySelector("dialog[open].written") && event.preventDefault());
   setInterval(renewTimes, 5000);

@@ -6,16 +6,20 @@ import { clientAddress, counted, duration, minute, number, passed, rate, size, t
 import { button, fill, h, table } from "./dom.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
 import { faultsShown, healthOf, OVERVIEW_BACKOFF, withCode } from "./faults.js";
+import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
 import { largestOnRequest } from "./largest.js";
 import { askLimits, clientActions, limitsShown } from "./limits.js";
-import { refill, Refresher } from "./refresh.js";
+import { Refresher } from "./refresh.js";
 import { link } from "./router.js";
+import { silenceNotice, without } from "./unknown.js";
 
 const ROWS = 5;
 const MORE_ROWS = 50;
 /** Reading the log of a busy server is expensive, and this view may stay open all day. */
 const HISTORY_BACKOFF = 30;
+/** A client that is too light to stand out is still named if it has this share of the work, and either of these rates. */
+const DOMINANT = { share: 0.8, requests: 50, work_ms: 10 };
 const CAUSES = /** @type {Record<string, string>} */ ({
   turn: "its turn, behind other work",
   disk: "the server's disk",
@@ -29,8 +33,8 @@ export class OverviewView {
     this.element = h("section", { class: "pane wide", "aria-label": "Overview" });
     this.minute = "";
     this.rows = ROWS;
-    const ask = () => Promise.all([apiGet("overview", { minute: this.minute }), askLimits()]);
-    this.refresher = new Refresher(this.element, ask, ([found, limits]) => this.draw(found, limits), { backoff: OVERVIEW_BACKOFF, health: ([found]) => healthOf(found) });
+    const ask = () => Promise.all([apiGet("overview", { minute: this.minute }), askLimits()]).then(([found, limits]) => ({ ...found, limits }));
+    this.refresher = new Refresher(this.element, ask, (found) => this.draw(found), { backoff: OVERVIEW_BACKOFF, health: healthOf });
     this.largest = largestOnRequest();
     this.txns = h("div", { class: "feed" }, h("p", { class: "quiet" }, "Reading the history …"));
     this.news = new Refresher(this.txns, () => apiGet("txns", { path: "/", count: ROWS }), ({ txns }) =>
@@ -45,14 +49,14 @@ export class OverviewView {
   /** @param {import("./router.js").Place} place its `tab` names the minute, in ms since 1970 */
   async show({ tab }) {
     this.minute = /^\d+$/.test(tab) ? tab : "";
-    if (!this.element.childElementCount) fill(this.element, h("div", { class: "title" }, h("h1", {}, "Overview")));
+    if (!this.element.childElementCount) fill(this.element, h("div", { class: "title" }, h("h1", {}, "Overview"), h("span", { class: "quiet" }, "Asking the servers …")));
     if (about.sees_past) fillOrExplain(this.txns, "the changes", () => this.news.learn());
     await fillOrExplain(this.element, "the overview", () => this.refresher.learn());
   }
 
-  /** @param {any} found @param {any[]} limits */
-  draw(found, limits) {
-    const { load } = found;
+  /** @param {any} found */
+  draw(found) {
+    const { load, limits } = found;
     const changes = about.sees_past && part("Latest changes", h("a", { href: link({ view: "changes", path: "/" }) }, "All changes"), this.txns);
     this.element.classList.toggle("is-past", Boolean(load?.minute_ms));
     refill(
@@ -60,6 +64,7 @@ export class OverviewView {
       h("div", { class: "title" }, h("h1", {}, "Overview"), load && period(load)),
       tiles(found),
       faultsShown(found),
+      silenceNotice(found, "So its clients and its load are unknown, also for the past hour."),
       warnings(found),
       load ? [standout(load), peak(load), chart(load), limitsShown(limits), ...this.tables(load)] : closed("the load"),
       this.largest,
@@ -71,11 +76,11 @@ export class OverviewView {
   tables(load) {
     const toggle = () => {
       this.rows = this.rows === ROWS ? MORE_ROWS : ROWS;
-      this.refresher.learn().catch(() => {});
+      this.draw(JSON.parse(this.refresher.drawn));
     };
-    const more = (/** @type {any[]} */ rows) => rows.length > ROWS && button({ text: this.rows === ROWS ? "Show more" : "Show less", kind: "plain", onclick: toggle });
+    const more = (/** @type {any[]} */ rows) => rows.length > ROWS && button({ text: this.rows === ROWS ? "Show more" : "Show less", title: "Show more rows, or fewer", kind: "plain", onclick: toggle });
     const listed = (/** @type {string[]} */ heads, /** @type {any[]} */ rows, /** @type {(row: any) => any[]} */ cells, /** @type {string} */ none) =>
-      rows.length ? table(heads, rows.slice(0, this.rows).map(cells), "figures") : h("p", { class: "quiet box" }, none);
+      [rows.length ? table(heads, rows.slice(0, this.rows).map(cells), "figures") : h("p", { class: "quiet box" }, none), load.silent?.length > 0 && h("small", {}, without(load))];
     const usage = (/** @type {any} */ row) => [meter(row.work_ms, load.total.work_ms), rate(row.requests), size(Math.round(row.bytes))];
     const heads = ["Time", "Requests/s", "Bytes/s"];
     const clients = ranked(load);
@@ -135,17 +140,15 @@ function tiles({ mode, doubt, zxid, znodes, connections, data_bytes, disk_bytes,
     { class: "cards graphs" },
     tile("Health", "servers", doubt ? [dot, health] : claim(dot, health), !doubt && claim(dotted(roles, spare)), load && (backup_ms ? ["backup ", passed(backup_ms)] : "no backup")),
     tile("Size", "tree", zxid ? counted(znodes, "znode") : "–", load && zxid && `${size(data_bytes)} of data`, load && `${size(disk_bytes)} on disk`, load && (snapshot ? ["last snapshot ", passed(snapshot.time_ms)] : "no snapshot yet")),
-    load && tile("Load", "servers", `${rate(load.total.requests)} requests/s`, `${rate(load.total.writes)} writes/s`, `${number(load.total.slow_requests)} slow`),
-    tile("Clients", "sessions", zxid ? clients : "–", zxid && watches),
+    load && tile("Load", "servers", `${rate(load.total.requests)} requests/s`, `${rate(load.total.writes)} writes/s`, `${number(load.total.slow_requests)} slow`, without(load)),
+    tile("Clients", "sessions", zxid ? clients : "–", zxid && watches, load && without(load)),
   );
 }
 
 /** @param {any} found */
-function warnings({ warnings, load, health }) {
+function warnings({ warnings, health }) {
   const isFault = (/** @type {(fault: any) => boolean} */ test) => health.faults.some(test);
-  const servers = load?.servers ?? [];
   const lines = [
-    ...servers.filter((/** @type {any} */ each) => each.trouble && !isFault((fault) => fault.server_id === each.name)).map((/** @type {any} */ each) => [`Server ${each.name} ${each.trouble}, so its load is missing here.`]),
     ...health.notes.map((/** @type {string} */ note) => ["Warning: ", withCode(note)]),
     ...warnings.filter((/** @type {any} */ { kind, message }) => !isFault((fault) => fault.cause === message || (kind === "fork" && fault.kind === kind))).map((/** @type {any} */ { message, path, server }) => [server ? `Server ${server}: ` : "Warning: ", message, " ", path && h("a", { href: link({ view: "tree", path }) }, "Show it")]),
   ];
@@ -155,12 +158,19 @@ function warnings({ warnings, load, health }) {
 /** Return the clients by their load. A sum of many light sessions must not hide the heaviest one. @param {any} load @returns {any[]} */
 const ranked = (load) => load.clients.toSorted((/** @type {any} */ one, /** @type {any} */ other) => Number(one.kind === "others") - Number(other.kind === "others"));
 
-/** Name the client that the server found to stand out. @param {any} load */
+/** Return the client that causes nearly all of the load, unless the servers are all but idle. @param {any} load */
+function dominant(load) {
+  const [first] = ranked(load);
+  const isActive = first && first.kind !== "others" && (first.requests >= DOMINANT.requests || first.work_ms >= DOMINANT.work_ms);
+  return isActive && first.work_ms >= DOMINANT.share * load.total.work_ms ? first : null;
+}
+
+/** Name the busiest client: as an alarm if the server found it to stand out, and calmly if it only dominates. @param {any} load */
 function standout(load) {
-  const first = load.standout;
+  const first = load.standout ?? dominant(load);
   if (!first) return null;
   const share = ` ${load.minute_ms ? "caused" : "causes"} ${percent(first.work_ms, load.total.work_ms)} of the load`;
-  return h("div", { class: "notice standout" }, h("p", {}, h("strong", {}, clientName(first), share), described(first, load)), clientActions(first));
+  return h("div", { class: load.standout ? "notice standout" : "notice" }, h("p", {}, h("strong", {}, clientName(first), share, ...lacking(load)), described(first, load)), clientActions(first));
 }
 
 /** Point to the minute with the busiest client of the hour, if that was far busier than any is in the time shown. @param {any} load */
@@ -169,9 +179,12 @@ function peak(load) {
   const [first] = ranked(load);
   if (!top || top.time_ms === load.minute_ms || top.busiest.work_ms < 2 * (first?.work_ms ?? 0)) return null;
   const share = ` caused ${percent(top.busiest.work_ms, top.work_ms)} of the load`;
-  const said = h("p", {}, h("strong", {}, `At ${minute(top.time_ms)}, `, clientName(top.busiest), share), described(top.busiest, load));
+  const said = h("p", {}, h("strong", {}, `At ${minute(top.time_ms)}, `, clientName(top.busiest), share, ...lacking(top)), described(top.busiest, load));
   return h("div", { class: "notice peak" }, said, h("a", { class: "button", href: link({ tab: String(top.time_ms) }) }, "Show that minute"));
 }
+
+/** @param {any} period */
+const lacking = (period) => (period.silent?.length ? [", ", without(period)] : []);
 
 /** @param {any} client @param {any} load */
 const described = (client, load) => h("span", {}, dotted(`${rate(client.requests)} requests/s`, client.operation && ["mostly ", ...request(client)], client.identity, serverOf(client, load)));

@@ -1,8 +1,19 @@
 /** Keeps a view up to date without getting in the user's way. */
 import { fill } from "./dom.js";
-import { markFailure, markIfLate } from "./freshness.js";
+import { markFailure, markIfLate, markOld } from "./freshness.js";
 
 const PAUSE_MS = 2500;
+
+/** @type {Refresher[]} */
+const refreshers = [];
+
+/** Mark all that is not on the page as old. Call it before a view returns, whose figures were not kept up meanwhile. */
+export function markAbsentOld() {
+  for (const each of refreshers) if (!each.element.isConnected && each.drawn) markOld(each.element);
+}
+
+/** Read again all that is on the page. */
+export const renewShown = () => Promise.all(refreshers.filter((each) => each.element.isConnected && each.askedMs).map((each) => each.renew()));
 
 /** Fetches and draws a view's data, and does so again every few seconds while the view is shown. */
 export class Refresher {
@@ -17,31 +28,47 @@ export class Refresher {
     this.backoff = backoff;
     this.pauseMs = pauseMs;
     this.health = health;
-    this.drawnHealth = "";
+    /** The answer that is shown and its health, as JSON, or "". */
+    this.drawn = this.drawnHealth = "";
     this.element = element;
     this.ask = ask;
     this.draw = draw;
     this.turn = this.askedMs = this.nextMs = 0;
+    refreshers.push(this);
+  }
+
+  /** Empty the element, and ignore the answers that are under way. */
+  clear() {
+    this.turn++;
+    this.drawn = this.drawnHealth = "";
+    this.askedMs = this.nextMs = 0;
+    markFailure(this.element, null);
+    fill(this.element);
   }
 
   /** Only the latest call draws. @param {boolean} [mayWait] */
   async learn(mayWait = false) {
     const [turn, beginMs] = [++this.turn, performance.now()];
+    let { backoff } = this;
     this.askedMs = beginMs;
     this.nextMs = Infinity;
     try {
       const answer = await this.ask();
       if (turn !== this.turn) return;
       markFailure(this.element, null);
-      const health = JSON.stringify(this.health(answer));
-      if (mayWait && health === this.drawnHealth && this.isInUse()) return;
-      this.drawnHealth = health;
+      if (answer.silent?.length) backoff = 1; // the server has waited, not worked
+      const [said, health] = [JSON.stringify(answer), JSON.stringify([answer.silent, this.health(answer)])];
+      if (mayWait && (said === this.drawn || (health === this.drawnHealth && this.isInUse()))) return;
+      [this.drawn, this.drawnHealth] = [said, health];
       this.draw(answer);
     } catch (error) {
-      if (turn === this.turn) throw error;
+      if (turn !== this.turn) return;
+      if (!mayWait) this.drawn = this.drawnHealth = ""; // the caller shows the error in the figures' place
+      markFailure(this.element, this.drawn ? /** @type {Error} */ (error) : null);
+      if (!mayWait) throw error;
     } finally {
       const nowMs = performance.now();
-      if (turn === this.turn) this.nextMs = nowMs + Math.max(this.pauseMs, this.backoff * (nowMs - beginMs));
+      if (turn === this.turn) this.nextMs = nowMs + Math.max(this.pauseMs, backoff * (nowMs - beginMs));
     }
   }
 
@@ -53,24 +80,13 @@ export class Refresher {
     return isSelected || this.element.matches(":active");
   }
 
-  /** Refresh if it is due. */
-  hear() {
-    if (this.nextMs === Infinity && this.drawnHealth) markIfLate(this.element, this.askedMs);
-    if (this.element.isConnected && performance.now() > this.nextMs) this.renew();
+  /** Refresh if it is due. @param {number} [delayMs] how much longer than usual to pause */
+  hear(delayMs = 0) {
+    if (this.nextMs === Infinity && this.drawn) markIfLate(this.element, this.askedMs);
+    if (this.element.isConnected && performance.now() > this.nextMs + delayMs) this.renew();
   }
 
   renew() {
-    return this.learn(true).catch((error) => markFailure(this.element, this.drawnHealth ? error : null));
+    return this.learn(true);
   }
-}
-
-/** Like `fill`, but keep the focus and the scroll positions. @param {Element} element @param {...any} children */
-export function refill(element, ...children) {
-  const keyOf = (/** @type {Element} */ each) => each.getAttribute("href") ?? each.getAttribute("title") ?? each.textContent;
-  const controls = () => /** @type {HTMLElement[]} */ ([...element.querySelectorAll("a, button")]);
-  const focused = controls().find((each) => each === document.activeElement);
-  const scrolled = [...element.querySelectorAll(".scrolled")].map((each) => [each.scrollLeft, each.scrollTop]);
-  fill(element, ...children);
-  element.querySelectorAll(".scrolled").forEach((each, index) => scrolled[index] && each.scrollTo(scrolled[index][0], scrolled[index][1]));
-  if (focused) controls().find((each) => keyOf(each) === keyOf(focused))?.focus({ preventScroll: true });
 }

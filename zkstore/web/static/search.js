@@ -1,6 +1,7 @@
 import { apiGet, stream } from "./api.js";
 import { counted } from "./display.js";
 import { fill, h, icon } from "./dom.js";
+import { focusPane } from "./focus.js";
 import { go, here, link } from "./router.js";
 
 /** The search box, which searches all names and values as the user types. */
@@ -52,7 +53,14 @@ export class Search {
     const hit = isMissing && this.found.querySelector(".hit");
     if (hit) hit.click();
     else go({ view: "tree", path });
+    this.leave();
+  }
+
+  /** Close the results, and hand the keyboard back to the page, whose shortcuts do not work in a text field. */
+  leave() {
     this.found.hidden = true;
+    /** @type {HTMLElement | null} */ (document.activeElement)?.blur();
+    focusPane();
   }
 
   wait() {
@@ -91,8 +99,7 @@ export class Search {
 
   /** @param {{path: string, part: string}} each @param {string} text */
   hit(each, text) {
-    const close = () => (this.found.hidden = true);
-    return h("a", { class: "hit", href: link({ view: "tree", path: each.path }), onclick: close }, h("span", {}, marked(each.path, text)), each.part ? h("small", {}, marked(each.part, text)) : null);
+    return h("a", { class: "hit", href: link({ view: "tree", path: each.path }), onclick: () => this.leave() }, h("span", {}, marked(each.path, text)), each.part ? h("small", {}, marked(each.part, text)) : null);
   }
 
   /** Handle keys while the focus is in the list of results. @param {KeyboardEvent} event */
@@ -112,8 +119,7 @@ export class Search {
   press(event) {
     const hits = /** @type {HTMLElement[]} */ ([...this.found.querySelectorAll(".hit")]);
     if (event.key === "Escape") {
-      this.found.hidden = true;
-      this.input.blur();
+      this.leave();
     } else if (event.key === "ArrowDown" && hits.length) {
       event.preventDefault();
       hits[0].focus();

@@ -4,8 +4,10 @@ import { counted, duration, number, passed, rate, size, time } from "./display.j
 import { h, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { faultsShown, healthOf, OVERVIEW_BACKOFF, sentence } from "./faults.js";
+import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
-import { refill, Refresher } from "./refresh.js";
+import { Refresher } from "./refresh.js";
+import { silenceNotice, without } from "./unknown.js";
 
 const milliseconds = (/** @type {number} */ value) => `${value.toFixed(1)} ms`;
 const EVENTS = 12;
@@ -19,9 +21,9 @@ const GRAPHS = /** @type {const} */ ([
 /** The status of this server and its ensemble, with graphs of the last hour. */
 export class ServersView {
   constructor() {
-    this.element = h("section", { class: "pane wide", "aria-label": "Servers" });
-    const ask = () => Promise.all([apiGet("server"), apiGet("overview")]);
-    this.refresher = new Refresher(this.element, ask, ([found, overview]) => this.draw(found, overview), { backoff: OVERVIEW_BACKOFF, health: ([, overview]) => healthOf(overview) });
+    this.element = h("section", { class: "pane wide", "aria-label": "Servers" }, h("p", { class: "quiet" }, "Asking the servers …"));
+    const ask = () => Promise.all([apiGet("server"), apiGet("overview")]).then(([own, overview]) => ({ ...overview, own }));
+    this.refresher = new Refresher(this.element, ask, (overview) => this.draw(overview.own, overview), { backoff: OVERVIEW_BACKOFF, health: healthOf });
   }
 
   hear() {
@@ -41,12 +43,13 @@ export class ServersView {
       this.element,
       h("div", { class: "title" }, h("h1", {}, found.mode === "standalone" ? "Server" : "Servers"), h("span", { class: "tag" }, found.zxid ? claim(found.mode) : found.mode)),
       faultsShown(overview) ?? (health?.summary && h("p", { class: "quiet" }, claim(sentence(health.summary)))),
+      silenceNotice(overview, "So its state, its events and its load are unknown, also for the past hour."),
       load && h("div", { class: "cards graphs" }, GRAPHS.map(([name, field, said]) => hourChart(name, load, { value: (row) => row[field], said }, h("strong", {}, said(load.total[field]))))),
       found.members.length ? h("div", { class: "scrolled" }, members(found.members, load?.servers ?? [], health?.faults ?? [], states)) : null,
       figures.digests_differing
         ? h("p", { class: "alarm", role: "alert" }, `This server's tree differed from the leader's after ${counted(figures.digests_differing, "txn")}. The server's log names the znodes; the leader's tree has replaced them.`)
         : null,
-      events.length > 0 && recent(events),
+      events.length > 0 && recent(events, overview),
       found.members.length ? h("h2", {}, "This server") : null,
       h("dl", { class: "facts" }, [
         ["Znodes", found.znodes && number(found.znodes)],
@@ -64,10 +67,10 @@ export class ServersView {
   }
 }
 
-/** @param {any[]} events */
-function recent(events) {
+/** @param {any[]} events @param {import("./unknown.js").Silence} silence */
+function recent(events, silence) {
   const rows = events.slice(-EVENTS).reverse().map((each) => [time(each.time_ms), each.server_id, String(each.epoch), each.kind, each.text]);
-  return h("section", { class: "part", "aria-label": "Recent events" }, h("h2", {}, "Recent events"), table(["Time", "Server", "Epoch", "Event", "What happened"], rows, "events"));
+  return h("section", { class: "part", "aria-label": "Recent events" }, h("div", { class: "title" }, h("h2", {}, "Recent events"), without(silence)), table(["Time", "Server", "Epoch", "Event", "What happened"], rows, "events"));
 }
 
 /** Describe the disk usage. Until the first checkpoint, only the log holds the tree. @param {number} dataBytes @param {number} logBytes */
@@ -84,12 +87,13 @@ function members(found, loads, faults, states) {
     const fault = faults.find((each) => each.server_id === member.id);
     const state = states[member.id]; // null if the member has not answered, and undefined if it was not asked
     const lag = state?.lag ?? member.lag;
+    const blank = () => (load?.trouble || state === null ? h("span", { class: "unknown" }, "unknown") : "–");
     const cells = [
-      claim(state === null || (!state && isInStep === false) ? "–" : state?.mode || member.role),
-      state?.epoch || "–",
-      claim(fault ? `fault: ${fault.kind.replace("_", " ")}` : isInStep === null ? (load?.trouble ?? "–") : isInStep ? "in step" : "away, or catching up"),
-      claim(lag === null ? "–" : counted(lag, "txn")),
-      ...(load?.mode ? [number(load.connections), rate(load.requests), milliseconds(load.write_latency_ms), percent(load.cpu, 1)] : Array(4).fill("–")),
+      claim(state === null || (!state && isInStep === false) ? blank() : state?.mode || member.role),
+      state?.epoch || blank(),
+      claim(fault ? `fault: ${fault.kind.replace("_", " ")}` : isInStep === null || state === null ? blank() : isInStep ? "in step" : "away, or catching up"),
+      claim(lag === null || state === null ? blank() : counted(lag, "txn")),
+      ...(load?.mode ? [number(load.connections), rate(load.requests), milliseconds(load.write_latency_ms), percent(load.cpu, 1)] : Array.from({ length: 4 }, blank)),
       member.client_address || "–",
       member.peer_address || "–",
     ];

@@ -3,10 +3,12 @@ import { meter } from "./charts.js";
 import { clientAddress, counted, duration, number, passed, rate, size } from "./display.js";
 import { button, fill, h, table } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
+import { refill } from "./focus.js";
 import { claim } from "./freshness.js";
 import { askLimits, clientActions, limitsShown } from "./limits.js";
-import { refill, Refresher } from "./refresh.js";
+import { Refresher } from "./refresh.js";
 import { link } from "./router.js";
+import { silenceNotice, unknown, without } from "./unknown.js";
 
 const ROWS = 100;
 
@@ -22,7 +24,7 @@ export class SessionsView {
     this.above = h("div", { class: "part" });
     this.limits = h("div", { class: "part" });
     this.list = h("div", { class: "part" });
-    this.count = h("span", { class: "quiet" });
+    this.count = h("span", { class: "quiet" }, "Asking the servers …");
     this.typing = 0;
     /** The rows that are shown. @type {any[]} */
     this.rows = [];
@@ -32,8 +34,9 @@ export class SessionsView {
     };
     const filter = h("input", { type: "search", class: "filter", placeholder: "Filter by address, session or user", "aria-label": "Filter the sessions", oninput });
     this.parts = [h("div", { class: "title" }, h("h1", {}, "Sessions"), this.count, filter), this.above, this.list, this.limits];
-    const ask = () => Promise.all([apiGet("sessions", this.query), askLimits()]);
-    this.refresher = new Refresher(this.element, ask, ([found, limits]) => this.draw(found, limits), { health: ([found]) => [found.troubles, Boolean(found.selected)] });
+    fill(this.element, this.parts);
+    const ask = () => Promise.all([apiGet("sessions", this.query), askLimits()]).then(([found, limits]) => ({ ...found, limits }));
+    this.refresher = new Refresher(this.element, ask, (found) => this.draw(found), { health: (found) => found.absence });
   }
 
   hear() {
@@ -66,15 +69,16 @@ export class SessionsView {
     return [...kept, ...unplaced.values()];
   }
 
-  /** @param {any} found @param {any[]} limits */
-  draw({ sessions, selected, total, matching, first, work_ms, troubles }, limits) {
+  /** @param {any} found */
+  draw(found) {
+    const { sessions, selected, total, matching, first, limits } = found;
     const { session, sort, order, filter } = this.query;
     if (!this.element.contains(this.list)) fill(this.element, this.parts);
-    fill(this.count, claim(filter ? `${number(matching)} of ${number(total)}` : counted(total, "session")));
+    refill(this.count, claim(filter ? `${number(matching)} of ${number(total)}` : counted(total, "session"), " ", found.may_lack_sessions && unknown(found, "· local sessions")));
     refill(
       this.above,
-      troubles.map((/** @type {string} */ trouble) => h("p", { class: "alarm" }, `${trouble}, so its clients lack their details.`)),
-      selected ? card(selected) : session && h("p", { class: "quiet box" }, `Session ${session} `, claim("has ended.")),
+      silenceNotice(found, `So the connections and the load of its clients are unknown${found.may_lack_sessions ? ", and its local sessions are not listed" : ""}.`),
+      selected ? card(selected, found) : session && h("p", { class: "quiet box" }, absence(session, found)),
     );
     this.rows = this.steadied(sessions);
     refill(this.limits, limitsShown(limits));
@@ -87,39 +91,47 @@ export class SessionsView {
     refill(
       this.list,
       this.rows.length
-        ? table([...heads, ""], this.rows.map((each) => cells(each, work_ms)), "figures sessions")
-        : h("p", { class: "quiet box" }, claim(total ? "No session matches." : "No client has a session.")),
+        ? table([...heads, ""], this.rows.map((each) => cells(each, found)), "figures sessions")
+        : h("p", { class: "quiet box" }, claim(total ? "No session matches" : "No client has a session", found.silent?.length ? [", ", without(found)] : "", ".")),
       matching > ROWS && h("div", { class: "actions further period" }, turn("Previous", first - ROWS), `${number(first + 1)} to ${number(first + sessions.length)}`, turn("Next", first + ROWS)),
     );
   }
 }
 
+/** Say why a session is not listed. @param {string} session @param {any} found */
+function absence(session, found) {
+  if (found.absence === "invalid") return `"${session}" is not a session id. An id looks like 0x100003a2b4c0007.`;
+  return [`Session ${session} `, found.absence === "unknown" ? [unknown(found, "is"), ". It may be alive there."] : claim("has ended, or never existed.")];
+}
+
 /** @param {any} session */
 const actions = ({ session, host, names }) => clientActions({ session, host, identity: names[0] });
 
-/** @param {any} each @param {number} workMs the work of all sessions */
-function cells(each, workMs) {
+/** @param {any} each @param {any} found */
+function cells(each, found) {
   const { load } = each;
-  const name = h("a", { href: link({ tab: each.session, at: "" }) }, each.address ? clientAddress(each.address) : "no known connection");
+  const lack = !each.address && !each.has_left && unknown(found, "connection");
+  const blank = lack ? () => h("span", { class: "unknown", title: lack.textContent }, "unknown") : () => "";
+  const name = h("a", { href: link({ tab: each.session, at: "" }) }, each.address ? clientAddress(each.address) : lack || "no known connection");
   return [
     [name, " ", each.is_delayed && h("span", { class: "tag deleted" }, "limited"), h("small", { class: "zxid" }, each.session)],
     each.names.join(", "),
-    each.server,
-    ...(load ? [meter(load.work_ms, workMs), rate(load.requests), size(Math.round(load.bytes)), rate(load.events), number(Math.round(load.watches))] : Array(5).fill("")),
+    each.server ?? blank(),
+    ...(load ? [meter(load.work_ms, found.work_ms), rate(load.requests), size(Math.round(load.bytes)), rate(load.events), number(Math.round(load.watches))] : Array.from({ length: 5 }, blank)),
     number(each.ephemerals_count),
     passed(each.since_ms),
     each.has_left ? h("small", { class: "left" }, "no longer listed") : actions(each),
   ];
 }
 
-/** @param {any} session */
-function card(session) {
-  const where = session.address ? `from ${clientAddress(session.address)} to server ${session.server}, ` : "no known connection";
+/** @param {any} session @param {import("./unknown.js").Silence} silence */
+function card(session, silence) {
+  const where = session.address ? `from ${clientAddress(session.address)} to server ${session.server}, ` : (unknown(silence, "Its connection and watches are") ?? "no known connection");
   return h(
     "article",
     { class: "card selected", "aria-label": session.session },
     h("div", { class: "title" }, h("h2", {}, session.session), h("a", { href: link({ tab: "" }) }, "Close"), actions(session)),
-    h("p", {}, [...session.names, where].join(", "), passed(session.since_ms)),
+    h("p", {}, session.names.map((/** @type {string} */ name) => `${name}, `), where, passed(session.since_ms)),
     h("p", { class: "quiet" }, session.timeout_ms ? `expires after ${duration(session.timeout_ms)} of silence` : "local to its server", session.latency_ms !== null && ` · replies take ${session.latency_ms.toFixed(1)} ms on average`),
     h("div", { class: "halves" }, paths("owns", session.ephemerals, session.ephemerals_count), paths("watches", session.watches, session.watches_count)),
   );

@@ -1,4 +1,5 @@
 import { fill, h } from "./dom.js";
+import { rememberFocus } from "./focus.js";
 
 /**
  * A virtualised list of any length: only the visible rows exist in the DOM. All rows have the same height.
@@ -17,7 +18,6 @@ export class VirtualList {
   constructor({ height, row, seen, props = {} }) {
     this.height = height;
     this.count = 0;
-    this.first = 0;
     this.scrolled = 0;
     this.room = 0;
     this.inset = 0;
@@ -74,11 +74,9 @@ export class VirtualList {
     const first = Math.max(0, Math.floor(this.scrolled / this.height) - 4);
     const last = Math.min(this.count, first + Math.ceil((this.room || screen.height) / this.height) + 8);
     this.rows.style.paddingTop = `${first * this.height}px`;
-    const focused = [...this.rows.children].indexOf(/** @type {Element} */ (document.activeElement));
+    const restoreFocus = rememberFocus(this.rows);
     fill(this.rows, Array.from({ length: Math.max(0, last - first) }, (_, at) => this.makeRow(first + at)));
-    // The focused row was just recreated, so restore the focus for keyboard users.
-    if (focused >= 0) /** @type {HTMLElement | undefined} */ (this.rows.children[this.first + focused - first])?.focus({ preventScroll: true });
-    this.first = first;
+    restoreFocus();
     this.seen?.(first, last);
   }
 

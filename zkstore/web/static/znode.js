@@ -8,7 +8,9 @@ import { button, fill, h, icon } from "./dom.js";
 import { editAcl } from "./edit_acl.js";
 import { edit } from "./edit_data.js";
 import { closed, fillOrExplain } from "./fallbacks.js";
+import { redraw, refill } from "./focus.js";
 import { FORMATS, recognise, show } from "./formats.js";
+import { markFailure } from "./freshness.js";
 import { HostsPanel } from "./hosts.js";
 import { panel } from "./recipes.js";
 import { here, link, ROOT_TAB } from "./router.js";
@@ -57,12 +59,13 @@ export class ZnodePane {
       if (turn !== this.asked) return;
       this.znode = znode;
       this.readAt = askedAt;
-      this.draw(place, znode);
+      redraw(this.element, () => this.draw(place, znode));
     } catch (error) {
       if (turn !== this.asked) return;
       this.znode = null;
-      this.drawMissing(place, /** @type {any} */ (error));
+      redraw(this.element, () => this.drawMissing(place, /** @type {any} */ (error)));
     }
+    markFailure(this.element, null);
   }
 
   /**
@@ -76,7 +79,8 @@ export class ZnodePane {
     setTimeout(() => (this.isRenewing = false), 1000);
     const askedAt = performance.now();
     const znode = await apiGet("znode", { path: old.path }).catch(() => null);
-    if (!znode || asked !== this.asked) return; // a deletion has its own event
+    if (!znode) return; // a deletion has its own event
+    if (asked !== this.asked || old !== this.znode) return; // another znode is shown by now, or is about to be
     const isOther = ["czxid", "mzxid", "acl_version"].some((name) => znode.stat[name] !== old.stat[name]);
     if (isOther) return this.show(here()); // no event would follow once we register this Stat
     this.znode = znode;
@@ -101,8 +105,6 @@ export class ZnodePane {
     const [name] = place.tab.split("-"); // A zxid may follow.
     const tab = name in TABS ? name : "";
     const body = h("div", { class: "tab-body", role: "tabpanel" });
-    const controls = () => /** @type {HTMLElement[]} */ ([...this.element.querySelectorAll(".actions > .button, .tabs a")]);
-    const focused = controls().find((each) => each === document.activeElement)?.textContent;
     // The hosts stay in the page, because moving them would drop their focus and selection whenever a push arrives.
     const hosts = this.hosts.element;
     for (const each of [...this.element.children]) if (each !== hosts) each.remove();
@@ -126,13 +128,12 @@ export class ZnodePane {
         ),
       ),
     );
-    controls().find((each) => each.textContent === focused)?.focus();
     const draw = /** @type {Record<string, () => any>} */ ({
       "": () => {
         const figures = facts(znode);
-        this.renewed = (now) => fill(figures, ...facts(now).children);
+        this.renewed = (now) => refill(figures, ...facts(now).children);
         this.use.turnTo(znode.path, place.at);
-        if (znode.stat.num_children) this.use.learn().catch(() => {});
+        if (znode.stat.num_children || znode.session || this.use.element.childElementCount) this.use.refresher.renew();
         const done = value(body, znode, place.at, figures, this.chosen);
         body.prepend(this.use.element);
         return done;
@@ -327,7 +328,7 @@ function facts(znode) {
     fact("Version", number(stat.version), stat.acl_version > 0 ? `ACL version ${number(stat.acl_version)}` : ""),
     // These versions are not always change counts: for the root and /zookeeper they start below zero.
     fact("Children", number(stat.num_children), stat.children_version > 0 ? `cversion ${number(stat.children_version)}` : "", moment("pzxid", stat.pzxid)),
-    znode.watched_by ? fact("Watched by", "", h("a", { href: link({ view: "sessions", path: "/", at: "", tab: znode.watched_by.first }) }, counted(znode.watched_by.count, "session"))) : [],
+    znode.watched_by ? fact("Watched by", "", h("a", { href: link({ view: "sessions", path: "/", at: "", tab: znode.watched_by.first }) }, counted(znode.watched_by.count, "session")), "of this server") : [],
   ].flat());
 }
 
