@@ -1,7 +1,7 @@
 import { about } from "./about.js";
 import { apiGet, bytes } from "./api.js";
 import { aclDifference, rowsShown } from "./diff.js";
-import { ago, clientAddress, exactTime, time, zxidBefore } from "./display.js";
+import { clientAddress, exactTime, passed, time, zxidBefore } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { fillOrExplain } from "./fallbacks.js";
 import { recognise, show } from "./formats.js";
@@ -21,44 +21,81 @@ const DONE = /** @type {Record<string, string>} */ ({
 /** The tab of a znode's history that shows one txn. @param {string} zxid */
 export const versionTab = (zxid) => `history-${zxid}`;
 
-/** Render a znode's versions on the left, and on the right the txn that the URL names, or else the newest. @param {HTMLElement} body @param {string} path */
+/** A znode's versions on the left, and the chosen one's change on the right. */
+class Versions {
+  /** @param {string} path */
+  constructor(path) {
+    this.path = path;
+    this.zxid = "";
+    /** @type {Map<string, HTMLElement>} */
+    this.items = new Map();
+    this.list = h("div", { class: "version-list", role: "group", "aria-label": "Versions" });
+    this.compared = h("div");
+    this.element = h("div", { class: "versions" }, this.list, this.compared);
+  }
+
+  /** List the versions that are not listed yet. @param {any[]} found newest first */
+  add(found) {
+    for (const version of found.filter((each) => !this.items.has(keyOf(each))).reverse()) {
+      const onclick = () => {
+        keep(version.zxid);
+        this.choose(version);
+      };
+      const item = h(
+        "button",
+        { type: "button", class: version.what === "deleted" ? "version deleted" : "version", "aria-pressed": false, onclick },
+        h("strong", {}, version.what === "data" ? `Version ${version.version}${version.is_trial ? ", by a trial" : ""}` : (DONE[version.what] ?? version.what)),
+        h("time", { title: exactTime(version.time_ms) }, version.time_ms ? [`${time(version.time_ms)} · `, passed(version.time_ms)] : "before the history begins"),
+        who(version),
+      );
+      this.items.set(keyOf(version), item);
+      if (version.found_at) this.list.append(item);
+      else this.list.prepend(item);
+    }
+  }
+
+  /** @param {any} version */
+  async choose(version) {
+    this.zxid = version.zxid;
+    for (const [key, item] of this.items) item.ariaPressed = String(key === keyOf(version));
+    const shown = h("div", { class: "compared" }, h("p", { class: "quiet" }, "Reading the history …"));
+    fill(this.compared, shown); // Nobody must press the buttons of the previous version meanwhile.
+    await fillOrExplain(shown, "this znode's history", async () => fill(shown, await changeShown(this.path, version)));
+  }
+
+  scrollToChosen() {
+    const chosen = this.list.querySelector("[aria-pressed=true]");
+    if (chosen) this.list.scrollTop = chosen.offsetTop - this.list.firstChild.offsetTop - this.list.clientHeight / 3;
+  }
+}
+
+/** One txn may change a znode several times. @param {any} version */
+const keyOf = ({ zxid, what, version }) => `${zxid} ${what} ${version}`;
+
+/** What was rendered last. @type {Versions | null} */
+let last = null;
+// Data may be erased or closed while the user is elsewhere.
+addEventListener("hashchange", ({ oldURL, newURL }) => oldURL !== newURL && (last = null));
+
+/** Render a znode's history, with the txn that the URL names, or else the newest. @param {HTMLElement} body @param {string} path */
 export async function versions(body, path) {
-  fill(body, h("p", { class: "quiet" }, "Reading the history …"));
+  const [, named] = here().tab.split("-");
+  // A newer change only adds to the list, so that the user can go on reading.
+  const kept = last?.path === path && last.zxid === named && last.compared.querySelector(".actions") ? last : null;
+  const shown = (last = kept ?? new Versions(path));
+  const older = h("p", { class: "quiet", hidden: true }, "There are older versions. ", h("code", {}, "zkstore inspect DIR history PATH"), " lists them all.");
+  fill(body, kept ? [kept.element, older] : h("p", { class: "quiet" }, "Reading the history …"));
+  kept?.scrollToChosen();
   const { versions: found, is_cut: isCut } = await apiGet("versions", { path });
   if (!found.length) return fill(body, h("p", { class: "quiet box" }, "You may not see this znode's history, because its earlier ACL did not let you read it."));
-  const compared = h("div");
-  const items = found.map((/** @type {any} */ version) =>
-    h(
-      "button",
-      {
-        type: "button",
-        class: version.what === "deleted" ? "version deleted" : "version",
-        onclick: () => {
-          keep(version.zxid);
-          choose(version);
-        },
-      },
-      h("strong", {}, version.what === "data" ? `Version ${version.version}${version.is_trial ? ", by a trial" : ""}` : (DONE[version.what] ?? version.what)),
-      h("time", { title: exactTime(version.time_ms) }, version.time_ms ? `${time(version.time_ms)} · ${ago(version.time_ms)}` : "before the history begins"),
-      who(version),
-    ),
-  );
-  const choose = async (/** @type {any} */ version) => {
-    found.forEach((/** @type {any} */ each, /** @type {number} */ at) => items[at].setAttribute("aria-pressed", String(each === version)));
-    const shown = h("div", { class: "compared" }, h("p", { class: "quiet" }, "Reading the history …"));
-    fill(compared, shown); // The buttons of the version before must not wait for a press meanwhile.
-    await fillOrExplain(shown, "this znode's history", async () => fill(shown, await changeShown(path, version)));
-  };
-  const list = h("div", { class: "version-list", role: "group", "aria-label": "Versions" }, items);
-  fill(
-    body,
-    h("div", { class: "versions" }, list, compared),
-    isCut ? h("p", { class: "quiet" }, "There are older versions. ", h("code", {}, "zkstore inspect DIR history PATH"), " lists them all.") : null,
-  );
-  const [, named] = here().tab.split("-");
+  older.hidden = !isCut;
+  shown.add(found);
+  if (kept) return;
+  fill(body, shown.element, older);
   const wanted = found.find((/** @type {any} */ version) => (named ? version.zxid === named : !version.is_trial));
-  if (wanted) list.scrollTop = items[found.indexOf(wanted)].offsetTop - items[0].offsetTop - list.clientHeight / 3;
-  await choose(wanted ?? (named ? { zxid: named } : found[0])); // A txn may be older than the listed ones.
+  const chosen = shown.choose(wanted ?? (named ? { zxid: named } : found[0])); // A txn may be older than the listed ones.
+  shown.scrollToChosen();
+  await chosen;
 }
 
 /** Name a txn in the URL, so that neither a reload nor a newer change replaces it. @param {string} zxid */
