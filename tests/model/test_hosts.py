@@ -111,3 +111,13 @@ def test_a_member_that_keeps_up_with_a_busy_writer_is_never_behind():
 def test_a_member_with_a_turn_is_never_behind():
     turn = {"/hosts/trials": file(5), "/hosts/trials/turn-a1": file(5, owner=9)}
     assert set(states([(0, 5, 4), (60, 5, 4)], others=turn)) == {"in a trial"}
+
+
+def test_a_later_state_of_a_group_decodes_only_its_new_reports_and_keeps_no_old_one():
+    damaged = {"/hosts/damaged": (b"?", stat(100, owner=SESSION))}
+    earlier = group(FOLLOWER, OLD, others=damaged).after(None)
+    plain = group(FOLLOWER, PROGRAM, others=damaged)
+    later = plain.after(earlier)
+    assert later.reports()["/hosts/m0"] is earlier.reports()["/hosts/m0"]
+    assert OLD.encode() not in later.decoded
+    assert (SHOP.judge(later), later.members()) == (SHOP.judge(plain), plain.members())

@@ -81,6 +81,7 @@ class LiveTables:
         self._patience = Patience()
         self._judged: tuple[dict[str, Znode], dict[str, Znode]] = ({}, {})
         self._subtree: Subtree | None = None
+        self._group: Group | None = None
         self._last: Table | None = None
 
     def __aiter__(self) -> LiveTables:
@@ -104,7 +105,8 @@ class LiveTables:
             path = self._tree.path
             above = await _read_if_possible(self._client, parent_of(path))
             subtree = subtree_of(self._client, path, above | tree, await self._client.retry(self._tree.unreadable))
-        table = subtree.judge(await _group_of(self._client, self._members.path, members))
+        self._group = (await _group_of(self._client, self._members.path, members)).after(self._group)
+        table = subtree.judge(self._group)
         self._subtree, self._judged = subtree, (tree, members)
         return self._patience.apply(table, anyio.current_time())
 
@@ -127,6 +129,8 @@ async def wait_for_arrival(client: Client, subtree: Subtree, group: str, count: 
 
 def _arrival_of(client: Client, table: Table) -> Arrival:
     """Name the group and its reports as the user has, without the chroot."""
+    if not client._chroot.prefix:
+        return table.arrival()
     to_user = client._chroot.to_user
     rows, unrelated = (
         [row._replace(znode=to_user(row.znode.encode())) for row in some] for some in (table.rows, table.unrelated)
@@ -146,12 +150,11 @@ async def watch_group(client: Client, group: str) -> AsyncIterator[LiveGroup]:
 class LiveGroup:
     """A group with its trials. `now` and its `members` change only in `sync` and `wait`, which may be cancelled."""
 
-    now: Group
-    members: dict[str, Report]
-
     def __init__(self, client: Client, mirror: Mirror) -> None:
         self._client = client
         self._mirror = mirror
+        self.now = Group(_on_server(client, mirror.path), {})
+        self.members: dict[str, Report] = {}
         self._seen: dict[str, Znode] = {}
         self._is_woken = False
 
@@ -175,7 +178,7 @@ class LiveGroup:
 
     async def _look(self) -> None:
         znodes = self._mirror.snapshot()
-        self.now = await _group_of(self._client, self._mirror.path, znodes)
+        self.now = (await _group_of(self._client, self._mirror.path, znodes)).after(self.now)
         self._seen, self.members = znodes, self.now.members()
 
 

@@ -5,11 +5,11 @@ on. A member that follows an unrelated path does not count either way. All paths
 """
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
-from functools import cache, lru_cache
+from functools import cache
 from typing import Final, NamedTuple
 
 from zkstore.model import trials
@@ -20,8 +20,6 @@ from zkstore.model.trials import Record
 
 GRACE_S: Final = 2.0
 """How long a member may be late before it is behind. A program may write into the subtree all the time."""
-
-_REPORTS_CACHED: Final = 4096
 
 
 class Progress(Enum):
@@ -117,11 +115,13 @@ class Group(NamedTuple):
     Attributes:
         znodes: the readable ones at and below `path`.
         hides_trials: whether `GROUP/trials` exists, but is unreadable.
+        decoded: the values that `reports` need not decode again.
     """
 
     path: str
     znodes: Znodes
     hides_trials: bool = False
+    decoded: Mapping[bytes | None, Report | str] = frozendict()
 
     def children(self) -> list[str]:
         prefix = self.path.rstrip("/") + "/"
@@ -133,15 +133,24 @@ class Group(NamedTuple):
             return 0
         return max(0, self.znodes[self.path][1].num_children - len(self.children()) - self.hides_trials)
 
+    def reports(self) -> dict[str, Report | str]:
+        """Return the report in each ephemeral child, or why it holds none."""
+        znodes = ((path, *self.znodes[path]) for path in self.children())
+        return {path: self.decoded.get(data) or _decode(data) for path, data, stat in znodes if stat.ephemeral_owner}
+
+    def after(self, earlier: Group | None) -> Group:
+        """Decode the reports, except those that an earlier state has. A pusher looks at all whenever one changes."""
+        reports = self._replace(decoded=earlier.decoded if earlier else {}).reports()
+        return self._replace(decoded={self.znodes[path][0]: report for path, report in reports.items()})
+
     def members(self) -> dict[str, Report]:
         """Return the valid reports by their ids, or by their paths if they have none, the longest member first.
 
         A member that has given up a session has two reports until that one expires. The newer one counts.
         """
         found = {}
-        for path in sorted(self.children(), key=lambda path: self.znodes[path][1].czxid):
-            data, stat = self.znodes[path]
-            if stat.ephemeral_owner and (report := _report_or_none(data)):
+        for path, report in sorted(self.reports().items(), key=lambda each: self.znodes[each[0]][1].czxid):
+            if isinstance(report, Report):
                 found[report.id or path] = report
         return found
 
@@ -161,12 +170,11 @@ class Group(NamedTuple):
         return bool(report.id) and trials.turn_path(self.path, report.id) in self.znodes
 
 
-@lru_cache(maxsize=_REPORTS_CACHED)  # A pusher looks at all reports whenever one has changed.
-def _report_or_none(data: bytes | None) -> Report | None:
+def _decode(data: bytes | None) -> Report | str:
     try:
         return Report.decode(data)
-    except ValueError:
-        return None
+    except ValueError as error:
+        return str(error)
 
 
 class Table(NamedTuple):
@@ -275,15 +283,11 @@ class Subtree:
     def judge(self, group: Group) -> Table:
         """Judge each member. None is OVERDUE yet; `Patience` decides that."""
         table = Table(group.path, [], [], group.unreadable_count())
-        for path in sorted(group.children()):
-            data, stat = group.znodes[path]
-            if not stat.ephemeral_owner:
+        for path, report in sorted(group.reports().items()):
+            if isinstance(report, str):
+                table.rows.append(Row(path, None, Progress.DONE, report))
                 continue
-            try:
-                report = Report.decode(data)
-            except ValueError as error:
-                table.rows.append(Row(path, None, Progress.DONE, str(error)))
-                continue
+            stat = group.znodes[path][1]
             row = Row(path, report, Progress.UNKNOWN, report.problem, report.runs, group.has_turn(report))
             if is_within(report.path, self.top):
                 table.rows.append(self._judged(row, report, stat, report.path))
