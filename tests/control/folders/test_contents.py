@@ -1,6 +1,7 @@
 """Which files a follower makes of a subtree."""
 
 from collections import Counter
+from typing import Any
 
 import pytest
 
@@ -66,7 +67,9 @@ def test_nothing_below_a_pushed_file_counts() -> None:
     below = {"/t/a/lock": listing.encode("x"), "/t/a/lock/y": b"zkstore folder 99\n", "/t/a/" + "n" * 256: b""}
     znodes = subtree({"/t": listing.encode("a"), "/t/a": b"1", "/t/a.b": b"2", "/t/a/hidden": b"", **below})
     del znodes["/t/a/hidden"]
-    assert contents_of(znodes, "/t", is_file=False) == Contents({b"a": b"1", b"a.b": b"2"})
+    assert contents_of(znodes, "/t", is_file=False) == Contents(
+        {b"a": b"1", b"a.b": b"2"}, lockable=frozenset({"/t/a"})
+    )
 
 
 def test_a_pushed_folder_that_has_lost_its_listing_stays_a_folder() -> None:
@@ -123,3 +126,32 @@ def test_an_offer_below_a_lock_leaves_the_locked_file_as_it_is() -> None:
 def test_an_offer_that_leaves_nothing_to_follow_is_refused(offered: Offered, is_file: bool, problem: str) -> None:
     with pytest.raises(ClientError, match=problem):
         contents_of(subtree({"/t": b"1"}), "/t", is_file=is_file, offered=offered)
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_lock"),
+    [
+        ({"/t/a/locks/1": b"web1"}, True),
+        ({"/t/a/locks": ...}, True),
+        ({}, True),
+        ({"/t/a": b"2"}, False),
+        ({"/t/a": ..., "/t/a/locks": ...}, False),
+        ({"/t/a/locks/1": b"web1", "/t/ab": b"1"}, False),
+        ({"/t/empty/value": b"1"}, False),
+        ({"/t/unlisted/lock": b""}, False),
+    ],
+)
+def test_only_what_is_below_a_pushed_file_with_a_value_counts_as_a_lock(changes: dict[str, Any], is_lock: bool) -> None:
+    values = {
+        "/t": listing.encode(["a", "empty"]),
+        "/t/a": b"1",
+        "/t/a/locks": b"",
+        "/t/empty": b"",
+        "/t/unlisted": b"1",
+    }
+    own = subtree(values)
+    later = subtree({path: data for path, data in (values | changes).items() if data is not ...})
+    later |= {path: znode for path, znode in own.items() if later.get(path) == znode}  # A mirror keeps such objects.
+    contents = contents_of(own, "/t", is_file=False)
+    assert contents.differ_only_in_locks(own, later) == is_lock
+    assert (contents_of(later, "/t", is_file=False) == contents) == is_lock

@@ -50,6 +50,27 @@ def test_all_of_a_version_is_synced_before_the_link_points_to_it(
         assert [name for name, _ in synced] == ["new", "d", "b", f"{version.name}.digest"]
 
 
+def test_each_of_many_files_is_synced_and_one_failure_leaves_no_version(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files: Files = {b"%d" % number: b"1" for number in range(100)}
+    synced: list[str] = []
+
+    def sync_file(path: Path) -> None:
+        if path.name == "bad":
+            raise OSError(errno.EIO, "Input/output error")
+        synced.append(path.name)
+
+    monkeypatch.setattr(versions_, "sync_file", sync_file)
+    with Versions(tmp_path / "live", 0o600) as versions:
+        with pytest.raises(OSError, match="Input/output"):
+            versions.add(files | {b"bad": b"1"})
+        assert names_in(tmp_path / ".live.zkstore") == []
+        synced.clear()
+        version = versions.add(files)
+    assert sorted(synced[:-1]) == names_in(version)
+
+
 def test_only_the_same_bytes_with_the_same_mode_are_current(tmp_path: Path) -> None:
     with Versions(tmp_path / "live", 0o600) as versions:
         assert not versions.is_current(FILES)

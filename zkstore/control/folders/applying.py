@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -74,7 +75,7 @@ class Applier:
     async def update(self, files: Files, name: str) -> Outcome:
         """Check the files of a state, and switch to them, unless they are live already."""
         try:
-            if await in_thread(self._versions.is_current, files):
+            if await in_thread(partial(self._versions.is_current, files, is_verified=files is self.files)):
                 self.files = files
             else:
                 await self._check(files)

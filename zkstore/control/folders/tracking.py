@@ -61,6 +61,7 @@ class Tracker:
         self._is_file = is_file
         self._readings = Readings(mirror)
         self._reading: Reading | None = None
+        self._computed: tuple[Reading, Contents] | None = None  # the last state that gave files without an offer
         self._settling = Settling()
         self._told_missing: frozenset[str] = frozenset()
         self._retry_s: float = RETRY_S_MIN
@@ -120,17 +121,25 @@ class Tracker:
         return reading, contents
 
     def _contents(self, reading: Reading, offered: Offered) -> Contents | ClientError:
-        try:
-            return contents_of(reading.snapshot.znodes, self._mirror.path, is_file=self._is_file, offered=offered)
-        except ClientError as error:
-            return error
+        """While at most locks change, this returns the same object, which spares an attempt most of its work."""
+        znodes = reading.snapshot.znodes
+        earlier, contents = self._computed if self._computed and offered == NO_OFFER else (None, None)
+        if not (earlier and contents and contents.differ_only_in_locks(earlier.snapshot.znodes, znodes)):
+            try:
+                contents = contents_of(znodes, self._mirror.path, is_file=self._is_file, offered=offered)
+            except ClientError as error:
+                return error
+        if offered == NO_OFFER:
+            self._computed = reading, contents
+        return contents
 
     # --- attempts ---------------------------------------------------------------------------------
 
     async def attempt(self) -> tuple[Reading, str]:
         """Apply the newest state. Return it with the problem."""
         reading, contents = await self._next_to_apply(NO_OFFER)
-        pushed = await self._reporter.version_of(reading)
+        is_applied = isinstance(contents, Contents) and contents.files is self._applier.files
+        pushed = self._reporter.pushed if is_applied else await self._reporter.version_of(reading)
         outcome = await self._update(contents, f"the state of zxid {reading.snapshot.zxid:#x}", pushed)
         return reading, await self._finish(outcome)
 
