@@ -49,10 +49,7 @@ async def missing_parents(client: Operations, path: str) -> list[str]:
 
 async def exists(client: Operations, path: str) -> bool:
     """Return whether a znode exists, even if the client may not read it."""
-    try:
-        return await client.exists(path) is not None
-    except NoAuthError:
-        return True
+    return path in await acls_of(client, [path])
 
 
 async def acl_of(client: Operations, path: str) -> tuple[Acl, ...]:

@@ -176,13 +176,14 @@ class WriteApi:
             raise single.ConflictError(f"{path} needs an ACL of its own, because {error.reason}") from None
 
     async def _preview_create(self, request: Request) -> Any:
-        """Tell which ACL a child of `path` gets by default, and what the open ACL would open.
+        """Tell which ACL a child of `path` gets by default, and whether the open ACL, or `acl`, would open more.
 
         `parent` is `path` or its nearest existing ancestor. `needs_acl` says why there is no default, or is empty.
         """
         client, user = await self._app.client(request)
+        given = await parameters.body(request)
         parent = ""
-        for name in parameters.text_path(await parameters.body(request)).split("/")[1:]:
+        for name in parameters.text_path(given).split("/")[1:]:
             if self._app.trees.current_record(f"{parent}/{name}".encode()) is None:
                 break
             parent += f"/{name}"
@@ -192,7 +193,10 @@ class WriteApi:
         except new_acls.AclNeededError as error:
             acl, needs_acl = CREATOR_ACL, "" if self._app.inherits_acl else error.reason
         found = {"parent": parent, "acl": values.acl_value(acl), "needs_acl": needs_acl}
-        return self._done(request, user, found | {"is_protected": bool(opens(OPEN_ACL, acl))})
+        is_more_open = "acl" in given and bool(opens(parameters.acl_of(given), acl))
+        return self._done(
+            request, user, found | {"is_protected": bool(opens(OPEN_ACL, acl)), "is_more_open": is_more_open}
+        )
 
     async def _set(self, request: Request) -> Any:
         given = await parameters.body(request)

@@ -7,9 +7,6 @@ import { RIGHTS } from "./writes.js";
 
 /** @typedef {import("./writes.js").Entry} Entry */
 
-/** @param {Entry[]} acl */
-const publicRights = (acl) => new Set(acl.flatMap(({ scheme, may }) => (scheme === "world" ? may : [])));
-
 /**
  * Return the controls, and the functions that update and read them.
  * @param {string} selected the parent at first @param {Entry[]} [own] an ACL to preselect, unless it is more open than the parent's
@@ -48,14 +45,13 @@ export function newAcl(selected, own) {
   /** Offer the ACLs for a child of `path`. @param {string} path */
   const ask = async (path) => {
     typedPath = path;
-    const found = await apiPost("preview/create", { path });
+    const found = await apiPost("preview/create", { path, acl: own });
     if (path !== typedPath) return;
     parents.hidden = found.parent === path;
     fill(parents, `${path} does not exist. The missing parents below ${found.parent} are created too, empty and with the same ACL.`);
     if (JSON.stringify(found) === JSON.stringify(usual)) return;
     usual = found;
-    // The parent may have been closed since.
-    if (entries === own && publicRights(own).has("read") && !publicRights(own).isSubsetOf(publicRights(usual.acl))) isEdited = false;
+    if (entries === own && found.is_more_open) isEdited = false; // the parent may have been closed since
     draw();
   };
   /** Return the chosen ACL for a child of `path`, or undefined for the server's default. @param {string} path */
