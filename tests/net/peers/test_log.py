@@ -62,7 +62,11 @@ def test_repeated_disconnections_for_one_reason_are_logged_occasionally(
 def test_a_duplicate_server_id_is_distinguished_from_a_broken_connection(
     log: PeerLog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    here, there = (cast(PeerConnection, SimpleNamespace(server_id=2, host=host)) for host in ("10.0.0.2", "10.0.0.4"))
+    here, there = (
+        cast(PeerConnection, SimpleNamespace(server_id=2, host=host, run_id=host)) for host in ("10.0.0.2", "10.0.0.4")
+    )
+    for _ in range(10):  # One process has dialled again and again while this server was frozen.
+        log.replaced(here, here)
     for clock.now_s in (0, 50, 100, 150):
         log.replaced(here, there)
     assert caplog.messages == []

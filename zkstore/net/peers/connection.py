@@ -125,6 +125,7 @@ class PeerConnection:
     Attributes:
         purpose: `frames.GOSSIP` or `frames.LINK`, or "" until the dialling side has announced it.
         server_id: the other server's id. On an accepted connection, it is -1 until the caller is admitted.
+        run_id: what tells the caller's process from another with its id, or None; see `PeerAdmission`.
         handshake: the handshake in progress, or None once the connection is open.
         link: the number by which the owner knows this connection, if it is a link.
         where: the remote address, for the log.
@@ -156,6 +157,7 @@ class PeerConnection:
         "purpose",
         "reader",
         "reason",
+        "run_id",
         "server_id",
         "socket",
         "stage",
@@ -176,6 +178,7 @@ class PeerConnection:
         self.stage = ConnectionStage.HANDSHAKE
         self.purpose = ""
         self.server_id = -1
+        self.run_id: object = None
         self.handshake: OutgoingHandshake | IncomingHandshake | None = None
         self.link: int | None = None
         self.deadline_s: float | None = None

@@ -67,6 +67,8 @@ class PeerLog:
         The old connection may have broken unnoticed. If this keeps happening, two servers with the same id are
         displacing each other.
         """
+        if now.run_id is not None and now.run_id == before.run_id:
+            return  # After a pause, this server accepts all the attempts that one process has made meanwhile.
         server_id = now.server_id
         now_s = self._clock()
         recent = [at_s for at_s in self._replaced_s.get(server_id, ()) if now_s - at_s < _REPLACEMENT_WINDOW_S]
