@@ -10,7 +10,7 @@ from typing import Final
 from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
-from zkstore.errors import ClientError, NoAuthError, UnimplementedError
+from zkstore.errors import ClientError, NoAuthError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.paths import ROOT
@@ -76,7 +76,7 @@ async def acl_below(client: Operations, parent: str) -> tuple[Acl, ...]:
         raise AclNeededError(parent, f"you may not read {parent}")
     if not any(map(acls.is_hidden, acl)):
         return acl
-    same = _with_auth(acl, await _identities(client))
+    same = _with_auth(acl, await client._identities() or [])
     if same is None:
         raise AclNeededError(parent, f"the server hides the digests in the ACL of {parent} from you")
     return same
@@ -111,13 +111,6 @@ async def acl_of_value(
         if set(other) != set(acl):
             raise AclNeededError(parent, f"{path} has another ACL than {parent}")
     return await acl_below(client, parent)
-
-
-async def _identities(client: Operations) -> list[Identity]:
-    try:
-        return [Identity(scheme or "", user or "") for scheme, user in await client.who_am_i()]
-    except UnimplementedError:  # ZooKeeper before 3.7
-        return []
 
 
 def _with_auth(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...] | None:

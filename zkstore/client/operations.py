@@ -27,7 +27,7 @@ from zkstore.errors import (
     RequestError,
     UnimplementedError,
 )
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.stat import Stat
 from zkstore.model.watches import WatchKind
 from zkstore.protocol import jute
@@ -499,6 +499,13 @@ class Operations:
         """
         response = await self._request(Opcode.WHO_AM_I, b"", None, WhoAmIResponse.decode)
         return list(response.identities)
+
+    async def _identities(self) -> list[Identity] | None:
+        """Like `who_am_i`, but return None if the server does not tell, as ZooKeeper before 3.7 does not."""
+        try:
+            return [Identity(scheme or "", user or "") for scheme, user in await self.who_am_i()]
+        except UnimplementedError:
+            return None
 
     # --- sending requests -------------------------------------------------------------------------
 

@@ -9,6 +9,7 @@ import trio
 
 from zkstore.client import new_acls
 from zkstore.client.acls import CREATOR_ACL
+from zkstore.client.chroot import child_of
 from zkstore.client.client import Client
 from zkstore.errors import AuthFailedError, NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model import zxid as zxids
@@ -182,12 +183,9 @@ class WriteApi:
         """
         client, user = await self._app.client(request)
         given = await parameters.body(request)
-        parent = ""
-        for name in parameters.text_path(given).split("/")[1:]:
-            if self._app.trees.current_record(f"{parent}/{name}".encode()) is None:
-                break
-            parent += f"/{name}"
-        parent = parent or "/"
+        child = child_of(parameters.text_path(given), "new")
+        missing = single.missing_parents(self._app.trees.current_record, child, self._app.frame_bytes_max)
+        parent = parent_of((*missing, child)[0].encode()).decode()
         try:
             acl, needs_acl = await new_acls.acl_below(client, parent), ""
         except new_acls.AclNeededError as error:

@@ -7,7 +7,7 @@ from typing import Final
 import anyio.to_thread
 
 from zkstore.client.client import Client
-from zkstore.errors import AuthFailedError, UnimplementedError
+from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.identity_names import NO_USER
@@ -51,10 +51,7 @@ class Rights:
 
 async def rights_of(client: Client) -> Rights:
     """Ask the server who the client is."""
-    try:
-        return Rights([Identity(scheme or "", user or "") for scheme, user in await client.who_am_i()])
-    except UnimplementedError:
-        return Rights(None)
+    return Rights(await client._identities())
 
 
 async def ensure_login(client: Client, wanted: Iterable[bytes]) -> None:

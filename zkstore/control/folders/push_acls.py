@@ -80,12 +80,10 @@ async def _of_new_znodes(
     # One znode stands for all that have its ACL. A value that everybody may read already cannot leak.
     deletes = await acls_of(client, (step.path for step in steps if step.verb is Verb.DELETE))
     deleted = list({acl: path for path, acl in deletes.items() if not is_public(acl)}.values())
-    acls = {}
+    created = [step.path for step in steps if step.verb is Verb.CREATE]
     below: dict[str, tuple[Acl, ...]] = {}
-    for step in steps:
-        if step.verb is Verb.CREATE:
-            parent = parent_of(step.path)
-            if parent not in below:
-                below[parent] = await acl_of_value(client, parent, given, deleted=deleted)
-            acls[step.path] = below[step.path] = below[parent]
-    return acls
+    for path in created:
+        if (parent := parent_of(path)) not in below:
+            below[parent] = await acl_of_value(client, parent, given, deleted=deleted)
+        below[path] = below[parent]
+    return {path: below[path] for path in created}

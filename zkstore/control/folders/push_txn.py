@@ -7,7 +7,6 @@ from zkstore.client.client import Client
 from zkstore.client.restoring.logins import Rights
 from zkstore.client.transaction import Transaction, request_bytes
 from zkstore.control.folders.push_plan import Step, Verb
-from zkstore.errors import UnimplementedError
 from zkstore.model import acl as acls
 from zkstore.model import listing
 from zkstore.model.acl import Acl, Identity
@@ -19,7 +18,7 @@ _UNKNOWN_LOGINS: Final = 2  # ZooKeeper before 3.7 does not tell. Assume a certi
 
 
 class Pusher:
-    """Who pushes. `identities` is None if the server does not tell.
+    """The user who pushes. `identities` is None if the server does not tell.
 
     Attributes:
         login_bytes: the size of the entries that a server stores for one `auth` in an ACL.
@@ -34,10 +33,7 @@ class Pusher:
 
     @staticmethod
     async def of(client: Client) -> Pusher:
-        try:
-            return Pusher([Identity(scheme or "", user or "") for scheme, user in await client.who_am_i()])
-        except UnimplementedError:
-            return Pusher(None)
+        return Pusher(await client._identities())
 
     def may_write(self, acl: tuple[Acl, ...]) -> bool:
         """Return whether it may set a znode with this ACL, in which `auth` stands for its own logins."""
