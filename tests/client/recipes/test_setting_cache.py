@@ -1,11 +1,13 @@
 """Settings with `cache`: what they start with in an outage, and what becomes of the file."""
 
+import asyncio
 import os
 import subprocess
 import sys
 import threading
 import tomllib
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -164,6 +166,40 @@ def test_a_slow_disk_delays_no_change_and_a_closing_client_writes_the_last(share
 
     monkeypatch.setattr("zkstore.client.recipes.setting_cache._DISK_S_MAX", DEADLINE_S)
     run(main, backend)
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+def test_the_file_catches_up_after_the_disk_has_hung(shared, file, backend, monkeypatch, caplog) -> None:
+    gate, write = threading.Event(), CacheFile.write
+
+    async def main() -> None:
+        async with clients(shared.address) as (_, reader, _), reader.setting("/a", int, default=0, cache=file) as live:
+            monkeypatch.setattr("zkstore.client.recipes.setting_cache._DISK_S_MAX", 0.01)
+            monkeypatch.setattr(CacheFile, "write", lambda *given: gate.wait(DEADLINE_S) and write(*given))
+            await live.set(1)
+            await until(lambda: "its cache" in caplog.text)
+            await live.set(2)
+            gate.set()
+            await until(lambda: cache_of(reader, file).read() == b"2")
+
+    run(main, backend)
+    assert "cannot write" not in caplog.text
+
+
+def test_the_file_catches_up_after_the_program_has_used_all_worker_threads(shared, file, monkeypatch, caplog) -> None:
+    gate = threading.Event()
+
+    async def main() -> None:
+        async with clients(shared.address) as (_, reader, _), reader.setting("/a", int, default=0, cache=file) as live:
+            monkeypatch.setattr("zkstore.client.recipes.setting_cache._DISK_S_MAX", 0.01)
+            asyncio.get_running_loop().set_default_executor(pool := ThreadPoolExecutor(1))
+            pool.submit(gate.wait, DEADLINE_S)
+            await live.set(1)
+            await until(lambda: "its cache" in caplog.text)
+            gate.set()
+            await until(lambda: cache_of(reader, file).read() == b"1")
+
+    run(main, "asyncio")
 
 
 FORKING = """

@@ -5,6 +5,7 @@ The manual's formats.md defines the file. `CacheFile` blocks, so `SettingCache` 
 
 import json
 import logging
+import math
 import os
 import re
 import stat
@@ -28,6 +29,7 @@ from zkstore.model.pushed_versions import PushedVersion
 _MAGIC: Final = b"zkstore setting cache "
 _FIRST_LINE: Final = _MAGIC + b"1\n"
 _DISK_S_MAX: Final = 5.0  # A disk that hangs must not stop the program.
+_DISK_POLL_S: Final = 0.1
 _DRAFT_AGE_S_MAX: Final = 3600
 
 _log = logging.getLogger("zkstore.client.recipes.setting")
@@ -151,7 +153,7 @@ class SettingCache:
             return self.disk.read_with_version()
 
         try:
-            data, self.version = await self._on_disk(read)
+            data, self.version = await self._on_disk(read, _DISK_S_MAX)
             return None if data is None else decode(data)
         except (OSError, ValueError) as error:
             _log.warning("the setting of %s ignores its cache %s: %s", self._path, self.disk.file, _reason(error))
@@ -178,8 +180,7 @@ class SettingCache:
     async def _write_all(self) -> None:
         while self._done < (asked := self._asked):
             try:
-                with anyio.CancelScope(shield=True):  # A client that closes still writes the last value.
-                    await self._on_disk(partial(self.disk.write, self._data, self.version))
+                await self._write()
                 self._problem = ""
             except (OSError, ValueError) as error:
                 if (problem := _reason(error)) != self._problem:
@@ -194,7 +195,25 @@ class SettingCache:
             self._done = asked
             self._moved.notify()
 
-    async def _on_disk[T](self, function: Callable[[], T]) -> T:
+    async def _write(self) -> None:
+        try:
+            with anyio.CancelScope(shield=True):  # A client that closes still writes the last value.
+                await self._on_disk(partial(self.disk.write, self._data, self.version), _DISK_S_MAX)
+        except TimeoutError:
+            # The write may never have begun, and a setting may not change again for months. So do not give up.
+            _log.warning(
+                "the setting of %s has not written its cache %s yet, because the disk or this program's worker threads"
+                " are busy; still trying",
+                self._path,
+                self.disk.file,
+            )
+            while True:
+                await anyio.sleep(_DISK_POLL_S)
+                if not self._is_disk_busy:
+                    break
+            await self._on_disk(partial(self.disk.write, self._data, self.version), math.inf)
+
+    async def _on_disk[T](self, function: Callable[[], T], timeout_s: float) -> T:
         def call() -> T:
             self._is_disk_busy = True
             try:
@@ -203,7 +222,7 @@ class SettingCache:
                 self._is_disk_busy = False
 
         if not self._is_disk_busy:  # A write that hangs must not end after a newer one.
-            with anyio.move_on_after(_DISK_S_MAX):
+            with anyio.move_on_after(timeout_s):
                 return await in_thread(call)
         raise TimeoutError("the disk does not answer")
 
