@@ -12,6 +12,7 @@ from annotationlib import Format
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -192,6 +193,17 @@ def test_threads_that_share_a_transaction_lose_no_write(client: BlockingClient) 
         while not all(each.done() for each in adding):
             writes.commit()
     assert len(client.children("/")) == 500
+
+
+def test_the_late_reply_to_a_commit_discards_no_equal_write_of_the_next_block(client: BlockingClient) -> None:
+    writes = client.transaction()
+    with writes:
+        writes.create("/job-", sequential=True)
+        late = partial(writes._inner._commit, writes._inner._begin_commit())  # as if a time limit had ended the wait
+    with writes:
+        writes.create("/job-", sequential=True)
+        client._call(late)
+    assert len(client.children("/")) == 2
 
 
 def test_many_threads_each_get_their_own_results(client: BlockingClient) -> None:
