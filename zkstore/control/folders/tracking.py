@@ -139,7 +139,8 @@ class Tracker:
         """Apply the newest state. Return it with the problem."""
         reading, contents = await self._next_to_apply(NO_OFFER)
         is_applied = isinstance(contents, Contents) and contents.files is self._applier.files
-        pushed = self._reporter.pushed if is_applied else await self._reporter.version_of(reading)
+        known = self._reporter.pushed if is_applied else None  # It is None too if no server has told it in time.
+        pushed = known or await self._reporter.version_of(reading)
         outcome = await self._update(contents, f"the state of zxid {reading.snapshot.zxid:#x}", pushed)
         return reading, await self._finish(outcome)
 
