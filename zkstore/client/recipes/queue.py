@@ -276,6 +276,8 @@ class Queue(QueueBase):
             await attempt.end()
         if not attempt.is_finished and (item.is_lost or not item._is_requeued):
             raise item._error()
+        if attempt.is_finished and item._uncommitted:
+            _log.warning("writes for %s of the queue %s were dropped: add them inside its block", item.id, self.path)
 
     async def _wait_for_item(self, limit_s: float) -> tuple[_TakeAttempt, QueueItem]:
         consumers = _consumers.setdefault(self._client, OrderedDict())
@@ -441,15 +443,16 @@ class _TakeAttempt:
         def fill(transaction: Transaction) -> None:
             # `found` was read before the claim, which has raised the item's version by one.
             self._search.remove(transaction, found, found.stat.version + 1)
-            for pending in list(item._uncommitted):  # a copy, because any thread may add to it
-                transaction._writes += pending._writes
+            transaction._writes += writes
 
         item.check()
+        # Any thread may still add writes. Their transaction then counts as uncommitted again.
+        writes = [write for pending in list(item._uncommitted) for write in pending._begin_commit()]
         self._body_over.set()
         # If somebody deletes the claim, another consumer may finish the item. So a missing item does not prove that our
         # uncommitted writes were made, and the claim has to stay as evidence. With `kept_with`, the transaction raises
         # the claim's version instead of deleting the claim.
-        kept_with = self._search.claim_data if item._uncommitted else None
+        kept_with = self._search.claim_data if writes else None
         marker = CommitMarker(self._ops, item.znode, item.fence, kept_with=kept_with)
         path = child_of(self._queue_paths.items, item.id)
         item._commits_in_doubt += 1
