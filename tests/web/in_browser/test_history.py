@@ -91,6 +91,20 @@ def test_what_was_deleted_is_brought_back(browser: Browser, server: WebUiServer,
     assert json.loads(client.get("/app/database")[0]) == DATABASE
 
 
+def test_a_znode_that_was_recreated_with_another_value_does_not_pass_as_brought_back(
+    browser: Browser, server: WebUiServer, client: KazooClient
+) -> None:
+    for path, value in (("/same", b"precious"), ("/reset", b"default")):
+        client.create(path, b"precious")
+        client.delete(path)
+        client.create(path, value)
+    page = open_page(browser, f"{server.address}#/gone")
+    # The rows are checked in turn, newest first.
+    expect(page.get_by_role("article").filter(has_text="/same")).to_contain_text("exists again")
+    page.get_by_role("article").filter(has_text="/reset").get_by_role("button", name="Bring back").click()
+    expect(page.get_by_role("dialog")).to_contain_text("/reset: it has another value now")
+
+
 @pytest.mark.parametrize(("answer", "scheme"), [("Keep it closed", "digest"), ("Use the old ACLs", "world")])
 def test_bring_back_asks_before_it_opens_what_was_closed_since(
     browser: Browser, server: WebUiServer, client: KazooClient, answer: str, scheme: str

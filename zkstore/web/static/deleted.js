@@ -14,7 +14,7 @@ import { crumbs } from "./znode.js";
 const CHECKED_ROWS = 10;
 const CHECKED_ZNODES = 1000;
 
-/** Whether Bring back has nothing left to write, by `keyOf`. @type {Map<string, Promise<boolean>>} */
+/** Whether all is as it was before the deletion, by `keyOf`. @type {Map<string, Promise<boolean>>} */
 const isBack = new Map();
 
 /** @param {any} deleted */
@@ -23,7 +23,7 @@ const keyOf = (deleted) => deleted.zxid + deleted.path;
 /** @param {any} deleted */
 const requestOf = (deleted) => ({ what: "gone", path: deleted.path, at: deleted.as_of, until: deleted.zxid });
 
-/** That the znodes exist does not tell, because a program may have recreated them empty. @param {any[]} deletions */
+/** That the znodes exist does not tell, because a program may have recreated them empty or with other values. @param {any[]} deletions */
 function check(deletions) {
   /** @type {Promise<any>} */
   let earlier = Promise.resolve();
@@ -31,7 +31,7 @@ function check(deletions) {
     const key = keyOf(deleted);
     if (deleted.recreated < deleted.count) isBack.delete(key);
     else if (about.may_write && !isBack.has(key) && index < CHECKED_ROWS && deleted.count <= CHECKED_ZNODES) {
-      isBack.set(key, (earlier = earlier.then(() => apiGet("plan", requestOf(deleted))).then((plan) => !plan.count, () => false)));
+      isBack.set(key, (earlier = earlier.then(() => apiGet("plan", requestOf(deleted))).then((plan) => !plan.count && !plan.omissions.length, () => false)));
     }
   });
 }
