@@ -26,7 +26,7 @@ export class Recipes {
     this.asking = Promise.resolve();
     const drawAll = (/** @type {any} */ answer) => refill(element, silenceNotice(answer, "So the connections of its clients are unknown."), draw(answer));
     // Every change is drawn at once, because a former holder must not stay on the page.
-    this.refresher = new Refresher(element, () => this.ask(), drawAll, { pauseMs: 0, health: (answer) => answer });
+    this.refresher = new Refresher(element, () => this.ask(), drawAll, { pauseMs: 0, waitMs: 500, health: (answer) => answer });
   }
 
   /** @param {string} path @param {string} at */

@@ -22,11 +22,13 @@ export class Refresher {
    * @param {object} [how]
    * @param {number} [how.backoff] the pause after a request is at least this many times as long as the request
    * @param {number} [how.pauseMs] the shortest pause after a request
+   * @param {number} [how.waitMs] how long the server waits for a silent member, which is no work to back off from
    * @param {(answer: any) => any} [how.health] returns the part of an answer whose change is drawn whatever the user is doing
    */
-  constructor(element, ask, draw, { backoff = 5, pauseMs = PAUSE_MS, health = () => null } = {}) {
+  constructor(element, ask, draw, { backoff = 5, pauseMs = PAUSE_MS, waitMs = 2000, health = () => null } = {}) {
     this.backoff = backoff;
     this.pauseMs = pauseMs;
+    this.waitMs = waitMs;
     this.health = health;
     /** The answer that is shown and its health, as JSON, or "". */
     this.drawn = this.drawnHealth = "";
@@ -49,14 +51,14 @@ export class Refresher {
   /** Only the latest call draws. @param {boolean} [mayWait] */
   async learn(mayWait = false) {
     const [turn, beginMs] = [++this.turn, performance.now()];
-    let { backoff } = this;
+    let waitedMs = 0;
     this.askedMs = beginMs;
     this.nextMs = Infinity;
     try {
       const answer = await this.ask();
       if (turn !== this.turn) return;
       markFailure(this.element, null);
-      if (answer.silent?.length) backoff = 1; // the server has waited, not worked
+      if (answer.silent?.length) waitedMs = this.waitMs;
       const [said, health] = [JSON.stringify(answer), JSON.stringify([answer.silent, this.health(answer)])];
       if (mayWait && (said === this.drawn || (health === this.drawnHealth && this.isInUse()))) return;
       [this.drawn, this.drawnHealth] = [said, health];
@@ -68,7 +70,8 @@ export class Refresher {
       if (!mayWait) throw error;
     } finally {
       const nowMs = performance.now();
-      if (turn === this.turn) this.nextMs = nowMs + Math.max(this.pauseMs, backoff * (nowMs - beginMs));
+      const tookMs = nowMs - beginMs;
+      if (turn === this.turn) this.nextMs = nowMs + Math.max(this.pauseMs, tookMs, this.backoff * (tookMs - waitedMs));
     }
   }
 
