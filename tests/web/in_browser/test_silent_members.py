@@ -113,6 +113,7 @@ def test_each_view_names_the_silent_member_and_claims_nothing_for_it(
             page.get_by_title("Its session").click()
             expect(page.get_by_role("article", name=holding)).to_contain_text(f"connection and watches are {unknown}")
             expect(page.get_by_role("row", name=holding)).to_contain_text(f"connection {unknown}")
+            expect(page.get_by_role("row", name=holding).get_by_role("cell").nth(1)).to_have_text("unknown")  # The user
 
             shown = visit(
                 page, f"sessions?tab={local}", f"Session {local} is {unknown}", "local sessions are not listed"

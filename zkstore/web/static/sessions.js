@@ -115,7 +115,7 @@ function cells(each, found) {
   const name = h("a", { href: link({ tab: each.session, at: "" }) }, each.address ? clientAddress(each.address) : lack || "no known connection");
   return [
     [name, " ", each.is_delayed && h("span", { class: "tag deleted" }, "limited"), h("small", { class: "zxid" }, each.session)],
-    each.names.join(", "),
+    each.names.join(", ") || blank(),
     each.server ?? blank(),
     ...(load ? [meter(load.work_ms, found.work_ms), rate(load.requests), size(Math.round(load.bytes)), rate(load.events), number(Math.round(load.watches))] : Array.from({ length: 5 }, blank)),
     number(each.ephemerals_count),
