@@ -49,7 +49,10 @@ async def missing_parents(client: Operations, path: str) -> list[str]:
 
 async def exists(client: Operations, path: str) -> bool:
     """Return whether a znode exists, even if the client may not read it."""
-    return path in await acls_of(client, [path])
+    try:
+        return await client.exists(path) is not None
+    except NoAuthError:
+        return True
 
 
 async def acl_of(client: Operations, path: str) -> tuple[Acl, ...]:
