@@ -228,6 +228,8 @@ def test_code_can_be_copied_from_a_terminal() -> None:
         ("watches", "basics"),
         ("limit", "limits"),
         ("load.md#top", "load"),
+        ("migrate-details", "check-migration"),  # The alerts and scripts of older releases name such pages.
+        ("service-details", "maintain-service"),
     ],
 )
 def test_a_keyword_shows_its_page(word: str, topic: str, capsys: pytest.CaptureFixture[str]) -> None:

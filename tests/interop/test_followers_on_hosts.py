@@ -18,7 +18,7 @@ from zkstore.testing.servers import Server
 pytestmark = pytest.mark.heavy
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can change its user, and mount")
 
-_PAGE = manual.source("folders-details")
+_PAGE = manual.source("push-and-follow")
 _NOBODY = 65534
 
 

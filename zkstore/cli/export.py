@@ -35,11 +35,11 @@ behind it is. --allow-stale exports the member's data anyway.
 
   --format apache  OUT becomes the dataDir of an Apache ZooKeeper server (3.4 to 3.9), with a snapshot and the epochs.
                    Sessions that began on a zkstore ensemble end there. After a takeover, zkstore refuses to start while
-                   the old servers run on an export; see `zkstore manual migrate-details`.
+                   the old servers run on an export; see `zkstore manual check-migration`.
   --format jsonl   OUT is a file with one line for each znode, or - for standard output. `zkstore import` reads it.
                    A name that ends in .gz gives a gzip file. Only you can read it, as it holds session passwords.
   --format sqlite  OUT is a database with the tables znodes, sessions and changes.
-                   See `zkstore manual inspect-details`.
+                   See `zkstore manual analyse-files`.
                    Damage is left out, and the exit code is 1.
                    Only an earlier export is replaced. It holds all data, old values too, and the digests in ACLs.
 

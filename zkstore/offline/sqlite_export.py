@@ -1,4 +1,4 @@
-"""Writes a source's znodes, sessions and changes to an SQLite database; see `zkstore manual inspect-details`."""
+"""Writes a source's znodes, sessions and changes to an SQLite database; see `zkstore manual analyse-files`."""
 
 import sqlite3
 from collections.abc import Iterator

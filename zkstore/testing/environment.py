@@ -28,14 +28,14 @@ def harmful_patch() -> str:
     if type(os).__module__.startswith("pyfakefs"):
         return (
             "pyfakefs has replaced the files that a test server needs; run `zkstore serve` in a process of its own,"
-            " as `zkstore manual testing-details` shows, and start it before the fixture `fs`"
+            " as `zkstore manual tune-tests` shows, and start it before the fixture `fs`"
         )
     # Patched sockets alone do no harm, but trio needs real threads, and a poller.
     if green.is_patched("_thread") or (green.is_patched("select") and not system.has_kernel_poller()):
         name = "gevent" if getattr(sys.modules.get("gevent.monkey"), "saved", None) else "eventlet"
         return (
             f"{name} has monkey-patched the threads and sockets that a test server needs; run `zkstore serve` in a"
-            " process of its own, as `zkstore manual testing-details` shows"
+            " process of its own, as `zkstore manual tune-tests` shows"
         )
     return ""
 

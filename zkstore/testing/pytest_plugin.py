@@ -93,7 +93,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
         f"{_SWEEP}(faults, depth, window, jobs, timeout_s, duration_s, session_timeout_s, allow_unreached): run the"
-        " test for each fault at each request through zk_proxy; see `zkstore manual testing-details`",
+        " test for each fault at each request through zk_proxy; see `zkstore manual tune-tests`",
     )
 
 

@@ -367,7 +367,7 @@ def test_the_database_has_znodes_sessions_and_changes(story: Path, tmp_path: Pat
 
 
 def test_the_five_queries_of_the_manual_find_something(tmp_path: Path) -> None:
-    queries = manual.page("inspect-details").partition("```sql\n")[2].split(";")[:-1]
+    queries = manual.page("analyse-files").partition("```sql\n")[2].split(";")[:-1]
     assert export.main(["--format", "sqlite", str(PLAIN), str(tmp_path / "db")]) == 0
     with closing(sqlite3.connect(tmp_path / "db")) as database:
         assert [bool(database.execute(query).fetchall()) for query in queries] == [True] * 5

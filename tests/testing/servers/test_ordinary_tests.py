@@ -136,7 +136,7 @@ def test_a_suite_that_only_freezes_the_clock_imports_no_server() -> None:
 @pytest.mark.heavy
 @pytest.mark.parametrize(("name", "patch"), [("gevent", "monkey.patch_all"), ("eventlet", "patcher.monkey_patch")])
 def test_a_monkey_patch_is_named_and_the_manuals_cure_works(tmp_path: Path, name: str, patch: str) -> None:
-    (cure,) = re.findall(r"(?ms)^# conftest\.py\n(.*?)^```", manual.source("testing-details"))
+    (cure,) = re.findall(r"(?ms)^# conftest\.py\n(.*?)^```", manual.source("tune-tests"))
     cure = cure.replace("2182", str(free_ports(1)[0]))
     output = pytest_in(tmp_path, _GREEN, f"from {name} import {patch.partition('.')[0]}\n{patch}()\n{cure}")
     assert f"{name} has monkey-patched" in output and re.search(r"1 passed.* 1 error", output), output

@@ -71,7 +71,7 @@ survey() {
         last=$(change_in "$said")
         [ -z "$last" ] || is_in --accept-older "$options" || grep -qF -e "$last" "server-$each/key-changes" ||
             fail "$each has change ${last%% *} (${last#* * }), which this folder lacks, so no host was changed. Repeat your" \
-                "change in the newest copy of that ensemble's folder. If that copy is lost, see \`zkstore manual service-details\`"
+                "change in the newest copy of that ensemble's folder. If that copy is lost, see \`zkstore manual maintain-service\`"
         # A host that has yet to replace a running server is new, even if it has had a server before.
         case $said in *runs-zkstore* | '') ;; *) [ -z "$(still_running "$each" "${last%% *}")" ] || said= ;; esac
         case $said in

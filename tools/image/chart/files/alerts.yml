@@ -127,7 +127,7 @@ groups:
         annotations:
           summary: "A server answers at an address that {{ $labels.job }} has taken over from"
           description: "A server answers at one of ZooKeeper's old addresses, so clients may use two different trees."
-          action: "Run `zkstore status`. Stop and disable the side that you have left, and keep its data. See `zkstore manual migrate-details`."
+          action: "Run `zkstore status`. Stop and disable the side that you have left, and keep its data. See `zkstore manual check-migration`."
 
       - alert: ZkstoreEndedBroken
         expr: unrecoverable_error_count > 0 and on (job, instance) zkstore_serving
