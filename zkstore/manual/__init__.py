@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 PARTS: Final = {
     "Guide": {
-        "install": "install zkstore, start a server, and try the shell",
+        "install": "install zkstore, start a server, and read and write a znode",
         "concepts": "learn what znodes, sessions and watches are; take your first lock",
         "basics": "read, write and watch znodes in Python; use transactions and ACLs; handle errors",
         "guarantees": "what you can rely on for writes, reads and locks, and where that ends",
