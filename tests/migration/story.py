@@ -56,7 +56,7 @@ class Story:
         in_background = f"systemd-run --unit zkstore-observer --uid {USER} --same-dir -p Type=notify"
         site.administer([site.laptop], f"{in_background} {self._prepare_observer()}")
         wait_until(lambda: mode_of(site.laptop, _OBSERVER_PORT), "the observer does not serve")
-        assert "shop" in site.run(pages.FOLLOW.code("zkstore shell"))
+        assert "shop" in site.run(pages.FOLLOW.code("zkstore ls"))
         site.audit.ask(Asked(scratch=("/app",)))
         history = site.run("\n".join(pages.USE_HISTORY.lines))
         assert "size=1" in history and "size=2" in history
