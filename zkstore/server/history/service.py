@@ -105,12 +105,18 @@ class HistoryService:
 
     async def run(self) -> None:
         """Serve requests until cancelled."""
-        idle_s = math.inf  # No file is open yet.
+        lookup, end_zxid = await self._first_request()
         while True:
-            # If this wait times out, there is no request, and this iteration only closes the idle files.
-            with trio.move_on_after(idle_s) as waiting:
-                lookup, end_zxid = await self._receiver.receive()
+            if self._is_stale:
+                self._close_files()
+            if lookup.is_wanted:
+                await self._serve(lookup, end_zxid)
+            lookup, end_zxid = await self._next_request()
 
+    async def _first_request(self) -> tuple[HistoryRead, int]:
+        """Wait for a request, and load the code that serves it. Requests fail for as long as it cannot be loaded."""
+        while True:
+            lookup, end_zxid = await self._receiver.receive()
             try:
                 for module in _READER_MODULES:
                     await late_imports.load(module)
@@ -118,14 +124,18 @@ class HistoryService:
                 logger.exception("the code that reads history cannot be loaded")
                 lookup.reply(errors.SystemFailureError.code, b"")
                 self._settle()
-                continue
+            else:
+                return lookup, end_zxid
 
-            if self._is_stale or waiting.cancelled_caught:
-                self._is_stale = False
-                self._reader.close()
-            idle_s = math.inf if waiting.cancelled_caught else _CLOSE_WHEN_IDLE_S
-            if not waiting.cancelled_caught and lookup.is_wanted:
-                await self._serve(lookup, end_zxid)
+    async def _next_request(self) -> tuple[HistoryRead, int]:
+        with trio.move_on_after(_CLOSE_WHEN_IDLE_S):
+            return await self._receiver.receive()
+        self._close_files()  # Open views hold memory, and the disk space of purged snapshots.
+        return await self._receiver.receive()
+
+    def _close_files(self) -> None:
+        self._is_stale = False
+        self._reader.close()
 
     async def _serve(self, lookup: HistoryRead, end_zxid: int) -> None:
         query = decode_query(self._replica, lookup)._replace(end_zxid=end_zxid)
