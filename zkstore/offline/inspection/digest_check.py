@@ -17,7 +17,7 @@ from zkstore.model.apply import apply_segment
 from zkstore.model.tree import SessionRecord
 from zkstore.model.txns import CloseSessionTxn, CreateSessionTxn, Txn
 from zkstore.offline.inspection.overlay import Touched, partial_tree
-from zkstore.offline.inspection.tracer import TRACE_ERRORS, Segments, ZnodeTracer, can_trace
+from zkstore.offline.inspection.tracer import TRACE_ERRORS, Segments, TooLargeToTraceError, ZnodeTracer, can_trace
 from zkstore.offline.inspection.view import View
 from zkstore.protocol import segment as segments_
 from zkstore.protocol.segment import Segment
@@ -73,7 +73,7 @@ def _stretches(base: View, segments: Segments, zxids: list[int], up_to_zxid: int
             read.append(segment)
             size_bytes += len(segment.data)
             if size_bytes > _REPLAYED_BYTES_MAX:
-                raise OverflowError("too many txns lie between the digests")
+                raise TooLargeToTraceError("too many txns lie between the digests")
         else:
             return
 

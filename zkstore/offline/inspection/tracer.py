@@ -29,8 +29,13 @@ from zkstore.storage.replay import BAD_TXN_ERRORS
 Segments = Callable[[int, int], Iterable[Segment]]
 """Yields the segments between two zxids, and raises StorageError if one is missing or damaged."""
 
-TRACE_ERRORS: Final = (StorageError, *BAD_TXN_ERRORS)
-"""What a tracer raises if the files are damaged, if the log does not fit the tree, or if the znodes are too large."""
+
+class TooLargeToTraceError(Exception):
+    """Tracing would take too much memory or time. Nothing is damaged: the caller builds the whole tree instead."""
+
+
+TRACE_ERRORS: Final = (TooLargeToTraceError, StorageError, *BAD_TXN_ERRORS)
+"""What a tracer raises if the znodes are too large, if the files are damaged, or if the log does not fit the tree."""
 
 _TRACED_MAX: Final = 4000  # Above this many znodes, a tracer drops those of earlier queries.
 _READ_MAX: Final = 16  # How many records, which may be large, are read between two checks of their size.
@@ -46,8 +51,10 @@ _ZXID: Final = itemgetter(0)
 
 # Indexes into a txn as a plain tuple. Scanning plain tuples is faster than building `Txn` objects.
 _KIND: Final = 0
-_PATH: Final = 4  # A multi has its changes here, and a closeSession its paths.
-_DATA_OR_ACL: Final = 5
+_PATH: Final = 4  # of a create, a delete, a setData or a setACL
+_DATA_OR_ACL: Final = 5  # of a setData or a setACL
+_CHANGES: Final = 4  # of a multi
+_EPHEMERALS: Final = 4  # of a closeSession: the paths that it deletes
 
 
 def can_trace(path: bytes) -> bool:
@@ -189,7 +196,7 @@ class ZnodeTracer:
     def _check_size(self) -> None:
         """Raise unless the znodes alone leave half of the memory for their changes."""
         if self.kept_bytes > self._kept_bytes_max // 2:
-            raise OverflowError("the traced znodes are too many or too large")
+            raise TooLargeToTraceError("the traced znodes are too many or too large")
 
     def _scan_log(self, zxid: int) -> None:
         current = self._current
@@ -204,6 +211,7 @@ class ZnodeTracer:
             if needle not in segment.data:
                 continue
             for at, fields in enumerate(segments_.fields(segment), segment.first_zxid):
+                # Other kinds of txn have no bytes at this index, so they are never skipped here.
                 path = fields[_PATH]
                 if (
                     type(path) is bytes
@@ -232,23 +240,23 @@ class ZnodeTracer:
 
     def _record_txn(self, zxid: int, fields: tuple[Any, ...]) -> None:
         kind = fields[_KIND]
-        path = fields[_PATH]
         if kind in {txns.SET_DATA, txns.SET_ACL}:
+            path = fields[_PATH]
             key = b"" if path == ROOT else path
             if key in self._current or path.startswith(self._prefixes):
                 txn: Any = segments_.txn(fields)
                 self._current[key].add_change(zxid, txn)
                 self.kept_bytes += _CHANGE_BYTES + len(fields[_DATA_OR_ACL] or b"")
         elif kind in {txns.CREATE, txns.CREATE_OVERFLOWING}:
-            self._record_child_change(zxid, path, fields)
+            self._record_child_change(zxid, fields[_PATH], create=fields)
         elif kind == txns.DELETE:
-            self._record_child_change(zxid, path, None)
+            self._record_child_change(zxid, fields[_PATH], create=None)
         elif kind == txns.MULTI:
-            for part in path:
-                self._record_txn(zxid, part)
+            for change in fields[_CHANGES]:
+                self._record_txn(zxid, change)
         elif kind == txns.CLOSE_SESSION:
-            for each in path:
-                self._record_child_change(zxid, each, None)
+            for path in fields[_EPHEMERALS]:
+                self._record_child_change(zxid, path, create=None)
         elif kind not in txns.RECORDS:
             raise LookupError("a newer release has written this txn")
 
