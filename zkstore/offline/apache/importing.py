@@ -209,7 +209,7 @@ def _judge(
     if up_to_zxid is not None and flaw_zxid is None and not tree_report.failures:
         report.accepted = set(Kind)
 
-    ends = [past.zxid, flaw_zxid, *(zxid for zxid, _ in past.holes)]
+    ends = [past.zxid, flaw_zxid, *(zxid for zxid, _ in past.log_gaps)]
     if past.mismatch_zxid:
         ends.append(past.mismatch_zxid - 1)
     valid_zxid = min(zxid for zxid in ends if zxid is not None)
@@ -239,8 +239,8 @@ def _load_snapshot(snapshots: dict[int, Path], limit_zxid: int, progress: Progre
     for zxid, file in reversed(snapshots.items()):
         if zxid <= limit_zxid:
             past = past_trees.from_snapshot(file, zxid, progress)
-            if past.damage:
-                skipped[zxid] = past.damage
+            if past.snapshot_damage:
+                skipped[zxid] = past.snapshot_damage
             elif limit_zxid == LAST_ZXID or past.held_zxid <= limit_zxid:
                 return past, skipped
     if skipped:

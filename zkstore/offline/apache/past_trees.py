@@ -38,15 +38,22 @@ _UNKNOWN_ZNODE: Final = b"\xff" * 12 + bytes(60)  # null data, the open ACL and 
 class PastTree:
     """A tree while it is being rebuilt.
 
+    Three things can put it in doubt, and `doubts` tells the worst of them:
+
+    1. It was built from incomplete files. `lacks` says so to the user, with a message for each cause. The code tells
+       the causes apart by `snapshot_damage`, `log_gaps` and `has_log_conflict`; none is set without such a message.
+    2. Its snapshot is fuzzy, and the replay has not passed the writes that went on meanwhile; see `is_fuzzy`.
+    3. Nothing seems to be missing, yet it fails a digest; see `fails_digest` and `mismatch_zxid`.
+
     Attributes:
         name: what the tree was started from, such as the name of a snapshot.
         digest: the newest digest that the files state for the tree. A snapshot's digest may belong to a later zxid.
-        lacks: messages about data that is missing from the tree.
         txns: the number of txns replayed.
         base_zxid: the zxid at which the replay began.
-        damage: why its snapshot could not be read whole, or "".
-        holes: the zxids on both sides of each place where txns are missing or in doubt.
-        has_conflict: whether the logs have two different txns for a replayed zxid, or txns out of order.
+        lacks: messages about data that is missing from the tree.
+        snapshot_damage: why its snapshot could not be read whole, or "".
+        log_gaps: the zxids on both sides of each place where txns are missing, unreadable or in conflict.
+        has_log_conflict: whether the logs have two different txns for a replayed zxid, or txns out of order.
         mismatch_zxid: the txn since which the tree has failed the digests in the log, or None.
     """
 
@@ -54,12 +61,13 @@ class PastTree:
     tree: ApacheTree
     zxid: int
     digest: SnapshotDigest | None = None
-    lacks: list[str] = field(default_factory=list)
     txns: int = 0
     base_zxid: int = 0
-    damage: str = ""
-    holes: list[tuple[int, int]] = field(default_factory=list)
-    has_conflict: bool = False
+
+    lacks: list[str] = field(default_factory=list)
+    snapshot_damage: str = ""
+    log_gaps: list[tuple[int, int]] = field(default_factory=list)
+    has_log_conflict: bool = False
     mismatch_zxid: int | None = None
 
     @property
@@ -84,15 +92,17 @@ class PastTree:
         """Whether the server certainly had these znodes. If txns are missing, a later digest that matches proves it."""
         if not self.lacks:
             return not self.doubts()
-        if self.damage or self.has_conflict or not self.holes or self.digest is None or self.fails_digest:
+        if self.snapshot_damage or self.has_log_conflict or not self.log_gaps:
+            return False  # A digest makes up only for gaps in the log.
+        if self.digest is None or self.fails_digest or self.is_fuzzy:
             return False
-        return self.digest.zxid >= max(after for _, after in self.holes) and not self.is_fuzzy
+        return self.digest.zxid >= max(after for _, after in self.log_gaps)
 
     @property
     def worth(self) -> int:
         """A score to choose among doubtful trees of one zxid. A missing txn costs as much as a missing znode."""
-        missing = sum(max(txns_between(before, after - 1), 1) for before, after in self.holes)
-        return len(self.tree.nodes) - missing - bool(self.damage)
+        missing = sum(max(txns_between(before, after - 1), 1) for before, after in self.log_gaps)
+        return len(self.tree.nodes) - missing - bool(self.snapshot_damage)
 
     def doubts(self) -> list[str]:
         """Return the reasons why clients may have seen another tree."""
@@ -111,16 +121,15 @@ class PastTree:
     def replay(self, index: LogIndex, up_to_zxid: int, progress: Progress) -> None:
         """Apply all txns that the logs have, up to `up_to_zxid`."""
         self.base_zxid = self.zxid
-        self.holes = index.gaps(self.zxid, up_to_zxid)
+        self.log_gaps = index.gaps(self.zxid, up_to_zxid)
         self.lacks += [
             f"the tree at {up_to_zxid:#x} lacks the changes of the txns between {before:#x} and {after:#x}"
-            for before, after in self.holes
+            for before, after in self.log_gaps
         ]
         for zxid in (*(conflict.zxid for conflict in index.conflicts), *index.late_zxids):
             if self.zxid < zxid <= up_to_zxid:
-                self.has_conflict = True
-                self.holes.append((zxid - 1, zxid + 1))
-                self.lacks.append(f"the tree at {up_to_zxid:#x} may mix two histories, from {zxid:#x} on")
+                self.has_log_conflict = True
+                self._add_gap_at(zxid, f"the tree at {up_to_zxid:#x} may mix two histories, from {zxid:#x} on")
 
         blocks = [index.blocks[number] for number in index.between(self.zxid, up_to_zxid)]
         total = sum(block.last_zxid - block.first_zxid + 1 for block in blocks)
@@ -133,8 +142,7 @@ class PastTree:
             try:
                 digest = txns.apply(self.tree, header, body)
             except TXN_ERRORS as error:
-                self.lacks.append(f"the tree lacks the txn {zxid:#x}, which cannot be read ({error})")
-                self.holes.append((zxid - 1, zxid + 1))
+                self._add_gap_at(zxid, f"the tree lacks the txn {zxid:#x}, which cannot be read ({error})")
                 continue
             if zxid > fuzzy_zxid and header.kind != txns.ERROR:
                 self.digest = None if digest is None else SnapshotDigest(zxid, digest)
@@ -148,6 +156,11 @@ class PastTree:
 
         if self.tree.missing_acl_keys() and not self.doubts():
             self.lacks.append(f"neither {self.name} nor the log has the ACLs that some znodes refer to")
+
+    def _add_gap_at(self, zxid: int, lack: str) -> None:
+        """Count a txn that the log has, but that cannot be trusted, as missing."""
+        self.log_gaps.append((zxid - 1, zxid + 1))
+        self.lacks.append(lack)
 
     def make_presentable(self) -> None:
         """Fill in the parents and ACLs that a doubtful tree may refer to without having them."""
@@ -168,9 +181,11 @@ def from_snapshot(file: Path, zxid: int, progress: Progress) -> PastTree:
     try:
         past.digest = snapshot_reader.read(file, progress, past.tree).digest
     except DamageError as error:
-        past.damage = error.message
+        past.snapshot_damage = error.message
         count = len(past.tree.nodes)
-        past.lacks.append(f"{file.name}: {past.damage}. Znodes may be missing or wrong; {count:,} could be read")
+        past.lacks.append(
+            f"{file.name}: {past.snapshot_damage}. Znodes may be missing or wrong; {count:,} could be read"
+        )
     return past
 
 
@@ -222,7 +237,7 @@ def from_log_alone(index: LogIndex, zxid: int, progress: Progress) -> PastTree:
         "there is no snapshot to use, so the tree has only the znodes that the log names. Those with czxid 0x0 are"
         " older than the log: their ACLs and Stats are unknown, and they are open to all and null until a txn sets them"
     )
-    return PastTree("the log", tree, zxid, lacks=[lack], damage="there is no snapshot")
+    return PastTree("the log", tree, zxid, lacks=[lack], snapshot_damage="there is no snapshot")
 
 
 def _add_unknown(tree: ApacheTree, paths: Iterable[bytes]) -> None:

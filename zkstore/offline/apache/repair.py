@@ -135,14 +135,14 @@ def _tree_to_save(source: ApacheSource, *, skips_damage: bool) -> PastTree:
         return best
     exact = source.last_exact_tree()
     # A single znode is worth nothing: even a run of zeros in a snapshot parses as a root znode.
-    if exact is None and best.damage and not best.txns and len(best.tree.nodes) == 1:
+    if exact is None and best.snapshot_damage and not best.txns and len(best.tree.nodes) == 1:
         raise DamageError(
             f"nothing can be saved, because no znode of {best.name} can be read, and no txn follows it",
             where=source.info.path,
             advice="Use a backup, or the directory of another member",
         )
     # What can be read of a damaged snapshot is worth more than an exact tree from before it.
-    return best if exact is None or (best.damage and exact.zxid < best.base_zxid) else exact
+    return best if exact is None or (best.snapshot_damage and exact.zxid < best.base_zxid) else exact
 
 
 def _require_apart(source: ApacheSource, out: Path) -> None:

@@ -407,7 +407,7 @@ class ApacheSource(Source):
                 if digest_failures:
                     self.report.warn(f"{digest_failures[0]}. This tree is from {past.name}, and passes")
                 return past
-            if not past.damage:
+            if not past.snapshot_damage:
                 attempts += 1
                 if (held_zxid := past.held_zxid) > past.zxid:
                     self.held_zxid = max(self.held_zxid, held_zxid)
@@ -451,8 +451,8 @@ class ApacheSource(Source):
             if base.file in self._states and self._states[base.file].damage:
                 continue
             past = self._replayed(base, self._gapless_end(base.zxid))
-            if past.holes and not past.damage:
-                before_zxid, _ = min(past.holes)
+            if past.log_gaps and not past.snapshot_damage:
+                before_zxid, _ = min(past.log_gaps)
                 del past
                 past = self._replayed(base, before_zxid)
             if not past.doubts():
@@ -462,7 +462,7 @@ class ApacheSource(Source):
     def _replayed(self, base: _Base, zxid: int, *, is_checking: bool = False) -> PastTree:
         if base.file is not None:
             past = self._loaded.pop(base, None) or past_trees.from_snapshot(base.file, base.zxid, self._progress)
-            if past.damage or is_checking:  # Finding the state costs a pass over all znodes.
+            if past.snapshot_damage or is_checking:  # Finding the state costs a pass over all znodes.
                 self._states[base.file] = SnapshotState.of(past)
             for lack in past.lacks:
                 self._report_for(base.file).add(Kind.REDUNDANT, lack)

@@ -81,7 +81,7 @@ class SnapshotState(NamedTuple):
         longest = max(map(len, past.tree.nodes.values()), default=0)
         is_suspect = ROOT_LIMITS in past.tree.nodes or bool(past.tree.missing_acl_keys())
         # Each value in `nodes` has the data's length and a Stat besides the data. Those take `IMAGE_OVERHEAD` bytes.
-        return cls(past.damage, longest - IMAGE_OVERHEAD, is_suspect)
+        return cls(past.snapshot_damage, longest - IMAGE_OVERHEAD, is_suspect)
 
 
 class Problem(NamedTuple):
