@@ -26,7 +26,7 @@ from zkstore.model import record as records_
 from zkstore.model.integers import hex_text
 from zkstore.model.paths import ROOT, parent_of, text_of
 from zkstore.offline.inspection.last_write import LastWrite, last_write
-from zkstore.offline.inspection.report import Finding, Kind, Report
+from zkstore.offline.inspection.report import Finding, Kind, Report, diverted
 from zkstore.offline.inspection.source import Source, open_identified
 from zkstore.offline.inspection.source_info import ImageInfo
 from zkstore.offline.inspection.source_kind import Identity, SourceKind, identify
@@ -89,9 +89,8 @@ def verify_identified(identity: Identity, progress: Callable[[str], None]) -> Ch
     if identity.kind is not SourceKind.DIRECTORY:
         return _check_opened(identity, progress)
     layout = directory.locate(identity.root, identity.log_directory)
-    if not all(
-        os.access(owned, os.W_OK) for owned in layout.roots if file_status.exists(owned)
-    ):  # No lock can be taken there.
+    can_lock = all(os.access(owned, os.W_OK) for owned in layout.roots if file_status.exists(owned))
+    if not can_lock:
         return _check_opened(identity, progress)
     with ExitStack() as stack:
         for owned in filter(Path.exists, layout.roots):
@@ -243,28 +242,26 @@ class _Check:
 
     def _check_image(self, image: ImageInfo) -> None:
         """Check an image's znodes, and their digest."""
-        damage = self._source.damage
         checkpoint = self._source.info.checkpoint
-        known = len(damage)
         place = image.path
-        try:
-            view = self._source.view(image.zxid)
-            if checkpoint is not None and view.base.name == checkpoint.kind:
-                # If a snapshot has the checkpoint's zxid, the view reads the checkpoint, so any damage is there. The
-                # snapshot has already passed its checksum.
-                place = checkpoint.path
-            # Skip a view that has fallen back to an older image plus the log, because it says nothing about this image.
-            if view.base.mark.zxid == image.zxid and not view.overlay.records:
-                self._znodes += _check_znodes(
-                    view, lambda message: self._add_message(message, place), self._count_znodes
-                )
-            self._images += 1
-        except StorageError as error:
-            self._add(error, place)
-        # Report the new damage under the image's path. Then remove it from the list, so that it is not reported twice.
-        for each in damage[known:]:
+        # A reader's errors may not name the image, so they are added below, with its path.
+        with diverted(self._source.damage) as skipped:
+            try:
+                view = self._source.view(image.zxid)
+                if checkpoint is not None and view.base.name == checkpoint.kind:
+                    # If a snapshot has the checkpoint's zxid, the view reads the checkpoint, so any damage is there.
+                    # The snapshot has already passed its checksum.
+                    place = checkpoint.path
+                # A view that has fallen back to an older image plus the log says nothing about this image.
+                if view.base.mark.zxid == image.zxid and not view.overlay.records:
+                    self._znodes += _check_znodes(
+                        view, lambda message: self._add_message(message, place), self._count_znodes
+                    )
+                self._images += 1
+            except StorageError as error:
+                self._add(error, place)
+        for each in skipped:
             self._add(each, place)
-        del damage[known:]
 
     def _check_replay(self, images: list[ImageInfo]) -> None:
         """Replay the log from each image to the next one, and to its end, and compare the digests."""

@@ -5,6 +5,7 @@ ordinary crash or of a running server are not findings, but at most warnings.
 """
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
@@ -54,6 +55,22 @@ class UnprovedError(DamageError):
     def __init__(self, report: Report) -> None:
         super().__init__(report.failures[0].message)
         self.report = report
+
+
+@contextmanager
+def diverted(damage: list[DamageError]) -> Iterator[list[DamageError]]:
+    """Keep the damage that a block finds out of the report. When the block ends, the yielded list has it instead.
+
+    All readers of a source append to the one list `Report.damage`. This is for a caller that reports its share in
+    another way, or leaves it to a later read.
+    """
+    known = len(damage)
+    found: list[DamageError] = []
+    try:
+        yield found
+    finally:
+        found += damage[known:]
+        del damage[known:]
 
 
 class Report:

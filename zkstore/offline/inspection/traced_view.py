@@ -18,6 +18,7 @@ from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.model.paths import is_at_or_below, name_of, parent_of
 from zkstore.offline.inspection import digest_check
 from zkstore.offline.inspection.protocols import SegmentLog
+from zkstore.offline.inspection.report import diverted
 from zkstore.offline.inspection.stored_image import StoredImage
 from zkstore.offline.inspection.tracer import TRACE_ERRORS, ZnodeTracer, can_trace, can_trace_below
 from zkstore.offline.inspection.view import Opener, View
@@ -44,21 +45,19 @@ class _Base:
     def read(self, paths: Collection[bytes], tops: Collection[bytes], zxid: int) -> dict[bytes, bytes] | None:
         """Return the records in path order, or None if only a `View` can tell them. Raises MovedOnError."""
         tracer = self.tracer
-        damage = self.view.damage
-        known = len(damage)
         try:
-            tracer.trace(paths, zxid, tops=tops)
-            wanted = sorted({*paths, *tops, *chain.from_iterable(map(tracer.paths_below, tops))})
-            records = {path: record for path in wanted if (record := tracer.record(path, zxid)) is not None}
+            with diverted(self.view.damage) as damage:  # The `View` finds it again, and may work around it.
+                tracer.trace(paths, zxid, tops=tops)
+                wanted = sorted({*paths, *tops, *chain.from_iterable(map(tracer.paths_below, tops))})
+                records = {path: record for path in wanted if (record := tracer.record(path, zxid)) is not None}
         except MovedOnError:
             raise
         except TRACE_ERRORS:
             return None
-        finally:
-            is_damaged = len(damage) > known
-            del damage[known:]  # The `View` finds it again, and may work around it.
+        if damage:
+            return None
         change_zxids = set(filter(None, (tracer.first_change_zxid(path, zxid) for path in records)))
-        return records if not is_damaged and self._is_intact(change_zxids - self._confirmed_zxids, zxid) else None
+        return records if self._is_intact(change_zxids - self._confirmed_zxids, zxid) else None
 
     def _is_intact(self, change_zxids: set[int], zxid: int) -> bool:
         """Return whether the records that these txns have changed were right, as far as a `View` would know."""
