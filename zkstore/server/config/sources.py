@@ -72,9 +72,8 @@ def from_file(path: Path) -> list[RawSetting]:
     for given in source:
         # A comment in another encoding does no harm, but a value would be misread.
         if not decoding.is_valid(given.key + given.value):
-            place, _, key = given.label.rpartition(" ")
-            shown = key.encode("utf-8", "backslashreplace").decode()
-            raise ConfigError(f"{place} {shown}: this is not UTF-8; save the file as UTF-8 text")
+            label = given.label.encode("utf-8", "backslashreplace").decode()  # The bad bytes may be in the key.
+            raise ConfigError(f"{label}: this is not UTF-8; save the file as UTF-8 text")
 
         given = _correct_case(given, names)
         before = next((each for each in found if each.key == given.key), None)
