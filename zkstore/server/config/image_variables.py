@@ -86,6 +86,7 @@ PROTECTING_SWITCHES: Final = {
 """The switches that ask for logins or for TLS, and the settings that do so in a zoo.cfg."""
 
 _LOGIN_OR_TLS_FIELDS: Final = ("require_sasl", "enforce_auth", "ensemble_proof", "quorum_tls", "secure_client_port")
+_PROTECTIVE_PARTS: Final = ("_TLS", "_SSL", "_AUTH", "_SERVER_USERS")  # of the names in `VARIABLES`
 _YES: Final = ("yes", "true", "1")
 _NO: Final = (*OFF, "0", "off", "n", "f", "none", "disabled")
 
@@ -472,28 +473,38 @@ def unknown_variable_warnings(environ: Mapping[str, str]) -> list[str]:
             # The pattern finds an address such as zk1:2888:3888.
             if re.search(r"[^\s:]:\d+:\d+", value):
                 raise ConfigError(f"{name}={value}: no variable has this name; did you mean ZOO_SERVERS?")
-            warnings.append(f"{name}: unknown variable, ignored{_hint(ZOO, name, value)}")
+            similar = _similar_variable(ZOO, name)
+            _refuse_if_protective(name, value, similar)
+            warnings.append(f"{name}: unknown variable, ignored{_hint(similar)}")
         elif name.startswith(CONFLUENT) and is_confluent(environ):
-            # A name that resembles no known one probably belongs to a client.
-            if hint := _hint(CONFLUENT, name, value):
-                warnings.append(f"{name}: unknown variable, ignored{hint}")
+            similar = _similar_variable(CONFLUENT, name)
+            _refuse_if_protective(name, value, similar)
+            if similar:  # A name that resembles no known one probably belongs to a client.
+                warnings.append(f"{name}: unknown variable, ignored{_hint(similar)}")
             elif field := _field_named(name.removeprefix(CONFLUENT)):
                 warnings.append(f"{name}: ignored, as in Confluent's image; give {sources.PREFIX}{field.upper()}")
     return warnings
 
 
-def _hint(prefix: str, name: str, value: str) -> str:
-    """Return a "did you mean" suffix for a warning, or "". Raises ConfigError if `name` looks security-related."""
+def _similar_variable(prefix: str, name: str) -> str:
+    """Return the known variable of which `name` may be a misspelling, or ""."""
     # Suggest neither the bare prefix ZOO_CFG_, nor a ZOOKEEPER_* variable that has no effect.
     left_out = Kind.IGNORED if prefix == CONFLUENT else Kind.ANY_SETTING
     known = [row.name.removeprefix(prefix) for row in VARIABLES if row.name.startswith(prefix) and row.kind != left_out]
     close = difflib.get_close_matches(name.removeprefix(prefix), known, n=1, cutoff=0.8)
-    hint = f"; did you mean {prefix}{close[0]}?" if close else ""
+    return prefix + close[0] if close else ""
 
-    is_alike = re.search("_(TLS|SSL|AUTH|SERVER_USERS)", hint) and value.strip("\"' ").lower() not in OFF
-    if is_alike or validation.looks_like_security_switch(name, value):
-        raise ConfigError(f"{name}: no variable has this name, and it may be meant to protect{hint}")
-    return hint
+
+def _refuse_if_protective(name: str, value: str, similar: str) -> None:
+    """Raise ConfigError if an unknown variable may ask for logins or TLS, since ignoring it would leave them off."""
+    resembles_protection = any(part in similar for part in _PROTECTIVE_PARTS)
+    is_off = value.strip("\"' ").lower() in OFF
+    if (resembles_protection and not is_off) or validation.looks_like_security_switch(name, value):
+        raise ConfigError(f"{name}: no variable has this name, and it may be meant to protect{_hint(similar)}")
+
+
+def _hint(similar: str) -> str:
+    return f"; did you mean {similar}?" if similar else ""
 
 
 def _field_named(name: str) -> str:
