@@ -9,7 +9,7 @@ from zkstore.replica.stats import Stats
 from zkstore.server.host.role_metrics import RoleMetrics
 from zkstore.server.metrics.metric import Scrape
 from zkstore.server.metrics.reading import for_mntr, for_web_ui, measured
-from zkstore.server.metrics.table import MNTR_LINES, SECTIONS
+from zkstore.server.metrics.table import MNTR_DETAILS, MNTR_OVERVIEW
 
 
 class CountingMember(MemberOfThree):
@@ -64,9 +64,9 @@ def test_the_sync_time_is_reported_for_the_role_that_the_server_had_then() -> No
     assert seen == [(1, 0), (1, 1), (1, 1)]
 
 
-def test_no_two_rows_have_the_same_place_in_mntr() -> None:
-    places = [metric.place for rows in (*SECTIONS.values(), MNTR_LINES) for metric in rows if metric.place]
-    assert len(places) == len(set(places))
+def test_no_row_is_listed_twice_for_mntr() -> None:
+    listed = [*MNTR_OVERVIEW, *MNTR_DETAILS]
+    assert len(listed) == len(set(listed))
 
 
 def test_mntr_has_leader_metrics_early_on_a_leader_and_as_zero_on_a_standalone_server() -> None:

@@ -100,8 +100,6 @@ class Metric(NamedTuple):
         meaning: the help text in `/metrics` and in the manual. If the value is always 0, it says why.
         divisor: converts the source's unit to the unit in the name.
         fallback: gives the value if `source` returns None, for dashboards that expect the series from every server.
-        place: the row's position in the output of mntr. Rows come first if they have a place and `source` returns a
-            value. The other rows follow in the table's order.
         percentiles: mntr shows percentiles of this summary, as ZooKeeper does.
         aliases: additional names in `/metrics`, which JMX exporters derive from ZooKeeper's MBeans. Those with `cp_`
             come from Confluent's Helm chart.
@@ -114,7 +112,6 @@ class Metric(NamedTuple):
     label: str = ""
     divisor: int = 1
     fallback: Source | None = None
-    place: int = 0
     percentiles: bool = False
     aliases: tuple[str, ...] = ()
 

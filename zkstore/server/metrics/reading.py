@@ -9,14 +9,12 @@ from typing import Final, NamedTuple
 
 from zkstore.common.summary import Summary
 from zkstore.server.metrics.metric import Metric, Scrape, Source, Value
-from zkstore.server.metrics.table import FIRST_PLACE_IN_WEB_UI, MNTR_LINES, SECTIONS, SETTINGS
+from zkstore.server.metrics.table import MNTR_DETAILS, MNTR_OVERVIEW, SECTIONS, SETTINGS
 from zkstore.server.view import ServerView
 from zkstore.version import ZOOKEEPER_VERSION
 
 _ALL: Final = tuple(metric for section in SECTIONS.values() for metric in section)
 _CHANGING: Final = tuple(metric for metric in (*_ALL, *SETTINGS) if not metric.is_always_zero)
-# A metric's `place` is its fixed position at the start of mntr, counted from 1. Most metrics have none.
-_PLACED: Final = sorted((metric for metric in (*_ALL, *MNTR_LINES) if metric.place), key=lambda metric: metric.place)
 
 ALWAYS_ZERO: Final = tuple(metric for metric in _ALL if metric.is_always_zero)
 
@@ -58,7 +56,7 @@ def for_mntr(view: ServerView) -> dict[str, str | int | float]:
         if mode == "observer":
             stats["observer_master_id"] = server.ensemble.leader_id
 
-    for name, number in _placed_lines(server, first_place=1):
+    for name, number in _listed_lines(server, (*MNTR_OVERVIEW, *MNTR_DETAILS)):
         stats.setdefault(name, number)
     for metric, values in measured(server, (metric for metric in _ALL if not metric.names_znodes)):
         for name, number in _lines(metric, values, server.now_ms):
@@ -68,7 +66,7 @@ def for_mntr(view: ServerView) -> dict[str, str | int | float]:
 
 def for_web_ui(view: ServerView) -> dict[str, int | float]:
     """Return the metrics for the web UI, under their mntr names."""
-    return dict(_placed_lines(Scrape(view), FIRST_PLACE_IN_WEB_UI))
+    return dict(_listed_lines(Scrape(view), MNTR_DETAILS))
 
 
 def measured(server: Scrape, metrics: Iterable[Metric] = _ALL) -> Iterator[tuple[Metric, Mapping[str, Value]]]:
@@ -93,10 +91,10 @@ def _copy(metric: Metric, value: Value, now_ms: int) -> int | float | Distributi
     return value
 
 
-def _placed_lines(server: Scrape, first_place: int) -> Iterator[tuple[str, int | float]]:
-    for metric in _PLACED:
-        if metric.place >= first_place:
-            yield from _lines(metric, _values(metric.source, server) or {}, server.now_ms)
+def _listed_lines(server: Scrape, metrics: Iterable[Metric]) -> Iterator[tuple[str, int | float]]:
+    """Yield the mntr lines of the metrics that apply now. No `fallback` is used."""
+    for metric in metrics:
+        yield from _lines(metric, _values(metric.source, server) or {}, server.now_ms)
 
 
 def _lines(metric: Metric, values: Mapping[str, Value], now_ms: int) -> Iterator[tuple[str, int | float]]:
