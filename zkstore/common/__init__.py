@@ -2,6 +2,7 @@
 
 alarm        a sleep that another task can end early
 background   blocking calls in a thread, for code that cannot await
+caches       a bound for a dict that serves as a cache
 checksum     CRC-32
 child_python the environment for a child process that imports zkstore
 clock        monotonic time and Unix time, in milliseconds

@@ -11,6 +11,7 @@ while a slice is being built stops that slice only if it lies in it; otherwise i
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple, Protocol
 
+from zkstore.common.caches import drop_oldest
 from zkstore.errors import DamageError, MovedOnError, StorageError
 from zkstore.history.access import HistoryAccess
 from zkstore.history.tree_at import RecordOf
@@ -75,8 +76,7 @@ class CopyCheck:
             obstacle = self._find_obstacle(access, view, view.znodes())
         self._check_intact(view)
         self._results[key] = _Result(end_zxid, obstacle)  # Reinserting keeps the dict in LRU order.
-        while len(self._results) > _CACHE_SIZE:
-            del self._results[next(iter(self._results))]
+        drop_oldest(self._results, _CACHE_SIZE)
         return obstacle is None
 
     def _candidates(self, view: FullTree, result: _Result | None, end_zxid: int) -> Iterable[tuple[bytes, bytes]]:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from zkstore.common.caches import drop_oldest
 from zkstore.common.slicing import batches, sorted_in_steps
 from zkstore.history.files import Guard, HistoryFiles
 from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, base_zxid_for
@@ -83,8 +84,7 @@ class TreeInMemory:
         if len(names) > _SHORT_LIST_NAMES_MAX:
             self._known.pop(path, None)
             self._known[path] = version, names
-            while len(self._known) > _LISTS_MAX:
-                self._known.pop(next(iter(self._known)))  # the oldest entry
+            drop_oldest(self._known, _LISTS_MAX)
         return names
 
     def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -137,8 +137,7 @@ class TreeInFiles:
         key = self.zxid, path
         if key not in self._known:
             self._known[key] = [name for name, _ in self._view.children(path)]
-            while len(self._known) > _LISTS_MAX:
-                self._known.pop(next(iter(self._known)))  # the oldest entry
+            drop_oldest(self._known, _LISTS_MAX)
         return self._known[key]
 
     def children(self, path: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -215,8 +214,7 @@ class TreeHistory:
                 return self._full_tree(zxid)  # Its error says which zxids are available.
             tracer = self._tracer(base_zxid)
             self._partial_trees[zxid] = PartialTree(zxid, self.current, self._full_tree, self._child_index, tracer)
-            while len(self._partial_trees) > _PARTIAL_TREES_MAX:
-                del self._partial_trees[next(iter(self._partial_trees))]  # the oldest entry
+            drop_oldest(self._partial_trees, _PARTIAL_TREES_MAX)
         return self._partial_trees[zxid]
 
     def _tracer(self, base_zxid: int) -> ZnodeTracer:
@@ -270,8 +268,7 @@ class TreeHistory:
         The web UI sends several queries per point in time, and the search for the zxid is their slowest part.
         """
         self._resolved[when] = zxid
-        while len(self._resolved) > _RESOLVED_TIMES_MAX:
-            del self._resolved[next(iter(self._resolved))]  # the oldest entry
+        drop_oldest(self._resolved, _RESOLVED_TIMES_MAX)
 
     @property
     def first_zxid(self) -> int:

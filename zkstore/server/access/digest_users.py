@@ -9,6 +9,7 @@ from typing import Final
 
 import trio
 
+from zkstore.common.caches import drop_oldest
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.tree import ACLS_HELD_MAX, Tree
 
@@ -40,8 +41,7 @@ class DigestUsers:
                 return
             znodes = ((path, extras.acl) for path, extras in tree.extras_by_path.copy().items())
             if (path := await trio.to_thread.run_sync(_first_that_names, znodes, user)) is not None:
-                if len(self._paths) >= _USERS_MAX:
-                    del self._paths[next(iter(self._paths))]
+                drop_oldest(self._paths, _USERS_MAX - 1)
                 self._paths[user] = path
 
 

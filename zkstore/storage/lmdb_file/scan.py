@@ -14,6 +14,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from zkstore.common import system
+from zkstore.common.caches import drop_oldest
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.errors import DamageError
 from zkstore.storage.durable_files import unreadable
@@ -138,8 +139,7 @@ class ScannedFile(PageFile):
             self._reader = BlockReader(self.path, is_direct=self._is_direct)
         block = self._blocks.pop(number, b"") or self._reader.block(number)
         self._blocks[number] = block
-        if len(self._blocks) > _BLOCKS_KEPT:
-            del self._blocks[next(iter(self._blocks))]  # the oldest entry
+        drop_oldest(self._blocks, _BLOCKS_KEPT)
         return block
 
 
