@@ -4,6 +4,7 @@ from collections.abc import Hashable, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
+from zkstore.common.caches import drop_oldest
 from zkstore.errors import NoAuthError, NoNodeError, StorageError
 from zkstore.model import escaping, listing, trials
 from zkstore.model.hosts import Group, Patience, Subtree, Table
@@ -119,8 +120,7 @@ class Watchers:
         if now_s - seen_s > _WATCHER_IDLE_S:
             patience = Patience()
         self._by_key[key] = now_s, patience
-        if len(self._by_key) > _WATCHERS_MAX:
-            del self._by_key[next(iter(self._by_key))]  # the oldest entry
+        drop_oldest(self._by_key, _WATCHERS_MAX)
 
         found = patience.apply(found, now_s)
         lines = found.lines()
