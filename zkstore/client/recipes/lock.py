@@ -20,6 +20,7 @@ from zkstore.client.recipes.contenders import Contender, Naming, new_prefix, rea
 from zkstore.client.recipes.detection import Kind
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, why_gone
+from zkstore.common.caches import drop_oldest
 from zkstore.errors import ConfigError, ConnectionLossError, LockLostError, LockTimeoutError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
 
@@ -257,8 +258,7 @@ class Lock(AsyncOnly, RecipeBase):
     def _note_loss(self) -> None:
         paths = _losses.setdefault(self._client, {})
         paths[self.path] = True
-        if len(paths) > _LOSSES_MAX:
-            del paths[next(iter(paths))]  # the oldest entry
+        drop_oldest(paths, _LOSSES_MAX)
 
     async def _acquire(self, own: list[Lock], timeout_ms: float | None) -> tuple[Claim, Held]:
         """Contend until the lock is held, across sessions. `own` has the locks that this owner holds at the path."""
