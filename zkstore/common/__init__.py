@@ -9,6 +9,7 @@ clock        monotonic time and Unix time, in milliseconds
 decoding     text files in any Unicode encoding
 descendants  finding and signalling all processes below one process
 durations    durations with units, as text
+exception_groups the errors inside nested groups
 failpoints   named places at which tests inject crashes, delays and errors
 file_status  whether a path exists, with an error where that is unknown
 gssapi       Kerberos, through the system's library

@@ -36,6 +36,7 @@ from tools.harness.load_requests import EPHEMERAL, EXISTS, connect_request, crea
 from tools.harness.real_runs.loads import hosts
 from tools.harness.servers.ensemble_under_test import SERVING_S_MAX, srvr_line
 from tools.harness.servers.under_test import ServerUnderTest, ServerUnderTestError, scratch
+from zkstore.common.exception_groups import first_leaf
 from zkstore.protocol.opcodes import XID_PING, Opcode
 from zkstore.protocol.records import ConnectRequest, ConnectResponse
 from zkstore.testing.ports import free_ports
@@ -165,10 +166,7 @@ class _FaultRun:
         try:
             return trio.run(self._play, installed, ports)
         except BaseExceptionGroup as group:
-            error: BaseException = group
-            while isinstance(error, BaseExceptionGroup):
-                error = error.exceptions[0]
-            raise error from None
+            raise first_leaf(group) from None
 
     async def _play(self, installed: Mapping[str, Library], ports: Mapping[ClientId, int]) -> Suffered:
         with load.setup_session(self._addresses[0]) as session:

@@ -13,12 +13,12 @@ import json
 import logging
 import shutil
 import traceback
-from collections.abc import Iterator
 from datetime import datetime
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
+from zkstore.common.exception_groups import leaves
 from zkstore.errors import InvariantError, StorageError
 from zkstore.model.tree import Tree
 from zkstore.replica.member import Member
@@ -43,7 +43,7 @@ _BATCH_ZNODES: Final = 10_000
 def as_invariant_errors(bugs: BaseExceptionGroup[Exception], zxid: int) -> ExceptionGroup[InvariantError]:
     """Convert bugs to broken invariants, since no state can be trusted after one. `zxid` is the tree's zxid."""
     errors = []
-    for bug in _leaves(bugs):
+    for bug in leaves(bugs):
         place = traceback.extract_tb(bug.__traceback__)[-1]
         # One line, without a dangling colon if the exception has no message.
         what = " ".join(f"{type(bug).__name__}: {bug}".split()).removesuffix(":")
@@ -58,18 +58,10 @@ def save(broken: BaseExceptionGroup[InvariantError], store: Store, recovered: Tr
 
     `member` is None if the error happened before the member was created. Then only the recovered tree is saved.
     """
-    errors = list(_leaves(broken))
+    errors = list(leaves(broken))
     where = _save(errors[0], store, recovered, member)
     for error in errors:
         error.evidence = where
-
-
-def _leaves[E: Exception](group: BaseExceptionGroup[E]) -> Iterator[E]:
-    for error in group.exceptions:
-        if isinstance(error, BaseExceptionGroup):
-            yield from _leaves(error)
-        else:
-            yield error
 
 
 def _save(error: InvariantError, store: Store, recovered: Tree, member: Member | None) -> str:

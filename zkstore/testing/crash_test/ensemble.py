@@ -18,6 +18,7 @@ import trio
 
 from zkstore.client import Client, connect
 from zkstore.client.retrying import TRANSIENT_ERRORS
+from zkstore.common.exception_groups import first_leaf
 from zkstore.errors import ZkStoreError
 from zkstore.testing.crash_test import disk, local, members
 from zkstore.testing.crash_test.ledger import CatchUp, Ledger, Victim
@@ -43,11 +44,7 @@ async def run(ledger: Ledger, folder: Path, duration_s: float, progress: Callabl
         if not findings.disk_problem:
             await _EnsembleTest(ledger, folder).run(duration_s, progress)
     except* OSError as errors:
-        error: Exception = errors
-        while isinstance(error, ExceptionGroup):
-            error = error.exceptions[0]
-        assert isinstance(error, OSError)
-        findings.disk_problem = disk.reason_of(error)
+        findings.disk_problem = disk.reason_of(first_leaf(errors))
 
 
 class _EnsembleTest:

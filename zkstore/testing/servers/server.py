@@ -23,6 +23,7 @@ import trio
 from zkstore import native
 from zkstore.admin import side_services
 from zkstore.common import failpoints
+from zkstore.common.exception_groups import first_leaf
 from zkstore.common.failpoints import FAILPOINTS, InjectedCrash, Injection
 from zkstore.common.system import clock_s
 from zkstore.errors import ConfigError, StorageError, ZkStoreError
@@ -482,8 +483,8 @@ class _ServerThread:
 
     def _failed(self, what: str) -> ServerFailedError:
         failure: BaseException | None = self._failure
-        while isinstance(failure, BaseExceptionGroup):
-            failure = failure.exceptions[0]
+        if isinstance(failure, BaseExceptionGroup):
+            failure = first_leaf(failure)
         failpoint = self._failpoints.crashed_at
         reason = f"it crashed at the failpoint {failpoint}" if failpoint else failure
         return ServerFailedError(f"the server with its data in {self._config.data_dir}: {what}: {reason}")
