@@ -17,6 +17,7 @@ from zkstore.client.chroot import Chroot
 from zkstore.client.operations import Operations
 from zkstore.client.session.one_shot import finish, open_session
 from zkstore.client.watch_table import WatchTable
+from zkstore.common.exception_groups import first_leaf
 from zkstore.errors import ConfigError
 lazy from zkstore.cli.shell import repl
 
@@ -84,7 +85,7 @@ def run(options: argparse.Namespace) -> int:
     )
 
     status = 1
-    unwritable: BaseException | None = None
+    unwritable: OSError | None = None
     try:
         status = _run(settings, [decode_argument(word) for word in options.command])
     except* KeyboardInterrupt:
@@ -93,10 +94,7 @@ def run(options: argparse.Namespace) -> int:
         # The reader has closed the pipe. Discard the remaining output, or Python would report an error at exit.
         terminal.drop_output()
     except* OSError as group:
-        unwritable = group
-    # Unwrap the OSError from its exception groups, because `cli.main` explains only a plain OSError to the user.
-    while isinstance(unwritable, BaseExceptionGroup):
-        unwritable = unwritable.exceptions[0]
+        unwritable = first_leaf(group)  # `cli.main` explains only a plain OSError to the user.
     if unwritable is not None:
         raise unwritable
     return status
