@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from zkstore.net.listeners import LOCALHOST, Listener, listen, listen_again, listen_instead, unmapped
+from zkstore.net.listeners import UNSET_HOST, Listener, listen, listen_again, listen_instead, unmapped
 from zkstore.server.runtime import network_interfaces
 from zkstore.testing.ports import free_ports
 
@@ -133,7 +133,7 @@ needs_ipv6 = pytest.mark.skipif(not network_interfaces.is_this_machine("::1"), r
 
 def addresses_of_localhost(port: int) -> list[tuple[str, int]]:
     with ExitStack() as stack:
-        listeners = listen(LOCALHOST, port, None)
+        listeners = listen(UNSET_HOST, port, None)
         for listener in listeners:
             stack.enter_context(listener.socket)
         return [listener.address for listener in listeners]

@@ -11,7 +11,7 @@ from typing import Final
 import trio
 
 from zkstore.errors import ZkStoreError
-from zkstore.net.listeners import ALL_INTERFACES, LOCALHOST
+from zkstore.net.listeners import ALL_INTERFACES, UNSET_HOST
 from zkstore.server.runtime import network_interfaces
 
 logger = logging.getLogger(__name__)
@@ -21,7 +21,7 @@ _RETRY_S: Final = 5.0
 
 def is_here(host: str) -> bool:
     """Return whether a port can listen at `host` now. A name's first look-up blocks."""
-    return host is LOCALHOST or network_interfaces.is_this_machine(host or ALL_INTERFACES)
+    return host is UNSET_HOST or network_interfaces.is_this_machine(host or ALL_INTERFACES)
 
 
 @asynccontextmanager

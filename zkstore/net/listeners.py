@@ -16,8 +16,11 @@ class _DefaultHost(StrEnum):
 
 
 ALL_INTERFACES: Final = "0.0.0.0"
-LOCALHOST: Final[str] = _DefaultHost.LOCALHOST
-"""The host of a port for which the settings name none. Only `is` tells it from a localhost that they name."""
+UNSET_HOST: Final[str] = _DefaultHost.LOCALHOST
+"""A sentinel for the host of a port for which the settings name none; test for it with `is`.
+
+It reads as "localhost" in messages and addresses. But `listen` binds it otherwise than a localhost in the settings.
+"""
 
 
 class Encryption(Enum):
@@ -66,11 +69,11 @@ def listen(host: str, port: int, backlog: int | None, encryption: Encryption = E
     """Bind and listen. Port 0 picks a free port. Raises OSError.
 
     `ALL_INTERFACES` includes IPv6 if the machine supports it, because a client of `localhost` may try ::1 first. As in
-    Java, a name's IPv4 addresses are preferred, and only one is used. `LOCALHOST` is both 127.0.0.1 and ::1, because
+    Java, a name's IPv4 addresses are preferred, and only one is used. `UNSET_HOST` is both 127.0.0.1 and ::1, because
     Java's client picks one of that name's addresses at random. A localhost in the settings is a name like any other,
     because ACLs and limits for 127.0.0.1 would miss the clients that came through ::1.
     """
-    if host is LOCALHOST:
+    if host is UNSET_HOST:
         return _listen_on_loopback(port, backlog, encryption)
     resolved = RESOLVER.resolve(host or ALL_INTERFACES, port)
     places = [(family, address) for family, address in resolved if family == socket.AF_INET]

@@ -8,7 +8,7 @@ that protect its ensemble, so only a host that is stated for it opens it, and no
 from collections.abc import Mapping
 from typing import Any, Final
 
-from zkstore.net.listeners import ALL_INTERFACES, LOCALHOST
+from zkstore.net.listeners import ALL_INTERFACES, UNSET_HOST
 from zkstore.server.config import image_variables
 from zkstore.server.config.precedence import GatheredSettings
 from zkstore.server.config.sources import PREFIX, RawSetting
@@ -19,7 +19,7 @@ _HOSTS: Final = ("client_host", "secure_client_host", "metrics_host")
 
 def defaults(values: Mapping[str, Any], *, is_open: bool) -> dict[str, str]:
     """Return the host of each port, for the case that `values` has none."""
-    return dict.fromkeys(_HOSTS, ALL_INTERFACES if is_open else values.get("client_host", LOCALHOST))
+    return dict.fromkeys(_HOSTS, ALL_INTERFACES if is_open else values.get("client_host", UNSET_HOST))
 
 
 def is_in_file(given: RawSetting, gathered: GatheredSettings) -> bool:
