@@ -3,8 +3,6 @@
     server.N=host:peerPort:electionPort[|host:peerPort:electionPort...][:role][;[clientHost:]clientPort][;secure part]
     group.G=N:N...       the servers of a group; any group or weight line selects hierarchical quorums
     weight.N=W           a server's weight, 1 by default
-    # ensembleVersion=N  written by release 0.10.0 and older. Every change of members carries it on, because 0.10.0
-                         takes its loss for a downgrade, and may then delete history.
     version=HEX          the zxid of the reconfiguration that created it, or the start of the ensemble's first epoch;
                          0 for a server's initial configuration
 
@@ -21,7 +19,6 @@ from typing import Final, NamedTuple
 from zkstore.common.checksum import crc32
 from zkstore.consensus.quorums import Hierarchical, Majority, Quorums
 from zkstore.errors import ConfigError, MemberIdRangeError
-from zkstore.protocol.versions import FIRST
 
 SERVER_ID_MAX: Final = (1 << 63) - 1
 """Large ids are allowed, because operators often derive them from machine numbers.
@@ -33,8 +30,6 @@ WEIGHT_MAX: Final = 1 << 31
 """Far above any realistic weight, and low enough for sums to fit the 64 bits that other servers use."""
 
 _GROUP_ID_MAX: Final = 1 << 31
-_ENSEMBLE_VERSION_PREFIX: Final = "# ensembleVersion="
-_ENSEMBLE_VERSION_MAX: Final = 1 << 31
 
 # "zk1", "10.0.0.1" or "[fe80::1%eth0]"
 _HOST: Final = r"(?:\[[0-9A-Fa-f:.%\w]+\]|[^\s:\[\]|;,=]+)"
@@ -101,14 +96,12 @@ class Membership:
         groups: (group id, server ids), both sorted. Empty for majority quorums.
         weights: (server id, weight) for every voter. Empty for majority quorums.
         version: The zxid of the reconfiguration that created it, or the start of the first epoch.
-        ensemble_version: The number in the comment `# ensembleVersion`. This release only carries it on.
     """
 
     members: tuple[ServerLine, ...]
     groups: tuple[tuple[int, tuple[int, ...]], ...] = ()
     weights: tuple[tuple[int, int], ...] = ()
     version: int = 0
-    ensemble_version: int = FIRST
 
     # --- frequent queries -------------------------------------------------------------------------
 
@@ -146,7 +139,7 @@ class Membership:
 
     def has_same_members(self, other: Membership) -> bool:
         """Return whether the two configurations differ only in their versions."""
-        return replace(self, version=other.version, ensemble_version=other.ensemble_version) == other
+        return replace(self, version=other.version) == other
 
     @cached_property
     def members_crc(self) -> int:
@@ -157,8 +150,7 @@ class Membership:
 
     def format(self) -> str:
         """Return the text of /zookeeper/config as ZooKeeper prints it, without a final newline."""
-        reached = [f"{_ENSEMBLE_VERSION_PREFIX}{self.ensemble_version}"] if self.ensemble_version > FIRST else []
-        return "\n".join([*self.lines(), *reached, f"version={self.version:x}"])
+        return "\n".join([*self.lines(), f"version={self.version:x}"])
 
     def lines(self) -> Iterator[str]:
         """Yield the server, group and weight lines."""
@@ -190,13 +182,8 @@ def parse(text: str | bytes, where: str = "configuration") -> Membership:
 def parse_lines(lines: Iterable[str], where: str) -> Membership:
     """Like `parse`, for text that is already split into lines."""
     stripped = enumerate(map(str.strip, lines), 1)
-    return parse_labelled(
-        ((f"{where} line {number}", line) for number, line in stripped if _is_significant(line)), where
-    )
-
-
-def _is_significant(line: str) -> bool:
-    return bool(line) and (not line.startswith("#") or line.startswith(_ENSEMBLE_VERSION_PREFIX))
+    labelled = ((f"{where} line {number}", line) for number, line in stripped if line and not line.startswith("#"))
+    return parse_labelled(labelled, where)
 
 
 def parse_labelled(lines: Iterable[tuple[str, str]], where: str) -> Membership:
@@ -296,15 +283,10 @@ class _Parser:
         self.groups: dict[int, tuple[int, ...]] = {}
         self.weights: dict[int, int] = {}
         self.version: int | None = None
-        self.ensemble_version = FIRST
         self.labels: dict[int, str] = {}  # by server id
 
     def take(self, label: str, line: str) -> None:
-        """Parse one line that is neither blank nor an ordinary comment."""
-        if line.startswith(_ENSEMBLE_VERSION_PREFIX):
-            reached = line.removeprefix(_ENSEMBLE_VERSION_PREFIX)
-            self.ensemble_version = max(FIRST, _number(reached, _ENSEMBLE_VERSION_MAX, f"{label}: ensembleVersion"))
-            return
+        """Parse one line that is neither blank nor a comment."""
         key, is_setting, value = (part.strip() for part in line.partition("="))
         kind, _, number = key.partition(".")
         if not is_setting or kind not in ("server", "group", "weight", "version"):
@@ -337,7 +319,6 @@ class _Parser:
             tuple(sorted(self.groups.items())),
             tuple(sorted(self.weights.items())),
             self.version or 0,
-            self.ensemble_version,
         )
 
 
