@@ -97,7 +97,7 @@ async def test_a_server_that_is_not_zookeeper_is_reported_as_such() -> None:
         await stream.send_all(words)
         await trio.sleep_forever()
 
-    ours = HelloReply(FIRST, 1, b"", "you are none of us", None)
+    ours = HelloReply(FIRST, 1, b"", "you are none of us")
     words = encode_hello_reply(ours), b"HTTP/1.1 400 Bad Request\r\n", b"\x15\x03\x03\0\2\2\x50"
     _, reasons = await ask(*(partial(say, each) for each in words))
     zkstore, web, secure = reasons.split("; ")

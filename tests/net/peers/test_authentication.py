@@ -123,7 +123,6 @@ async def test_an_unauthenticated_peer_does_not_learn_whether_it_could_be_a_memb
         for sender in (2, 9):  # one that is a member, and one that would like to observe
             for said in (
                 encode_hello(Hello(VERSION, LINK, sender, 1, b"e" * 16)),
-                encode_hello(Hello(VERSION, LINK, sender, 1, b"e" * 16, (), {})),
                 encode_hello(Hello(VERSION, LINK, sender, 1, b"e" * 16, (), {"nonce": b"short"})),
             ):
                 stranger = await RawPeer(ensemble, 1).say(framed(said, message_codec.encode(join(sender))))

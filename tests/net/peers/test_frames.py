@@ -105,7 +105,9 @@ def test_any_bytes_raise_only_protocol_errors(data: bytes) -> None:
             decode_hello(body)
 
 
-_ADDRESSES = st.lists(st.tuples(st.text("ab.é", min_size=1, max_size=200), st.integers(1, 65_535)), max_size=4)
+_ADDRESSES = st.lists(
+    st.tuples(st.text("ab.é", min_size=1, max_size=200), st.integers(1, 65_535)), max_size=4, unique=True
+)
 
 
 @given(st.sampled_from([GOSSIP, LINK]), _IDS, _IDS, _ENSEMBLES, _ADDRESSES)

@@ -43,7 +43,7 @@ class OutgoingHandshake:
         if secret is not None:
             own_fields |= {"nonce": authentication.new_nonce(), "demands_proof": not secret.is_optional}
         hello = admission.hello(purpose, wanted)
-        self.hello_bytes = encode_hello(hello._replace(fields={**(hello.fields or {}), **own_fields}))
+        self.hello_bytes = encode_hello(hello._replace(fields={**hello.fields, **own_fields}))
 
     def take(self, body: bytes) -> bytes | None:
         """Process a frame, and return the reply, or None once the handshake is complete. Raises ProtocolError."""
@@ -52,11 +52,7 @@ class OutgoingHandshake:
             return None
         reply = decode_hello_reply(body, self._versions)
         secret = self._admission.secret
-        if (
-            secret is not None
-            and reply.sender == self._wanted
-            and authentication.is_nonce((reply.fields or {}).get("nonce"))
-        ):
+        if secret is not None and reply.sender == self._wanted and authentication.is_nonce(reply.fields.get("nonce")):
             self._reply_bytes = body
             proofs = secret.prove(authentication.DIALLED, self.hello_bytes, body)
             return encode_fields({"proofs": proofs}, self._versions)
@@ -134,15 +130,14 @@ class IncomingHandshake:
         if hello.receiver == self._admission.server_id:
             self._admission.note_heard(hello.sender)
         secret = self._admission.secret
-        fields = hello.fields or {}
         refusal = ""
         if secret is None:
-            if fields.get("demands_proof") is True:
+            if hello.fields.get("demands_proof") is True:
                 refusal = (
                     f"server {hello.sender} demands a proof, and server {self._admission.server_id} has no secret to "
                     f"give one: set {_SETTINGS} there"
                 )
-        elif authentication.is_nonce(fields.get("nonce")):
+        elif authentication.is_nonce(hello.fields.get("nonce")):
             reply = encode_hello_reply(self._admission.hello_reply("", {"nonce": authentication.new_nonce()}))
             self._transcript = body, reply
             return HandshakeResult(reply)
@@ -154,9 +149,7 @@ class IncomingHandshake:
                 f"secret ({_SETTINGS})"
             )
         refusal = refusal or self._refusal_of(hello, is_proved=False)
-        response = self._admission.hello_reply(
-            refusal, None if hello.fields is None else self._fields_for(hello, refusal)
-        )
+        response = self._admission.hello_reply(refusal, self._fields_for(hello, refusal))
         return HandshakeResult(encode_hello_reply(response), None if refusal else hello, refusal)
 
     def _take_proofs(self, body: bytes, hello_bytes: bytes, reply: bytes) -> HandshakeResult:
