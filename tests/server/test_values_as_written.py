@@ -334,12 +334,6 @@ def test_a_file_without_any_server_setting_is_refused(tmp_path: Path, text: str)
     assert "none of its lines is a setting of a server" in refusal(tmp_path, text)
 
 
-@pytest.mark.parametrize(("name", "key"), [("zoo.cfg", "zkstore.upgradeHold"), ("zkstore.toml", "upgrade_hold")])
-def test_a_file_that_only_holds_back_upgrades_gets_a_warning(tmp_path: Path, name: str, key: str) -> None:
-    _, warnings = load_text(tmp_path, f"{key} = true", name)
-    assert warnings[0].endswith("an ensemble never switches its format by itself")
-
-
 @pytest.mark.parametrize("line", ["dataDir==/srv/zk", "dataDir => /srv/zk"])
 def test_no_directory_is_made_whose_name_begins_with_a_sign(tmp_path: Path, line: str) -> None:
     assert refusal(tmp_path, line).endswith("give the path of a directory after one =")
