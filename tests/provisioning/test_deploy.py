@@ -92,6 +92,16 @@ def test_new_hosts_and_those_that_have_missed_a_change_go_first() -> None:
     assert deploy() == (0, "zk4 zk2 zk3 zk1")
 
 
+def test_wiped_hosts_with_new_keys_become_no_majority_while_the_one_with_the_data_is_down() -> None:
+    deploy()
+    change("--revoke zk1 zk2")
+    for host in ("zk1", "zk2"):
+        shutil.rmtree(host)
+        Path(host).mkdir()
+    Path("zk3").rename("down")
+    assert deploy(says="skipped: zk3 zk2.") == (1, "zk1")
+
+
 def test_the_keys_that_a_lost_connection_leaves_on_a_host_are_deleted_as_advised() -> None:
     deploy()
     change("--renew")

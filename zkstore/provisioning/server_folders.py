@@ -186,7 +186,8 @@ class ServerFolders:
     def _put_deployer(self) -> None:
         """Write deploy.sh, which visits new hosts first, but never so many that they form a majority.
 
-        Such a majority could found an empty ensemble, because releases up to 0.6.0 ignore zkstore.founders.
+        Such a majority could found an empty ensemble: a host that only gets a new key has no zkstore.founders, and may
+        have been wiped after a break-in.
         """
         servers = self._inventory.servers
         # The `late` hosts are the new ones that must wait until all old hosts are updated. A host with a new key counts
@@ -275,8 +276,8 @@ class ServerFolders:
     def _with_lists(self, folder: str, text: str) -> str:
         """Update a folder's revocation lists, and return its zoo.cfg with the settings that name them.
 
-        A zoo.cfg from 0.5.0 lacks these settings. Adding them needs a restart, so they are not added until a
-        certificate is revoked or the program is upgraded.
+        If a zoo.cfg lacks these settings, adding them needs a restart. So they are not added until a certificate is
+        revoked or the program is upgraded.
         """
         files = self._files
         where = str(self._files.path / folder / "zoo.cfg")

@@ -121,7 +121,7 @@ remove_copy() {
 # Returns install.sh's exit code, or 255 if the host cannot be reached.
 install_on() {
     ! is_in "$host" "$down" || return 255
-    # While an old server is missing, new ones must not become a majority: up to 0.6.0, they begin with an empty tree.
+    # While an old server is missing, new ones must not become a majority, or they could begin with an empty tree.
     if [ -n "$missed$postponed$has_new_authority" ] && is_in "$host" "$late" && is_in "$host" "$empty"; then return 255; fi
     if is_in "$host" "$successors" && ! is_in "$host" "$reached"; then
         run_installer --check $options || return
