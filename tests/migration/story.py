@@ -55,7 +55,9 @@ class Story:
         site = self.site
         in_background = f"systemd-run --unit zkstore-observer --uid {USER} --same-dir -p Type=notify"
         site.administer([site.laptop], f"{in_background} {self._prepare_observer()}")
-        wait_until(lambda: mode_of(site.laptop, _OBSERVER_PORT), "the observer does not serve")
+        ask_for_mode = f"echo srvr | nc 127.0.0.1 {_OBSERVER_PORT}"
+        wait_until(lambda: "Mode: observer" in site.laptop.attempt(ask_for_mode)[1], "the observer does not serve")
+        assert not mode_of(site.laptop, _OBSERVER_PORT), "other machines can reach the observer"
         assert "shop" in site.run(pages.FOLLOW.code("zkstore ls"))
         site.audit.ask(Asked(scratch=("/app",)))
         history = site.run("\n".join(pages.USE_HISTORY.lines))
