@@ -5,7 +5,8 @@ import re
 import signal
 import subprocess
 import sys
-from itertools import pairwise
+from fnmatch import fnmatch
+from itertools import combinations, pairwise
 from pathlib import Path
 from typing import get_args
 
@@ -36,6 +37,7 @@ from zkstore.replica.leases.expiry import Expiry
 from zkstore.replica.leases.renewal import Leases
 from zkstore.replica.member import Member
 from zkstore.server.config.settings import SETTINGS
+from zkstore.server.config.unsupported_settings import UNSUPPORTED, UNSUPPORTED_ON_MEMBERS
 
 README = Path(__file__).parents[1] / "README.md"
 _PROOF = r"(?m)written while server 3 was down\r?$"
@@ -405,6 +407,12 @@ def test_every_setting_stands_in_the_manual_with_all_its_names() -> None:
     page = manual.page("configuration")
     for setting in SETTINGS:
         assert f"| `{setting.key}` | `{setting.field}` |" in page
+
+
+@pytest.mark.parametrize("entries", [UNSUPPORTED, UNSUPPORTED_ON_MEMBERS])
+def test_the_most_specific_name_of_a_foreign_setting_applies_as_the_manual_says(entries) -> None:
+    patterns = [entry.pattern for entry in entries]
+    assert [(first, later) for first, later in combinations(patterns, 2) if fnmatch(later, first)] == []
 
 
 def test_every_command_and_word_stands_in_the_manual_and_no_other() -> None:

@@ -5,6 +5,7 @@ import inspect
 import re
 import textwrap
 from annotationlib import Format
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from enum import Enum
 from typing import Any, Final
@@ -35,8 +36,9 @@ def reference() -> str:
     for name, value in public.items():
         if inspect.isfunction(value):
             parts += [f"## {name}", _signature(name, value), *_paragraphs(value.__doc__)]
+    first_classes: dict[tuple[str, ...], str] = {}
     for each in others:
-        parts += _class(each, others)
+        parts += _class(each, others, first_classes)
     parts += [f"## {name}\n\nAn alias of `{each.__name__}`." for name, each in aliases.items()]
     parts.append("## Errors")
     for each in errors:
@@ -50,10 +52,12 @@ def testing_reference() -> str:
     """Return the reference of the classes behind the pytest fixtures."""
     classes: list[type] = [Server, Ensemble, Chroot, Injection, Proxy, Request, Fault]
     classes += [ServerFailedError, FaultNotFiredError]
-    return "\n\n".join(part for each in classes for part in _class(each, classes))
+    first_classes: dict[tuple[str, ...], str] = {}
+    return "\n\n".join(part for each in classes for part in _class(each, classes, first_classes))
 
 
-def _class(kind: type, public: list[type]) -> Iterator[str]:
+def _class(kind: type, public: list[type], first_classes: dict[tuple[str, ...], str]) -> Iterator[str]:
+    """Describe a class. `first_classes` has each member that is described so far, so that none is described twice."""
     yield f"## {kind.__name__}"
     yield from _paragraphs(kind.__doc__)
     if (base := next((each for each in kind.__mro__[1:] if each in public), None)) is not None:
@@ -73,12 +77,26 @@ def _class(kind: type, public: list[type]) -> Iterator[str]:
     ]
     if shared:
         yield f"As in `{kind.__name__.removeprefix('Blocking')}`, without `await`: {_listed(shared)}."
-    for name in sorted(members.keys() - shared):
-        member, doc = members[name], inspect.getdoc(getattr(kind, name)) or ""
-        if isinstance(member, property):
-            yield from (f"### {kind.__name__}.{name}", *_paragraphs(doc))
-        elif inspect.isfunction(member) and not doc.startswith(_INTERNAL):
-            yield from (f"### {kind.__name__}.{name}", _signature(name, member), *_paragraphs(doc))
+    descriptions = {name: _member(kind, name, members[name]) for name in sorted(members.keys() - shared)}
+    names_by_class: defaultdict[str, list[str]] = defaultdict(list)
+    for name, description in descriptions.items():
+        if description:
+            names_by_class[first_classes.setdefault((name, *description), kind.__name__)].append(name)
+    own_names = names_by_class.pop(kind.__name__, [])
+    for other, names in names_by_class.items():
+        yield f"The same as in `{other}`: {_listed(names)}."
+    for name in own_names:
+        yield from (f"### {kind.__name__}.{name}", *descriptions[name])
+
+
+def _member(kind: type, name: str, member: object) -> list[str]:
+    """Return the paragraphs about a property or a method, and none for any other member."""
+    doc = inspect.getdoc(getattr(kind, name)) or ""
+    if isinstance(member, property):
+        return list(_paragraphs(doc))
+    if inspect.isfunction(member) and not doc.startswith(_INTERNAL):
+        return [_signature(name, member), *_paragraphs(doc)]
+    return []
 
 
 def _members(kind: type, base: type | None) -> dict[str, Any]:

@@ -57,6 +57,14 @@ def table(heading: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join(f"| {' | '.join(map(_cell, line))} |" for line in lines)
 
 
+def _joined(rows: Iterable[Sequence[str]]) -> list[Sequence[str]]:
+    """Join the rows that differ only in their first cell."""
+    first_cells: dict[tuple[str, ...], list[str]] = {}
+    for first, *others in rows:
+        first_cells.setdefault(tuple(others), []).append(first)
+    return [(", ".join(firsts), *others) for others, firsts in first_cells.items()]
+
+
 def _cell(text: str) -> str:
     """Format as code any word that Markdown would read as a link, a tag or emphasis, and link the pages named."""
     text = _MARKUP.sub(lambda word: word[0] if "`" in word[0] else f"`{word[0]}`", text).replace("|", "\\|")
@@ -84,7 +92,9 @@ def _command_line() -> str:
 
 
 def _invariants() -> str:
-    return table(("name", "what holds"), ((name, f"{text[0].upper()}{text[1:]}.") for name, text in INVARIANTS.items()))
+    """The rows leave out the simulator's checks of sessions and forks, whose rules the manual states elsewhere."""
+    rows = ((name, f"{text[0].upper()}{text[1:]}.") for name, text in INVARIANTS.items() if name[0] in "IR")
+    return table(("name", "what holds"), rows)
 
 
 def _settings() -> str:
@@ -100,7 +110,7 @@ def _default(setting: Setting) -> str:
 
 def _foreign_settings() -> str:
     def rows(entries: Iterable[Unsupported]) -> Iterable[Sequence[str]]:
-        return ((f"`{entry.pattern}`", _VERDICTS[entry.handling], entry.reason) for entry in entries)
+        return _joined((f"`{entry.pattern}`", _VERDICTS[entry.handling], entry.reason) for entry in entries)
 
     heading = "setting", "result", "why"
     return "\n\n".join(
@@ -126,7 +136,7 @@ def _differences(known: Iterable[KnownDifference]) -> str:
 def _metrics() -> str:
     sections = []
     for heading, metrics in SECTIONS.items():
-        rows = ((f"`{_with_label(metric)}`", metric.kind, metric.meaning) for metric in metrics)
+        rows = _joined((f"`{_with_label(metric)}`", metric.kind, metric.meaning) for metric in metrics)
         sections.append(f"## {heading}\n\n{table(('name', 'type', 'what it is'), rows)}")
     return "\n\n".join(sections)
 
