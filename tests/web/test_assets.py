@@ -109,7 +109,12 @@ def test_the_browser_runs_the_script_of_the_page_and_no_other() -> None:
     assert one.headers["Content-Security-Policy"].endswith(f"; script-src 'nonce-{nonce}'")
     assert nonce not in _text(other)
     assert address.startswith("/web/page.js?")
-    assert "immutable" in _answer("/web/page.js", {}).headers["Cache-Control"]
+
+
+def test_a_browser_keeps_a_script_only_under_its_own_version() -> None:
+    assert "immutable" in _answer(_script_address(), {}).headers["Cache-Control"]
+    assert "immutable" in _answer(_view_address("servers"), {}).headers["Cache-Control"]
+    assert "Cache-Control" not in _answer("/web/page.js?version=0", {}).headers
 
 
 def test_a_site_that_opens_the_page_keeps_no_hold_of_it() -> None:
@@ -122,13 +127,17 @@ def _script_address() -> str:
     return str(re.findall(r'data-src="(.*?)"', _text(_answer("/", {})))[0])
 
 
+def _view_address(name: str) -> str:
+    return f"/web/view.js?{_script_address().partition('?')[2]}&module={name}"
+
+
 def test_no_comment_is_left_to_swallow_the_lines_that_are_joined_to_it() -> None:
     for name in assets.scripts():
-        assert not re.search(r"\s//", _text(_answer(f"{_script_address()}&module={name}", {})))
+        assert not re.search(r"\s//", _text(_answer(_view_address(name), {})))
 
 
 def test_a_page_of_another_release_gets_no_script_for_a_view() -> None:
-    for address in ("/web/page.js?version=0&module=servers", f"{_script_address()}&module=unknown"):
+    for address in ("/web/view.js?version=0&module=servers", _view_address("unknown")):
         with pytest.raises(HttpError, match="reload the page"):
             _answer(address, {})
 

@@ -7,7 +7,8 @@ The modules in `static/` need no build step. They are bundled here at run time, 
 after its imports. This saves the browser a round trip per module, which would take longer than everything else.
 
 A module that is named in an `import()` call gets a bundle of its own, which the browser fetches when the call runs.
-That bundle exports a function, which takes the modules of the main bundle that it needs.
+That bundle exports a function, which takes the modules of the main bundle that it needs. It has another path than the
+main bundle, because a server of any release answers there, and an open page may meet another release.
 """
 
 import base64
@@ -73,16 +74,14 @@ def routes(preloaded_responses: PreloadedResponses | None = None) -> list[Route]
         responses = {} if preloaded_responses is None else await preloaded_responses(request)
         return _page(request, responses)
 
-    async def code(request: Request) -> Response:
-        name = request.query.get("module", "main")
-        if name not in _bundles() or (name != "main" and request.query.get("version") != _version()):
+    async def main_script(request: Request) -> Response:
+        return _script(request, "main")
+
+    async def view_script(request: Request) -> Response:
+        name = request.query.get("module", "")
+        if name not in _bundles() or request.query.get("version") != _version():
             raise HttpError(404, "this release has no such script; reload the page")
-        plain, packed = _bundles()[name]
-        headers = {"Cache-Control": "max-age=31536000, immutable", "Vary": "Accept-Encoding"}
-        if _accepts_gzip(request):
-            headers["Content-Encoding"] = "gzip"
-        content = packed if _accepts_gzip(request) else plain
-        return Response(content=content, content_type="text/javascript; charset=utf-8", headers=headers)
+        return _script(request, name)
 
     async def icon(_: Request) -> Response:
         return Response(
@@ -92,9 +91,23 @@ def routes(preloaded_responses: PreloadedResponses | None = None) -> list[Route]
         )
 
     # Browsers send Origin when they fetch a module, and it differs from Host behind a proxy that rewrites Host.
-    # So the script's route accepts any origin.
-    script = Route("GET", "/web/page.js", code, takes_any_origin=True)
-    return [Route("GET", "/", page), script, Route("GET", "/web/icon.svg", icon)]
+    # So the scripts' routes accept any origin.
+    return [
+        Route("GET", "/", page),
+        Route("GET", "/web/page.js", main_script, takes_any_origin=True),
+        Route("GET", "/web/view.js", view_script, takes_any_origin=True),
+        Route("GET", "/web/icon.svg", icon),
+    ]
+
+
+def _script(request: Request, name: str) -> Response:
+    content, packed = _bundles()[name]
+    headers = {"Vary": "Accept-Encoding"}
+    if request.query.get("version") == _version():  # Otherwise a browser would keep it as another release's script.
+        headers["Cache-Control"] = "max-age=31536000, immutable"
+    if _accepts_gzip(request):
+        content, headers["Content-Encoding"] = packed, "gzip"
+    return Response(content=content, content_type="text/javascript; charset=utf-8", headers=headers)
 
 
 def _page(request: Request, responses: Mapping[str, bytes]) -> Response:
@@ -171,7 +184,8 @@ def scripts() -> dict[str, str]:
         code = "".join(found.values())
         needed = ", ".join(f"${used}" for used in dict.fromkeys(_MODULE_USE.findall(code)) if used in eager)
         lazy[name] = f"export default ({needed}) => {{\n{code}return ${name};\n}};\n"
-        call = f"import(`${{import.meta.url}}&module={name}`).then((bundle) => bundle.default({needed}))"
+        address = f"/web/view.js${{new URL(import.meta.url).search}}&module={name}"
+        call = f"import(`{address}`).then((bundle) => bundle.default({needed}))"
         main = main.replace(f'import("./{name}.js")', call)
     return {"main": main, **lazy}
 

@@ -183,8 +183,9 @@ async function catchUp() {
  * and ends all logins. @param {boolean} wasAway
  */
 async function refreshAfterReconnect(wasAway) {
-  const who = about.who.join(", ");
+  const [who, { release }] = [about.who.join(", "), about];
   await learn();
+  if (release !== about.release) reloadWhenReady(); // the API may differ from what this script expects
   if (who === about.who.join(", ") && !wasAway) return;
   lostLogIn = about.who.length ? "" : who || lostLogIn;
   tree.forget();
