@@ -13,6 +13,8 @@ const ROWS = 20;
 const ROWS_MAX = 1000;
 /** A client moves and a member falls silent without a txn, so a list of contenders is also fetched after this long. */
 const AGE_MS_MAX = 4000;
+/** A list that has lacked a txn for this long says so. */
+const BEHIND_MS = 3000;
 
 /** Shows a response about locks and services, and fetches it again when the tree changes. */
 export class Recipes {
@@ -22,6 +24,9 @@ export class Recipes {
     this.question = question;
     this.query = { path: "", at: "", count: ROWS, filter: "" };
     this.zxid = "";
+    /** When the page first heard of a txn that the answer lacks. */
+    this.behindSinceMs = Infinity;
+    this.behind = h("small", { class: "unknown", hidden: true }, "May be out of date: a large tree is searched less often");
     /** @type {Promise<any>} */
     this.asking = Promise.resolve();
     const drawAll = (/** @type {any} */ answer) => refill(element, silenceNotice(answer, "So the connections of its clients are unknown."), draw(answer));
@@ -43,13 +48,19 @@ export class Recipes {
     await this.asking.catch(() => {}); // one request at a time, however fast the slider moves
     if (turn !== this.refresher.turn) return null;
     const { zxid, ...answer } = await (this.asking = apiGet(this.question, this.query));
-    if (turn === this.refresher.turn) this.zxid = zxid;
+    if (turn === this.refresher.turn) {
+      this.zxid = zxid;
+      this.behindSinceMs = Infinity;
+      this.behind.hidden = true;
+    }
     return answer;
   }
 
   /** @param {{zxid?: string}} facts */
   hear({ zxid }) {
     if (this.query.at) return;
+    if (zxid !== this.zxid) this.behindSinceMs = Math.min(this.behindSinceMs, performance.now());
+    this.behind.hidden = performance.now() - this.behindSinceMs < BEHIND_MS || this.element.matches(".is-stale");
     const mayChangeUnseen = this.element.matches(".is-stale, :has(.use, .owner, .silence)");
     this.refresher.hear(zxid !== this.zxid ? 0 : mayChangeUnseen ? AGE_MS_MAX : Infinity);
   }
@@ -111,7 +122,7 @@ export class RecipesView {
   async show({ path, at }) {
     const { found } = this;
     found.turnTo(path, at);
-    refill(this.element, this.crumbs(path), h("div", { class: "title" }, h("h1", {}, "Locks, leaders and services"), path !== "/" && h("a", { href: link({ path: "/" }) }, "Search the whole tree"), this.filter), found.element);
+    refill(this.element, this.crumbs(path), h("div", { class: "title" }, h("h1", {}, "Locks, leaders and services"), path !== "/" && h("a", { href: link({ path: "/" }) }, "Search the whole tree"), found.behind, this.filter), found.element);
     await fillOrExplain(found.element, "locks and services", () => found.refresher.learn());
   }
 }
