@@ -489,3 +489,17 @@ async def test_the_changes_of_some_znodes_take_no_replay_of_the_whole_log(
         monkeypatch.delattr(Overlay, "_apply")
         found = await live.browser().ask("changes", path="/app", since=then)
         assert [each["path"] for each in found["changes"]] == paths
+
+
+async def test_a_znode_that_one_txn_has_made_anew_shows_a_user_its_value_but_not_the_deleted_one(
+    tmp_path: Path,
+) -> None:
+    async with live_web_ui(tmp_path) as live:
+        await live.client.create("/broker", b"old")
+        transaction = live.client.transaction()
+        transaction.delete("/broker")
+        transaction.create("/broker", b"new")
+        await transaction.commit()
+        zxid = (await live.client.get("/broker"))[1].czxid
+        found = await live.browser().ask("changes", path="/broker", since=hex(zxid - 1), until=hex(zxid))
+        assert found["own"] == {"difference": [["+", "new"]]}

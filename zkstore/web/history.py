@@ -284,6 +284,8 @@ def changes(reader: UserView, below: bytes, since: str, until: str, *, has_trial
 def _own_change(reader: UserView, path: bytes, before: TreeAt, after: TreeAt) -> dict[str, Any] | None:
     """Return how one znode's data and ACL differ between two trees, or None if the reader may not see that."""
     old, new = before.get(path), after.get(path)
+    if _difference(old, new) == "made anew" and not reader.access.is_super:
+        old = None  # Only super sees a deleted znode.
     if old == new or not reader.access.may_see_change(old, new, reader.trees.current_record(path)):
         return None
     own: dict[str, Any] = {"difference": differences.rows(old and records_.data_of(old), new and records_.data_of(new))}
