@@ -149,3 +149,11 @@ async def test_an_anonymous_user_keeps_its_ephemerals_and_gets_no_login(tmp_path
         own = [{"scheme": "auth", "id": "", "may": ["read"]}]
         assert (await browser.order("create", path="/y", acl=own))["kind"] == "InvalidACL"
         assert await live.client.exists("/mine") is not None
+
+
+async def test_a_znode_that_the_files_acls_leave_open_below_a_closed_parent_is_warned_of(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path) as live:
+        await live.client.create("/prod", acl=ALICE)
+        alice = await live.browser_of("alice")
+        imported = await alice.upload("import", STAGING, path="/prod/new", file_acls="true")
+        assert imported["warnings"] == ["everybody can read these new znodes, below a closed parent: /prod/new"]

@@ -142,3 +142,13 @@ async def test_a_small_move_whose_request_is_lost_is_not_made_in_part(
         before_first(monkeypatch, "/new", take_the_target)
         assert "Run it again, unless /old is gone" in (await live.browser().order("copy", **MOVE))["error"]
         assert (await live.client.get("/old"))[0] == b"mine"
+
+
+async def test_a_copy_that_stays_open_below_a_closed_parent_is_warned_of(tmp_path: Path) -> None:
+    async with live_web_ui(tmp_path) as live:
+        await live.client.add_auth("digest", b"alice:pw")
+        await live.client.create("/closed", acl=ALICE)
+        await live.client.create("/closed/open")
+        alice = await live.browser_of("alice")
+        copied = await alice.order("copy", path="/closed/open", target="/closed/copy")
+        assert copied["warnings"] == ["everybody can read these new znodes, below a closed parent: /closed/copy"]

@@ -115,7 +115,7 @@ class _Copy:
     def action(self) -> Action:
         creates = self._plan_creates(self.parents | self.wanted, self.existing)._replace(openings=self.opened)
         planner.check_digests(creates)
-        cautions: list[str] = []
+        cautions = actions.public_below_closed(creates, self.writer.tree)
         deletes = Plan([], [])
         if self.moves:
             if creates.omissions:
