@@ -22,7 +22,8 @@ znode, owner = "/api/v1/storage/zookeeper", {"Authorization": f"Bearer {sys.argv
 for path, headers in ((znode, {}), (znode, owner), ("/readyz", {}), ("/metrics", {}), ("/commands/monitor", {})):
     connection = http.client.HTTPConnection(sys.argv[1])
     connection.request("GET", path, headers=headers)
-    print(connection.getresponse().status)
+    response = connection.getresponse()
+    print(response.status, "explained" if b"but root and the server's" in response.read() else "", sep="")
 """
 
 
@@ -31,7 +32,7 @@ def test_another_account_needs_a_login_for_znodes_but_not_for_probes(tmp_path: P
     with Server(tmp_path, admin_port=0, admin_host=host):
         link = urlsplit((tmp_path / "owner-link").read_text().strip())
         token = link.query.partition("=")[2]
-        for user_id, expected in ((0, "200"), (33, "403"), (101, "403"), (1234, "403"), (65534, "403")):
+        for user_id, expected in ((0, "200"), *((each, "403explained") for each in (33, 101, 1234, 65534))):
             command = [sys.executable, "-c", ASK, f"127.0.0.1:{link.port}", str(user_id), token]
             statuses = subprocess.check_output(command, text=True, timeout=DEADLINE_S).split()
             assert statuses == [expected, "200", "200", "200", "200"], user_id
