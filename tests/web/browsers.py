@@ -84,7 +84,8 @@ def open_page(browser: Browser, address: str, *, width: int = 1280, is_owner: bo
     page.set_default_timeout(DEADLINE_MS)
     page.on("pageerror", lambda error: pytest.fail(f"the page failed: {error}"))
     page.on("dialog", lambda dialog: pytest.fail(f"a script of somebody else ran: {dialog.message}"))
-    for server in local_servers.running() if is_owner else ():
+    # The search may make this whole process another user for a moment, which breaks a server that runs inside it.
+    for server in local_servers.running() if is_owner and "?token=" not in address else ():
         if urlsplit(server.link).netloc == urlsplit(address).netloc:
             page.request.get(server.link, max_redirects=0)
     page.goto(address)
