@@ -41,9 +41,8 @@ def detect(path: Path) -> tuple[ImportKind, Path, Path | None]:
             where=path,
             advice="Name the dataDir of an Apache ZooKeeper server, its zoo.cfg, or a tree in JSON lines",
         )
-    if not file_status.is_file(
-        path
-    ):  # A pipe can be read only once, so take it for JSON lines without looking into it.
+    # A pipe can be read only once, so take it for JSON lines without looking into it.
+    if not file_status.is_file(path):
         return ImportKind.DIRECTORY if file_status.is_dir(path) else ImportKind.LINES, path, None
 
     try:

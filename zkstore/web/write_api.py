@@ -9,7 +9,6 @@ import trio
 
 from zkstore.client import new_acls
 from zkstore.client.acls import CREATOR_ACL
-from zkstore.client.chroot import child_of
 from zkstore.client.client import Client
 from zkstore.errors import AuthFailedError, NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model import zxid as zxids
@@ -151,7 +150,7 @@ class WriteApi:
             sequential=parameters.flag(given, "sequential"),
         )
         for _ in range(_CREATE_TRIES_MAX):
-            await client.sync()
+            await client.sync()  # The parent's ACL must be current too, because another server may just have closed it.
             parents = single.missing_parents(self._app.trees.current_record, wanted, bytes_max)
             try:
                 acl = await self._acl_for_create(request, given, client, (*parents, wanted)[0])
@@ -183,9 +182,8 @@ class WriteApi:
         """
         client, user = await self._app.client(request)
         given = await parameters.body(request)
-        child = child_of(parameters.text_path(given), "new")
-        missing = single.missing_parents(self._app.trees.current_record, child, self._app.frame_bytes_max)
-        parent = parent_of((*missing, child)[0].encode()).decode()
+        path = parameters.text_path(given)
+        parent = single.nearest_existing(self._app.trees.current_record, path, self._app.frame_bytes_max)
         try:
             acl, needs_acl = await new_acls.acl_below(client, parent), ""
         except new_acls.AclNeededError as error:
