@@ -19,7 +19,7 @@ from zkstore.model.bulk_load import ChildIndexBuilder
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.quota_paths import LIMITS_NAME, QUOTA_ROOT, STATS_NAME
 from zkstore.model.record import IMAGE_OVERHEAD, digest_of, is_stored_only
-from zkstore.model.stat import STAT, STAT_BYTES, Stat, wrap32
+from zkstore.model.stat import STAT, STAT_BYTES, ZERO_STAT, wrap32
 from zkstore.model.tree import READ_ONLY_ACL, RecordTotals, SessionRecord
 
 EXPORT_SKIPPED_EPOCHS: Final = 100_000
@@ -208,7 +208,7 @@ def _extras(tree: ApacheTree, path: bytes, key: int, owner: int, shown_owner: in
     acl = tree.acls.get(key)
     if acl is None:
         raise DamageError(f"the ACL of {path[:80]!r} is number {key}, which the files do not hold")
-    stat = Stat(0, 0, 0, 0, 0, 0, 0, shown_owner, 0, 0, 0)
+    stat = ZERO_STAT._replace(ephemeral_owner=shown_owner)
     return records_.make(None, stat, acl, owner, has_overflowed=has_overflowed)[records_.IMAGE_OVERHEAD :]
 
 

@@ -28,7 +28,7 @@ from zkstore.client.watching import Watch
 from zkstore.control.pending_events import PendingEvents
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, NotReadOnlyError, WatchOverflowError
 from zkstore.model.paths import is_at_or_below
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT, Stat
 from zkstore.model.watches import EventType
 from zkstore.protocol import mirror as wire
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
@@ -41,7 +41,7 @@ ZNODES_MAX = 10_000
 
 _POLL_INTERVAL_S: Final = 0.2
 _READS_IN_FLIGHT_MAX: Final = 100
-_UNREAD: Final = Stat._make([0] * len(Stat._fields))
+_UNREAD: Final = ZERO_STAT
 """Stands for the Stat of a znode that was deleted before it could be read, until the deletion is told."""
 _EVENT_TYPES: Final = {
     ChangeKind.CREATED: EventType.NODE_CREATED,

@@ -50,6 +50,10 @@ class Stat(NamedTuple):
     pzxid: int
 
 
+ZERO_STAT: Final = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
+"""Stands in for a Stat that is unknown, or that a znode does not have yet."""
+
+
 @compiled
 def children_created(cversion: i64, num_children: i64, *, has_overflowed: bool = False) -> i64:
     """Return how many children a znode has ever had. This is its sequence counter, which wraps at 32 bits.

@@ -22,7 +22,7 @@ from zkstore.model import record as records_
 from zkstore.model.acl import ALL, OPEN_ACL, READ_ACL, allows_all
 from zkstore.model.apply import apply_segment
 from zkstore.model.paths import ROOT, invalid_reason, is_reserved, parent_of
-from zkstore.model.stat import COUNTER_MAX, Stat, wrap32
+from zkstore.model.stat import COUNTER_MAX, ZERO_STAT, wrap32
 from zkstore.model.tree import DIGEST_MASK, SessionRecord, Tree, session_digest
 from zkstore.model.txns import parts_of, paths_of
 from zkstore.offline.inspection.overlay import partial_tree
@@ -269,7 +269,7 @@ def _make_valid(records: Records, sessions: dict[int, SessionRecord], notes: lis
         parent = parent_of(path)
         children[parent] += 1
         if parent not in records:
-            records[parent] = records_.make(b"", Stat._make([0] * len(Stat._fields)), records_.acl_of(records[path]))
+            records[parent] = records_.make(b"", ZERO_STAT, records_.acl_of(records[path]))
             notes.append(
                 ZnodeNote(parent, "lost, and made again for its children, without data and with a child's ACL")
             )

@@ -18,7 +18,7 @@ from zkstore.model import paths as paths_
 from zkstore.model import record as records_
 from zkstore.model.paths import CONFIG, ROOT
 from zkstore.model.quota_paths import QUOTA_ROOT
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT
 from zkstore.native.primitives import with_children
 from zkstore.offline.inspection.overlay import partial_tree
 from zkstore.offline.inspection.view import View
@@ -45,7 +45,7 @@ _NAME_BYTES: Final = 100
 _CHANGE_BYTES: Final = 400
 _INCARNATION_BYTES: Final = 800
 _BEGIN: Final = attrgetter("begin_zxid")
-_PLACEHOLDER: Final = records_.make(b"", Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0))
+_PLACEHOLDER: Final = records_.make(b"", ZERO_STAT)
 """A placeholder record for znodes that must exist, but whose contents do not matter."""
 _ZXID: Final = itemgetter(0)
 

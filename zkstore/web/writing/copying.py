@@ -26,7 +26,7 @@ from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.paths import is_at_or_below, is_reserved, parent_of
 from zkstore.model.record import acl_of, children_ever, czxid_of, stat_of
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT
 from zkstore.net.http import memory
 from zkstore.server.runtime import report_thread
 from zkstore.web.writing import actions, single
@@ -34,9 +34,7 @@ from zkstore.web.writing.actions import COPIES, PLANNED_ZNODE_BYTES, Action, Wri
 from zkstore.web.writing.single import ConflictError
 
 _COPIED_BYTES_MAX: Final = 64 << 20  # the server holds the whole subtree in memory while it copies
-_PARENT_STAT: Final = Stat(
-    0, 0, 0, 0, 0, cversion=1, aversion=0, ephemeral_owner=0, data_length=0, num_children=1, pzxid=0
-)
+_PARENT_STAT: Final = ZERO_STAT._replace(cversion=1, num_children=1)
 _NEEDED_ON_PARENTS: Final = acls.READ | acls.CREATE | acls.DELETE
 
 

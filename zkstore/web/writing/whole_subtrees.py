@@ -20,7 +20,7 @@ from zkstore.model.acl import Acl
 from zkstore.model.paths import is_reserved, join
 from zkstore.model.public import opens
 from zkstore.model.record import acl_of, czxid_of, stat_of
-from zkstore.model.stat import Stat
+from zkstore.model.stat import ZERO_STAT
 from zkstore.net.http import memory
 from zkstore.server.runtime import report_thread
 from zkstore.web.writing import single
@@ -30,7 +30,7 @@ from zkstore.web.writing.single import ANY_VERSION, ConflictError
 _LISTED_MAX: Final = 10_000
 _ZNODES_PER_TURN: Final = 64
 # Stands in for a znode that the user may not read, so that the preview reveals nothing of it.
-_UNKNOWN_RECORD: Final = records_.make(None, Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0))
+_UNKNOWN_RECORD: Final = records_.make(None, ZERO_STAT)
 
 
 async def _walk(writer: Writer, top: str) -> dict[bytes, bytes]:
