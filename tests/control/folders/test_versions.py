@@ -17,6 +17,11 @@ from zkstore.control.folders.versions import Versions
 FILES: Files = {b"d": None, b"d/a": b"1"}
 
 
+@pytest.fixture
+def always_linking(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(copies, "_COPIED_NAMES_MAX", 0)
+
+
 def names_in(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir())
 
@@ -35,6 +40,7 @@ def test_a_reader_that_has_opened_the_folder_keeps_its_version(tmp_path: Path) -
         assert not versions.folder.readlink().is_absolute()
 
 
+@pytest.mark.usefixtures("always_linking")
 def test_all_of_a_version_is_synced_before_the_link_points_to_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -183,6 +189,15 @@ def test_only_the_followers_user_can_read_a_digest(tmp_path: Path) -> None:
     assert [stat.S_IMODE(file.stat().st_mode) for file in made[0].parent.glob("*.digest")] == [0o600] * 2
 
 
+@pytest.mark.parametrize(("count", "size", "links"), [(100, 10_000, 1), (101, 1, 2), (1, 1_000_001, 2)])
+def test_only_the_files_of_a_large_folder_get_hard_links(tmp_path: Path, count: int, size: int, links: int) -> None:
+    files: Files = {b"%d" % number: b"x" * size for number in range(count)}
+    with Versions(tmp_path / "live", 0o600) as versions:
+        switch(versions, files)
+        assert {path.stat().st_nlink for path in switch(versions, files).iterdir()} == {links}
+
+
+@pytest.mark.usefixtures("always_linking")
 def test_a_version_shares_only_files_that_are_just_as_it_would_write_them(tmp_path: Path) -> None:
     files: Files = dict.fromkeys([b"same", b"pushed", b"edited", b"opened", b"unsynced", b"link", b"pipe"], b"1")
     with Versions(tmp_path / "live", 0o600) as versions:
@@ -203,6 +218,7 @@ def test_a_version_shares_only_files_that_are_just_as_it_would_write_them(tmp_pa
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+@pytest.mark.usefixtures("always_linking")
 def test_a_file_with_another_owner_or_group_is_not_shared(tmp_path: Path) -> None:
     files: Files = {b"a": b"1", b"b": b"1"}
     with Versions(tmp_path / "live", 0o640) as versions:
@@ -212,6 +228,7 @@ def test_a_file_with_another_owner_or_group_is_not_shared(tmp_path: Path) -> Non
         assert [path.stat().st_nlink for path in switch(versions, files).iterdir()] == [1, 1]
 
 
+@pytest.mark.usefixtures("always_linking")
 def test_a_file_system_without_hard_links_gets_copies(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise OSError(errno.EPERM, os.strerror(errno.EPERM))
@@ -221,6 +238,7 @@ def test_a_file_system_without_hard_links_gets_copies(tmp_path: Path, monkeypatc
         assert [copies.read(switch(versions, FILES)) for _ in range(2)] == [FILES, FILES]
 
 
+@pytest.mark.usefixtures("always_linking")
 def test_an_edit_of_a_shared_file_is_kept_but_reaches_no_later_version(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -256,9 +274,12 @@ def test_a_version_that_stays_loses_the_digest_in_its_name(tmp_path: Path, monke
 
 
 @pytest.mark.skipif(not hasattr(os, "O_PATH"), reason="only Linux can hold a link open")
-def test_an_empty_folder_gets_a_link_for_each_name_which_is_renewed_when_its_files_change(tmp_path: Path) -> None:
+@pytest.mark.parametrize("size", [1, 1_000_000], ids=["copied", "linked"])
+def test_an_empty_folder_gets_a_link_for_each_name_which_is_renewed_when_its_files_change(
+    tmp_path: Path, size: int
+) -> None:
     (tmp_path / "lost+found").mkdir()
-    files: Files = {b"same": b"1", b"set": b"1", b"d": None, b"d/a": b"1", b"e": None, b"e/a": b"1"}
+    files: Files = {b"same": b"1" * size, b"set": b"1", b"d": None, b"d/a": b"1", b"e": None, b"e/a": b"1"}
     with Versions(tmp_path, 0o600) as versions:
         switch(versions, files | {b"gone": b"1", b"e/gone": b"1"})
         before = {name: os.open(tmp_path / name, os.O_PATH | os.O_NOFOLLOW) for name in ("d", "e", "same", "set")}

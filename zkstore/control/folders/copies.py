@@ -3,6 +3,7 @@
 What runs for each unchanged file avoids `Path`, which would cost more than the system calls.
 """
 
+import filecmp
 import hashlib
 import os
 import shutil
@@ -10,10 +11,13 @@ import stat
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from zkstore.control.folders.contents import Files
 from zkstore.storage.durable_files import owner_only_opener
+
+_COPIED_NAMES_MAX: Final = 100
+_COPIED_BYTES_MAX: Final = 1_000_000
 
 
 class Source(NamedTuple):
@@ -21,6 +25,14 @@ class Source(NamedTuple):
 
     top: Path
     synced_ns: int
+
+
+def is_worth_linking(files: Files) -> bool:
+    """Return whether a copy is so large that it should share its unchanged files with the last one.
+
+    Hard links have a price. cron ignores a file that has one, and an editor then changes the old version too.
+    """
+    return len(files) > _COPIED_NAMES_MAX or sum(len(data or b"") for data in files.values()) > _COPIED_BYTES_MAX
 
 
 def folder_mode(file_mode: int) -> int:
@@ -98,8 +110,16 @@ def read(top: Path) -> Files | None:
 
 
 def differing_names(old: Path, new: Path) -> set[str]:
-    """Return the top names at or below which two copies do not share all their files."""
-    return {os.fsdecode(name.partition(b"/")[0]) for name, _ in _inodes(old) ^ _inodes(new)}
+    """Return the top names at or below which two copies differ."""
+    unshared = {os.fsdecode(name) for name, _ in _inodes(old) ^ _inodes(new)}
+    return {name.partition("/")[0] for name in unshared if not _are_equal_files(old / name, new / name)}
+
+
+def _are_equal_files(old: Path, new: Path) -> bool:
+    try:
+        return filecmp.cmp(old, new, shallow=False)
+    except OSError:  # One of them is missing.
+        return False
 
 
 def _inodes(top: Path) -> set[tuple[bytes, int]]:
