@@ -182,11 +182,16 @@ def test_new_parents_admit_the_files_readers_whatever_the_umask(tmp_path: Path, 
     assert modes == [0o700, parent_mode, parent_mode]
 
 
-def test_only_the_followers_user_can_read_a_digest(tmp_path: Path) -> None:
-    with Versions(tmp_path / "live", 0o644) as versions:
-        made = [switch(versions, FILES) for _ in range(2)]
-    assert len({copies.digest(FILES), *(each.name.rpartition("-")[2] for each in made)}) == 3
-    assert [stat.S_IMODE(file.stat().st_mode) for file in made[0].parent.glob("*.digest")] == [0o600] * 2
+def test_just_the_readers_of_a_version_can_read_its_digest(tmp_path: Path) -> None:
+    made, runs_modes = [], []
+    for mode in (0o600, 0o750, 0o666, 0o400):
+        with Versions(tmp_path / "live", mode) as versions:
+            made.append(switch(versions, FILES))
+            versions.write_runs(b"%d" % mode)
+        runs_modes.append(stat.S_IMODE((made[-1].parent / "runs").stat().st_mode))
+    assert len({copies.digest(FILES), *(each.name.rpartition("-")[2] for each in made)}) == 5
+    digest_modes = [stat.S_IMODE(each.with_suffix(".digest").stat().st_mode) for each in made]
+    assert digest_modes == runs_modes == [0o600, 0o640, 0o644, 0o600]
 
 
 @pytest.mark.parametrize(("count", "size", "links"), [(100, 10_000, 1), (101, 1, 2), (1, 1_000_001, 2)])

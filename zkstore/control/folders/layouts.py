@@ -119,5 +119,5 @@ class _FolderLayout(Layout):
         return [self.link, *(self.folder / name for name in self._linked_names())]
 
     def _linked_names(self) -> set[str]:
-        links = filter(Path.is_symlink, self.folder.iterdir())
+        links = filter(file_status.is_symlink, self.folder.iterdir())
         return {link.name for link in links if link.readlink().parts == (_DATA, link.name)}
