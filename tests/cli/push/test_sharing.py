@@ -144,6 +144,16 @@ def test_a_lock_on_a_file_does_not_block_a_push(push, program, folder, flags):
     assert said == "set /shop/limit\npushed to /shop in one txn\n"
 
 
+def test_a_subfolder_is_marked_and_stays_so_while_it_is_excluded(push, program, folder):
+    write(folder, {"sites/a": b"1"})
+    push("--apply")
+    program.set("/shop/sites", b"written by mistake")
+    write(folder, {"limit": b"6"})
+    assert "/shop/sites has a value" in push("--apply", code=1)
+    push("--apply", "--exclude", "sites")
+    assert listing.parse("/shop", program.get("/shop")[0]).marks["sites"] == listing.FOLDER
+
+
 # --- what was not pushed --------------------------------------------------------------------------
 
 

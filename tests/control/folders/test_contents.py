@@ -77,6 +77,14 @@ def test_a_pushed_folder_that_has_lost_its_listing_stays_a_folder() -> None:
     assert contents_of(znodes, "/t", is_file=False) == Contents({b"d": None, b"d/e": None, b"d/e/hotfix": b"1"})
 
 
+@pytest.mark.parametrize(("value", "child"), [(b"written by mistake", b"1"), (b"", b"")])
+def test_a_marked_folder_keeps_its_files_whatever_its_value(value: bytes, child: bytes) -> None:
+    top = listing.encode_version_2({"d": listing.FOLDER}, listing.Header(0, 1))
+    znodes = subtree({"/t": top, "/t/d": value, "/t/d/a": child})
+    assert contents_of(znodes, "/t", is_file=False) == Contents({b"d": None, b"d/a": child})
+    assert contents_of(subtree({"/t": top, "/t/d": value}), "/t", is_file=False).files == {b"d": value}
+
+
 def test_an_empty_pushed_file_stays_a_file_under_a_lock() -> None:
     znodes = subtree({"/t": listing.encode("a"), "/t/a": b"", "/t/a/locks": b"", "/t/a/locks/1": b"web1"})
     data, stat = znodes["/t/a/locks/1"]
