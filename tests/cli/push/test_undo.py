@@ -64,6 +64,39 @@ def test_a_push_can_be_undone_after_a_later_one_to_the_same_folder(run, client, 
     run(PUSH, 1)
 
 
+def test_two_pushes_can_be_undone_one_after_the_other(run, client, undo_write_of):
+    run(f"{PUSH} --label v1", a=b"1", b=b"1")
+    run(f"{PUSH} --label v2", a=b"bad")
+    run(f"{PUSH} --label v3", b=b"bad")
+    undo_write_of("/shop/b")
+    undo_write_of("/shop/a")
+    assert [client.get(f"/shop/{name}")[0] for name in "ab"] == [b"1", b"1"]
+    assert listing.parse("/shop", client.get("/shop")[0]).header.label == "v1"
+    run(PUSH, 1)
+
+
+@pytest.mark.parametrize("later", ["a", "d/a"])
+def test_a_push_that_added_a_file_can_be_undone_after_one_that_changed_another(run, client, undo_write_of, later):
+    run(PUSH, **{"a": b"1", "d/a": b"1"})
+    run(PUSH, added=b"bad")
+    run(PUSH, **{later: b"2"})
+    undo_write_of("/shop/added")
+    assert listing.decode("/shop", client.get("/shop")[0]) == set(client.children("/shop")) == {"a", "d"}
+    assert client.get(f"/shop/{later}")[0] == b"2"
+    assert "rewritten by an undo" in run(PUSH, 1)
+
+
+@pytest.mark.parametrize("changes_acl", [False, True])
+def test_an_undo_drops_neither_a_later_name_nor_a_later_acl(run, server, client, changes_acl):
+    run(PUSH, **{"d/a": b"1"})
+    run(PUSH, added=b"bad")
+    run(PUSH, **{"d/a" if changes_acl else "later": b"2"})
+    if changes_acl:
+        run("shell setAcl /shop ip:127.0.0.1:cdrwa")
+    zxid = client.exists("/shop/added").mzxid
+    assert "/shop was changed" in run(f"undo data --txn {zxid:#x} --to {server.address} --apply", 1)
+
+
 def test_the_undo_of_a_folders_first_listing_2_claims_neither_the_undone_nor_a_kept_file(run, client, undo_write_of):
     client.transaction().create("/shop", listing.encode("ab")).create("/shop/a", b"1").create("/shop/b", b"1").commit()
     client.set("/shop/b", b"program")

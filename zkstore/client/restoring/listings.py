@@ -3,8 +3,8 @@
 `zkstore push` replaces a file unasked if listing 1 names it, and is not older than it. A listing that an undo writes is
 as new as any file. So it must leave out each file whose value somebody else has written.
 
-Listing 2 needs no such change, because its header shows that no push has written it there. But each push to a folder
-gives it a new header, which must not keep an earlier push from being undone.
+Listing 2 needs no such change, because its header shows that no push has written it there. But each push gives a new
+header to its top and to the folders that it changes, which must not keep an earlier push from being undone.
 """
 
 from collections.abc import Mapping
@@ -14,35 +14,37 @@ from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.restoring import planner
 from zkstore.client.restoring.planner import Plan, RecordChange, StepVerb
 from zkstore.model import listing
-from zkstore.model.record import acl_of, data_of, stat_of
-from zkstore.model.trial_listing import is_only_rewritten
+from zkstore.model.record import acl_of, data_of, stat_of, with_stat
+from zkstore.model.trial_listing import is_rewrite
 
 
 def with_same_names(plan: Plan) -> list[str]:
-    """Return the folders that the plan gives another listing of the same names."""
+    """Return the folders in which the plan replaces a listing, and a later push may have left the same names."""
     return [
         path
         for path, (_, current, wanted) in _with_new_values(plan).items()
-        if _has_later_listing(current) and (found := _parse(path, current)) and (other := _parse(path, wanted))
-        if found.marks.keys() == other.marks.keys()
+        if _parse(path, current) and _parse(path, wanted)
     ]
 
 
 def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> Plan:
-    """Return the plan without a write of each listing that was replaced since. `live` has those of `with_same_names`.
+    """Return the plan as it fits the listings that were written since. `live` has those of `with_same_names`.
 
-    The undone files then count as somebody else's, because they are newer than their listing. A trial's rewrite
-    replaces nothing.
+    A later push's listing stays, unless the undo changes its names. The undone files then count as somebody else's,
+    because they are newer than their listing. Otherwise the undo replaces a listing that has the names it expects.
     """
-    values = {}
-    for path, (_, current, _) in _with_new_values(plan).items():
+    staying, replaced = {}, {}
+    for path, (_, current, wanted) in _with_new_values(plan).items():
         now = live.get(path)
-        if is_only_rewritten(current, now):
+        if not (now and current and listing.is_listing(data_of(now))):
             continue
-        if now and current and listing.is_listing(data_of(now)) and data_of(now) != data_of(current):
-            values[path] = data_of(current)
-    steps = [step for step in plan.steps if step.verb is not StepVerb.SET or step.path not in values]
-    return _with_wanted_values(plan, values)._replace(steps=steps)
+        if _have_same_names(path, current, wanted) and not is_rewrite(data_of(current), data_of(now)):
+            staying[path] = data_of(current)
+        elif _have_same_names(path, current, now) and _has_later_listing(now) and planner.is_same_znode(current, now):
+            replaced[path] = _with_value_of(current, now)
+    steps = [step for step in plan.steps if step.verb is not StepVerb.SET or step.path not in staying]
+    changes = [each._replace(current=replaced.get(each.path.decode(), each.current)) for each in plan.changes]
+    return _with_wanted_values(plan._replace(changes=changes, steps=steps), staying)
 
 
 def paths_to_read(plan: Plan) -> list[str]:
@@ -95,6 +97,18 @@ def _parse(path: str, folder: bytes | None) -> listing.Listing | None:
     with suppress(listing.ListingVersionError):
         return listing.parse(path, folder and data_of(folder))
     return None
+
+
+def _have_same_names(path: str, folder: bytes | None, other: bytes | None) -> bool:
+    first, second = _parse(path, folder), _parse(path, other)
+    return first is not None and second is not None and first.marks.keys() == second.marks.keys()
+
+
+def _with_value_of(record: bytes, later: bytes) -> bytes:
+    """Return the record after the later writes of its value. The ACL is the old one, so a change of it is noticed."""
+    written = stat_of(later)
+    stat = stat_of(record)._replace(version=written.version, mzxid=written.mzxid, mtime_ms=written.mtime_ms)
+    return planner.with_content(with_stat(record, stat), data_of(later), acl_of(record))
 
 
 def _names(path: str, folder: bytes | None) -> frozenset[str]:
