@@ -1,4 +1,4 @@
-"""`zkstore push` after an undo, and the history of a pushed folder."""
+"""`zkstore push` after an undo, and the history and the diff of a pushed folder."""
 
 import shlex
 from pathlib import Path
@@ -114,3 +114,15 @@ def test_a_folders_history_shows_the_names_that_came_and_went(run):
     run(f"{PUSH} --delete", b=b"1")
     lines = [line.strip() for line in run("inspect data history /shop").splitlines()]
     assert lines[-3:] == ["a pushed folder's listing; each file has a history of its own", "- a", "+ b"]
+
+
+def test_a_diff_compares_only_the_names_of_two_listings(run, server, client, tmp_path):
+    run(f"{PUSH} --label staging --merge a", **{"a": b"1", "d/a": b"1"})
+    with Server(tmp_path / "production") as production:
+        push, diff = f"{PUSH} --server {production.address}", f"diff {server.address} {production.address}"
+        run(push)
+        run(diff)
+        assert "~ /shop  (data, stat)" in run(f"{diff} --stat", 1)
+        run(push, **{"d/b": b"1"})
+        run("shell setAcl /shop ip:127.0.0.1:cdrwa")
+        assert run(diff, 1).splitlines()[:3] == ["~ /shop  (acl)", "~ /shop/d  (data)", "+ /shop/d/b"]

@@ -18,7 +18,7 @@ from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.screen import Screen, bar, path_text, size_text
 from zkstore.cli.common.verdict import Result, conclude
 from zkstore.cli.diff import members
-from zkstore.cli.diff.znodes import SIGNS, change_of, print_difference
+from zkstore.cli.diff.znodes import SIGNS, change_of, print_difference, without_push_notes
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.client import connect_string
@@ -42,6 +42,7 @@ Add @ZXID or @TIME to a directory or a backup to choose an earlier state. Or nam
 
 The output marks each path: + is only in B, - is only in A, and ~ differs. The command compares data, ACLs and kinds.
 It compares Stats and /zookeeper only if an option asks for them, and ephemerals also if both trees have the same zxid.
+Of a pushed folder's listing, it compares the names; the rest counts with the Stats.
 
 With --members, or with more than two directories, the command compares the members of an ensemble, which may have
 stopped at different zxids. It says which is newest, whether they agree at their last common zxid, and where they first
@@ -252,7 +253,7 @@ def _print(
     has_digests = before.has_digests and after.has_digests
     skipped: list[bytes] = []  # the ephemerals that differ, but are left out of the comparison
     forgotten = ForgottenZnodes(has_ephemerals=has_ephemerals)
-    for each in diff.differences(
+    found = diff.differences(
         _noted(_counted(before, progress), forgotten),
         _noted(after.slices, forgotten),
         has_stats=options.stat,
@@ -260,7 +261,8 @@ def _print(
         has_kinds=has_kinds,
         has_digests=has_digests,
         on_skipped=skipped.append,
-    ):
+    )
+    for each in found if options.stat else filter(None, map(without_push_notes, found)):
         if not is_path_reserved and not options.all and is_reserved(each.path):
             continue
         counts[change_of(each)] += 1
