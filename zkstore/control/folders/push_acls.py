@@ -65,12 +65,14 @@ async def digest_refusals(
     """Refuse to put the digest of a closed znode into a public listing. Each of `shared` exists, or is in `new`."""
     written = {step.path for step in steps if step.verb in (Verb.CREATE, Verb.SET)}
     listed = [path for path in shared if parent_of(path) in written]
-    acls = {**new, **await acls_of(client, {*listed, *map(parent_of, listed)} - new.keys())}
+    acls = {**new, **await acls_of(client, {*map(parent_of, listed)} - new.keys())}
+    published = [path for path in listed if is_public(acls.get(parent_of(path), UNREADABLE))]
+    acls |= await acls_of(client, {*published} - new.keys())
     return [
         f"{path} is closed, but everybody could test guesses against its digest in {parent_of(path)};"
         " give a --merge that does not match it, or close the folder too"
-        for path in listed
-        if path in acls and not is_public(acls[path]) and is_public(acls.get(parent_of(path), UNREADABLE))
+        for path in published
+        if path in acls and not is_public(acls[path])
     ]
 
 
