@@ -517,3 +517,9 @@ def test_json_is_alone_on_stdout_and_has_no_values(hosts, chroot, program, folde
     refused = told("--apply")
     assert refused["outcome"] == "refused"
     assert "/shop/limit was written by somebody else" in refused["problems"][0]
+
+
+def test_json_also_tells_of_a_folder_that_cannot_be_read(tmp_path, capsys):
+    assert main(["push", str(tmp_path / "missing"), "/shop", "--json"]) == 1
+    result = json.loads(capsys.readouterr().out)
+    assert (result["outcome"], result["problems"]) == ("failed", [f"{tmp_path}/missing: No such file or directory"])
