@@ -8,6 +8,7 @@ import tempfile
 import pytest
 
 from tests.trials import require
+from zkstore.control.local_servers import running
 
 SERVER = "exec 3> lock; echo token-of-1000 > owner-token; exec nc -lvnp 2181"
 FIND = """
@@ -31,3 +32,15 @@ def test_root_without_the_right_to_trace_finds_a_server_and_stays_root() -> None
                 assert subprocess.check_output([*as_root, sys.executable, "-c", FIND]) == b"['token-of-1000'] 0 0\n"
             finally:
                 server.kill()
+
+
+def test_root_does_not_become_the_user_of_a_zombie(monkeypatch: pytest.MonkeyPatch) -> None:
+    if os.geteuid():
+        pytest.skip("needs root")
+    users = []
+    monkeypatch.setattr(os, "setegid", lambda _: None)
+    monkeypatch.setattr(os, "seteuid", users.append)
+    with subprocess.Popen(["true"], user=54321) as zombie:
+        os.waitid(os.P_PID, zombie.pid, os.WEXITED | os.WNOWAIT)
+        running()
+    assert 54321 not in users

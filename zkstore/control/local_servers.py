@@ -56,13 +56,22 @@ def running() -> list[RunningServer]:
 def _rights_to_inspect(process: Path) -> Iterator[None]:
     """Let root act as a process's user, if only that user may inspect it. In a container, root lacks CAP_SYS_PTRACE."""
     with ExitStack() as stack:
-        if os.geteuid() == 0 and not os.access(process / "root", os.F_OK):
+        if os.geteuid() == 0 and _is_closed(process):
             owner = process.stat()
             stack.callback(os.setegid, os.getegid())
             os.setegid(owner.st_gid)
             stack.callback(os.seteuid, 0)
             os.seteuid(owner.st_uid)
         yield
+
+
+def _is_closed(process: Path) -> bool:
+    """Raises FileNotFoundError for a zombie. It is not worth a change of user, which affects all threads."""
+    try:
+        (process / "root").stat()
+    except PermissionError:
+        return True
+    return False
 
 
 def _servers_of(process: Path, listening: Mapping[str, tuple[str, int]]) -> Iterator[RunningServer]:
