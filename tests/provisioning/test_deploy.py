@@ -248,6 +248,25 @@ def test_an_installer_trusts_no_leader_whose_quorum_has_just_died(in_sync: int |
     assert run_installer_functions(f"{stubs}; answer=no; await_quorum_or_its_loss 6; echo $answer") == f"{outcome}\n"
 
 
+@pytest.mark.parametrize(
+    ("python", "drop_in", "is_refused"),
+    [
+        ("/home/ops/.local/share/uv/python3.15", "", True),
+        ("/root/.pyenv/bin/python3.15", "LimitNOFILE=9999", True),
+        ("/home/ops/.local/share/uv/python3.15", "ProtectHome=read-only", False),
+        ("/opt/home/python3.15", "", False),
+    ],
+)
+def test_an_installer_refuses_a_python_that_the_unit_hides(python: str, drop_in: str, *, is_refused: bool) -> None:
+    installer = Path("ensemble/server-zk1/install.sh").read_text()
+    function = installer[installer.index("check_python()") : installer.index("check_settings()")]
+    if drop_in:
+        Path("override.conf").write_text(f"[Service]\n{drop_in}\n")
+    stubs = f'readlink() {{ echo {python}; }}; refuse() {{ echo "$*"; }}; drop_ins=$PWD; cd ensemble/server-zk1'
+    said = run_installer_functions(f"{function}{stubs}; check_python")
+    assert said.startswith(f"the service cannot see {python}") if is_refused else not said
+
+
 def test_a_replaced_server_keeps_running_if_the_new_host_fails_its_checks() -> None:
     deploy()
     Path("zk1", RUNS).symlink_to("its id")
