@@ -146,13 +146,14 @@ def test_a_server_without_the_c_module_of_lmdb_says_what_to_install(tmp_path: Pa
     assert "apt install gcc" in done.stderr
 
 
-def test_a_python_that_is_too_old_gets_one_sentence() -> None:
+def test_a_python_that_is_too_old_gets_one_line() -> None:
     ast.parse((ROOT / "zkstore/__init__.py").read_text(), feature_version=(3, 7))
     program = "import sys; sys.hexversion, sys.version = 0x030A0CF0, '3.10.12 (main)'; import zkstore.installation"
     done = subprocess.run([sys.executable, "-S", "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
     [line] = done.stderr.splitlines()
     oldest = PROJECT["project"]["requires-python"].removeprefix(">=")
     assert line.startswith(f"zkstore needs Python {oldest} or later, not 3.10.12: install one")
+    assert "Delete the old one first" in line
     assert done.returncode == 1
 
 

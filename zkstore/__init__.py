@@ -11,6 +11,7 @@ if sys.hexversion < 0x030F0000:
     raise SystemExit(
         f"zkstore needs Python 3.15 or later, not {sys.version.split()[0]}: install one, as"
         " zkstore/manual/install.md shows, and make a new virtual environment with it."
+        " Delete the old one first, or it keeps its Python."
     )
 
 from zkstore.version import VERSION
