@@ -9,10 +9,12 @@ from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients
 from tests.client.recipes.mirror_steps import run
 from tests.client.recipes.offering import give_turn, offer, push, reports
 from tests.waiting import until
-from zkstore.client import READ_ACL
+from zkstore.client import READ_ACL, Acl, connect, digest_acl
 from zkstore.client.recipes.member import AbstainError, Member
 from zkstore.client.recipes.readings import Readings
+from zkstore.errors import NoAuthError
 from zkstore.model import trials
+from zkstore.model.acl import READ
 from zkstore.model.reports import Kind, Verdict
 from zkstore.model.trials import Change, Step
 
@@ -146,6 +148,54 @@ def test_a_refused_report_is_not_waited_for(shared):
             async with running(reader, said=said) as member:
                 assert not await member.is_stored_in(await reader.session_lease())
                 assert "cannot report in /hosts" in said[0]
+
+    run(main, "trio")
+
+
+def test_a_report_in_a_new_session_has_the_present_readers_of_its_group(shared):
+    async def main():
+        async with clients(shared.address) as (writer, _, _):
+            servers = shared.address + writer._chroot.prefix
+            await writer.create("/hosts", acl=digest_acl("web", "pw") + digest_acl("old", "pw", "r"))
+            async with connect(servers, auth=[("digest", b"web:pw")], renew_session=True) as web, running(web) as host:
+                assert await host.is_stored_in(await web.session_lease())
+                await web.set_acl("/hosts", digest_acl("web", "pw") + digest_acl("new", "pw", "r"))
+                await writer.add_auth("digest", b"new:pw")
+                before = await writer.children("/hosts")
+                shared.expire(web.session_id)
+
+                async def renewed():
+                    return set(await writer.children("/hosts")) - set(before)
+
+                await until(renewed)
+                (name,) = await renewed()
+                acl, _ = await web.get_acl(f"/hosts/{name}")
+                assert set(acl) == {
+                    *digest_acl("web", "pw"),
+                    *digest_acl("web", "pw", "r"),
+                    *digest_acl("new", "pw", "r"),
+                }
+
+    run(main, "trio")
+
+
+def test_a_new_group_below_an_open_parent_admits_the_logins_of_the_path_but_no_stranger(shared):
+    async def main():
+        async with clients(shared.address) as (stranger, first, _):
+            others = digest_acl("second", "pw", "r") + digest_acl("deploy", "pw", "rw")
+            await first.add_auth("digest", b"first:pw")
+            await first.create(
+                "/t", acl=(*digest_acl("first", "pw", "ra"), *others, *READ_ACL, Acl(READ, "ip", "127.0.0.1"))
+            )
+            servers = shared.address + stranger._chroot.prefix
+            async with running(first) as one, connect(servers, auth=[("digest", b"second:pw")]) as second:
+                assert await one.is_stored_in(await first.session_lease())
+                async with running(second) as other:
+                    assert await other.is_stored_in(await second.session_lease())
+                    assert len(await reports(stranger)) == 2
+                assert set(digest_acl("deploy", "pw")) < set((await first.get_acl("/hosts"))[0])
+                with pytest.raises(NoAuthError):
+                    await stranger.create("/hosts/visitor")
 
     run(main, "trio")
 

@@ -17,11 +17,10 @@ import anyio
 
 from zkstore.client.chroot import Chroot, parent_of
 from zkstore.client.operations import Operations
-from zkstore.client.recipes import report_group
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_sources import Notifier
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
-from zkstore.client.recipes.registration import Registration
+from zkstore.client.recipes.report_group import ReportZnode
 from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import in_batches
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
@@ -164,7 +163,8 @@ class Member:
         while True:
             try:
                 await self._client.session_lease()
-                await report_group.join(self._client, self._group, self.report.encode(), self._keep_stored)
+                async with ReportZnode(self._client, self._group, self._path, self.report.encode()) as znode:
+                    await self._keep_stored(znode)
             except RequestError as error:
                 if str(error) != self._refusal:
                     self._say(f"cannot report in {self._group}, so no push waits for it: {error}; still trying")
@@ -172,11 +172,11 @@ class Member:
                 self.moved.notify()
             await anyio.sleep(_REFUSED_RETRY_S)
 
-    async def _keep_stored(self, registration: Registration) -> None:
+    async def _keep_stored(self, znode: ReportZnode) -> None:
         while True:
             report = self.report
             with anyio.CancelScope() as self._storing:
-                await registration.update(report.encode())
+                await znode.update(report.encode())
                 self._is_stored, self._refusal = report is self.report, ""
                 self.moved.notify()
                 await anyio.sleep_forever()
