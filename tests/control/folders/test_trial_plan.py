@@ -131,7 +131,30 @@ def test_the_answer_to_the_check_is_none_to_the_switch():
     fleet.pass_round()
     assert fleet.decide().step is Step.SWITCH
     assert fleet.decide() == Wait()
-    assert fleet.decide(is_overdue=True) == Stop(["a has not answered within --timeout"])
+    assert fleet.decide(is_overdue=True) == Stop(["a: it has not answered within --timeout"])
+
+
+def test_a_follower_that_is_silent_at_the_check_stops_the_trial_and_may_lack_a_right():
+    fleet = Fleet(member("a"), member("b"))
+    fleet.decide()
+    fleet.answer("a")
+    (reason,) = fleet.decide(is_overdue=True).reasons
+    assert reason.startswith("b: it has not answered")
+    assert "may not read `trials`" in reason
+
+
+@pytest.mark.parametrize("step", Step)
+@pytest.mark.parametrize(("path", "is_excused"), [("/shop", True), ("/shop/a", False)])
+def test_a_failing_follower_that_hangs_is_excused_only_if_its_path_has_passed_elsewhere(step, path, is_excused):
+    fleet = Fleet(member("well"), member("sick", path)._replace(problem="it was killed", session_id=1))
+    decision = fleet.decide()
+    while isinstance(decision, Ask):
+        for each in decision.members:
+            if (each.id, decision.step) != ("sick", step):
+                fleet.answer(each.id, was_failing=each.id == "sick")
+        decision = fleet.decide(is_overdue=True)
+    assert isinstance(decision, Commit if is_excused else Stop)
+    assert ("sick" in fleet.rounds.left_out) is is_excused
 
 
 def test_a_host_that_has_passed_still_stops_the_trial_if_it_takes_that_back_or_leaves():

@@ -9,14 +9,14 @@ followers that have passed the check switches to it. This is what counts of a me
     fails               STOP          STOP                       STOP
     fails, as before    is left out if a member with the same path has passed that step; otherwise STOP
     leaves the group    is ignored    is ignored                 STOP, also after it has passed
-    is silent too long  is left out   STOP                       STOP
+    is silent too long  is left out   fails                      fails
 
 A trial also stops once fewer members remain than the user expects. All paths here include any chroot.
 """
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from zkstore.model import reports
 from zkstore.model.pushed_versions import ancestors, is_within
@@ -25,6 +25,10 @@ from zkstore.model.trials import Step
 
 type Members = Mapping[str, Report]
 """The present reports of a group, by their ids. One without an id has some other unique key."""
+
+_SILENT: Final = "it has not answered within --timeout"
+# No server tells a host of a turn that it may not read.
+_SILENT_AT_CHECK: Final = f"{_SILENT}; it is busy, or may not read `trials` in its group"
 
 
 class Ask(NamedTuple):
@@ -164,13 +168,13 @@ class Rounds:
         self._checks.hear(members)
         self._switches.hear(members)
         turns = self._turns_of(self._step)
+        if is_overdue:
+            self._fail_silent_followers(turns, members)
         silent = turns.silent(members)
         if reasons := [*turns.objections(is_round_over=is_overdue or not silent), *self._losses(members)]:
             return Stop(list(dict.fromkeys(reasons)))  # A program's workers all say the same.
         if silent and not is_overdue:
             return Wait()
-        if late := [each for each in silent if each.kind is Kind.FOLLOWER]:
-            return Stop([f"{each.name} has not answered within --timeout" for each in late])
         self._leave_out(turns, silent)
         return self._next_round(members)
 
@@ -180,6 +184,14 @@ class Rounds:
 
     def _turns_of(self, step: Step | None) -> _Turns:
         return self._switches if step is Step.SWITCH else self._checks
+
+    def _fail_silent_followers(self, turns: _Turns, members: Members) -> None:
+        """Answer for them. A host whose command always hangs is then excused like one whose command always fails."""
+        for each in turns.silent(members):
+            if each.kind is Kind.FOLLOWER:
+                check = self._checks.answers.get(each.id)
+                reason, was_failing = (_SILENT, check.was_failing) if check else (_SILENT_AT_CHECK, bool(each.problem))
+                turns.answers[each.id] = Answer(turns.zxids[each.id], Verdict.FAILED, reason, was_failing)
 
     def _losses(self, members: Members) -> list[str]:
         gone = [each for key, each in self._switches.asked.items() if key not in members]
@@ -198,7 +210,7 @@ class Rounds:
         for each in turns.with_verdict(Verdict.ABSTAINS):
             self.left_out[each.id] = f"{each.name} is left out: {turns.answers[each.id].reason}"
         for each in silent:
-            self.left_out[each.id] = f"{each.name} is left out: it has not answered within --timeout"
+            self.left_out[each.id] = f"{each.name} is left out: {_SILENT}"
 
     def _next_round(self, members: Members) -> Ask | Commit:
         if self._step is None:
