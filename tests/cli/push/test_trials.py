@@ -337,6 +337,41 @@ def test_without_a_place_for_trials_push_creates_it_or_says_that_it_cannot(fleet
     all_serve(followers, "v3")
 
 
+def test_a_place_that_another_pusher_has_created_locks_nobody_out(fleet):
+    fleet.admin.delete("/hosts/trials")
+    fleet.admin.set_acls("/hosts", acl(web="cdrwa", ops="r"))
+    (host,) = fleet.follow(1)
+    fleet.push({"site.conf": "v2"}, *fleet.login("web")).ends(0, "trying on")
+    fleet.push({"site.conf": "v3"}).ends(0, "there is no trial until", "applied by 1")
+    assert host.ran == ["v1", "v2", "v3"]
+
+
+def test_push_creates_no_place_in_which_it_could_not_write(fleet):
+    fleet.admin.delete("/hosts/trials")
+    fleet.admin.set_acls("/hosts", acl(web="cdrwa", ops="rca"))
+    fleet.follow(1)
+    fleet.push({"site.conf": "v2"}).ends(0, "there is no trial until", "applied by 1")
+    assert fleet.admin.exists("/hosts/trials") is None
+
+
+def test_a_pusher_that_the_places_own_acl_leaves_out_writes_nothing(fleet):
+    fleet.admin.set_acls("/hosts/trials", acl(web="ra", ops="r"))
+    fleet.follow(1)
+    fleet.push({"site.conf": "v2"}).ends(1, "needs the rights `crwa` on /hosts/trials")
+    assert fleet.stored() == "v1"
+
+
+def test_a_pusher_that_the_group_admits_later_is_told_how_to_get_readable_reports(fleet):
+    fleet.admin.set_acls("/hosts", acl(web="cdrwa"))
+    (host,) = fleet.follow(1)
+    fleet.admin.set_acls("/hosts", acl(web="cdrwa", ops="r"))
+    fleet.push({"site.conf": "v2"}, "--timeout", "1s").ends(1, "you may not read 1 of", "restart each follower")
+    host.process.signal(signal.SIGTERM)
+    host.process.ends(0)
+    host.start()
+    fleet.push({}, "--wait", "1").ends(0, "trying on")
+
+
 def test_a_full_quota_shows_before_any_host_moves_and_offers_do_not_count_towards_it(tmp_path):
     server = ServerProcess(tmp_path / "data", "--enforce-quota", "true")
     with server, Fleet.on(server.hosts, tmp_path) as fleet:

@@ -36,6 +36,9 @@ from zkstore.model.trials import Change, Step
 
 _QUIET_WAIT_S: Final = 2.0  # A follower that was started with the push needs about this long to report.
 _TURNS_IN_TXN_MAX: Final = 500
+_UNREADABLE_ADVICE: Final = (
+    "a report gets its group's readers when the host joins; if you were added later, restart each follower in turn"
+)
 
 
 class State(Enum):
@@ -165,8 +168,8 @@ class Trial:
             if await trial_znodes.has_place(self._client, group):
                 return True
         self._progress.on_note(
-            f"there is no trial until somebody creates {trials.place_of(group)}, with all rights for you, and the right"
-            " to read for the hosts"
+            f"there is no trial until {trials.place_of(group)} exists with all rights for you, and the right to read"
+            " for the hosts"
         )
         return False
 
@@ -177,7 +180,8 @@ class Trial:
         if quiet_s < self._hosts.timeout_s:
             self._progress.on_note(f"waiting, because {self._shortage()}")
         if not await self._until(lambda: not self._shortage(), self._hosts.timeout_s - quiet_s):
-            raise StoppedError(self._shortage(), AT_ONCE)
+            advice = [_UNREADABLE_ADVICE] if self._group.now.unreadable_count() else []
+            raise StoppedError(self._shortage(), *advice, AT_ONCE)
 
     def _shortage(self) -> str:
         group, count, _ = self._hosts

@@ -40,12 +40,19 @@ class StoppedError(errors.ClientError):
 
 
 async def has_place(client: Client, group: str) -> bool:
-    """Create a missing `GROUP/trials` with the group's ACL. Return False if the user may not."""
+    """Create a missing `GROUP/trials` with the group's ACL. Return False if that ACL allows the user no trial.
+
+    A place that has the group's ACL is judged like a missing one. Another pusher, such as super, may have created it,
+    and that must not lock out a user who could push before.
+    """
     place = trials.place_of(group)
-    if await client.retry(new_acls.exists, client, place):
+    acls = await client.retry(new_acls.acls_of, client, [group, place])
+    if place in acls and acls[place] != acls.get(group):
         return True
     try:
         acl = await client.retry(new_acls.acl_below, client, group)
+        if not (await client.retry(Pusher.of, client)).may_write(acl):
+            return False
         with suppress(errors.NodeExistsError):
             await client.retry(client.create, place, acl=new_acls.exactly(acl))
     except errors.NoAuthError, errors.InvalidAclError, new_acls.AclNeededError:
