@@ -91,6 +91,19 @@ async def test_the_table_has_only_what_the_user_may_read(web: LiveWebUi) -> None
     assert "has_hosts" not in await web.browser().ask("znode", path="/app/shop/a")
 
 
+@pytest.mark.trio
+async def test_what_is_below_a_pushed_file_is_read_only_for_a_host_that_follows_it(
+    web: LiveWebUi, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(hosts, "_ZNODES_MAX", 10)
+    for path in ("/app/shop/b/own", *(f"/app/shop/a/{number}" for number in range(11))):
+        await web.client.create(path)
+    await join(web, "one")
+    await join(web, "two", "/app/shop/b/own")
+    assert await states(web) == {"one": "current", "two": "current"}
+    assert await states(web, "/app/shop/a") == {"one": "current"}
+
+
 def test_a_late_host_falls_behind_from_one_request_to_the_next() -> None:
     late = Table("/hosts", [Row("/hosts/m", Report("/shop", 1, "", "one"), Progress.LATE, needed_zxid=2)], [])
     watchers = hosts.Watchers()

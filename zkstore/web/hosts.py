@@ -45,18 +45,24 @@ def table(reader: UserView, path: bytes) -> Table | None:
         return None
     # The server writes meanwhile. In this order, a host can only seem late for a moment, and never current too early.
     members = _group(reader, group)
-    znodes, skipped = _readable(reader, parent_of(path)), []
-    pending = [path]
-    while pending:
-        each = pending.pop()
-        try:
-            znodes |= _read(reader, each)
-        except NoAuthError:
-            skipped.append(each.decode())
-        else:
-            pending += _children(reader, each)
-        _require_few(len(znodes) + len(skipped) + len(pending), path)
-    return Subtree(path.decode(), znodes, skipped).judge(members)
+    return _subtree(reader, path, {each.path for each in members.members().values()}).judge(members)
+
+
+def _subtree(reader: UserView, top: bytes, followed: set[str]) -> Subtree:
+    """Read level by level. What programs keep below a pushed file matters only if it is among the `followed` paths."""
+    above = _readable(reader, parent_of(top))
+    znodes, skipped, level = dict(above), [], [top]
+    while level:
+        found, hidden = _read_each(reader, level)
+        znodes |= found
+        skipped += hidden
+        listings = Listings(above | found)
+        above, level = found, []
+        for path in (path for path, (_, stat) in found.items() if stat.num_children):
+            if not listings.is_listed_file(path) or any(each.startswith(f"{path}/") for each in followed):
+                level += _children(reader, path.encode())
+                _require_few(len(znodes) + len(skipped) + len(level), top)
+    return Subtree(top.decode(), znodes, skipped)
 
 
 def _group(reader: UserView, path: str) -> Group:
@@ -64,13 +70,7 @@ def _group(reader: UserView, path: str) -> Group:
     if not own:
         return Group(path, {})
     place = trials.place_of(path)
-    znodes: _Znodes = {}
-    hidden = []
-    for child in _children(reader, path.encode()):
-        try:
-            znodes |= _read(reader, child)
-        except NoAuthError:
-            hidden.append(child.decode())
+    znodes, hidden = _read_each(reader, _children(reader, path.encode()))
     # A member that has just come or gone must not count as unreadable.
     data, stat = own[path]
     znodes[path] = data, stat._replace(num_children=len(znodes) + len(hidden))
@@ -100,6 +100,18 @@ def _read(reader: UserView, path: bytes) -> _Znodes:
         record = reader.record(reader.trees.current(), path)
         return {path.decode(): (data_of(record), stat_of(record))}
     return {}
+
+
+def _read_each(reader: UserView, paths: list[bytes]) -> tuple[_Znodes, list[str]]:
+    """Return the znodes that exist and are readable, and the paths of the unreadable ones."""
+    znodes: _Znodes = {}
+    hidden = []
+    for path in paths:
+        try:
+            znodes |= _read(reader, path)
+        except NoAuthError:
+            hidden.append(path.decode())
+    return znodes, hidden
 
 
 def _readable(reader: UserView, path: bytes) -> _Znodes:
