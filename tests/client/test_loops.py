@@ -1,15 +1,18 @@
 """The client under asyncio and trio on a real server, including asyncio's kinds of cancellation."""
 
 import asyncio
+import errno
 import os
 import socket
 import ssl
 import subprocess
 import sys
+import threading
 import time
 import weakref
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -83,6 +86,24 @@ def test_more_requests_and_replies_than_the_sockets_hold_arrive_intact(live: Ser
 
     run(use)
     assert [read[value] == value for value in values] == [True] * len(values)
+
+
+def test_the_client_works_while_the_files_are_faked(live: Server, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    faked_thread = threading.get_ident()
+
+    def as_pyfakefs(function: Callable[..., Any], descriptor: int, *arguments: Any) -> Any:
+        if threading.get_ident() == faked_thread:  # The server's threads keep their files.
+            raise OSError(errno.EBADF, "this is no fake file")
+        return function(descriptor, *arguments)
+
+    async def use() -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "read", partial(as_pyfakefs, os.read))
+            patch.setattr(os, "write", partial(as_pyfakefs, os.write))
+            async with connect(live.address) as client:
+                assert await client.exists("/") is not None
+
+    run(use)
 
 
 def test_what_a_server_sends_just_before_it_closes_arrives_through_tls(run: Run, tmp_path: Path) -> None:

@@ -1,7 +1,6 @@
 """Implements `loops.Loop` for trio."""
 
 import contextvars
-import os
 import socket
 import ssl
 from collections.abc import Callable, Coroutine, Generator
@@ -45,13 +44,14 @@ class _Latch:
 class _DirectStream:
     """Uses a stream's socket directly. The stream itself yields in each call, and tries to read before it waits."""
 
-    def __init__(self, stream: trio.SocketStream) -> None:
+    def __init__(self, stream: trio.SocketStream, native: socket.socket) -> None:
         self._stream = stream
+        self._native = native
         self.aclose = stream.aclose
 
     async def send_all(self, data: bytes) -> None:
         try:
-            sent = os.write(self._stream.socket.fileno(), data)
+            sent = self._native.send(data)
         except BlockingIOError:
             sent = 0
         except OSError as error:
@@ -62,7 +62,7 @@ class _DirectStream:
     async def receive_some(self, max_bytes: int) -> bytes:
         await trio.lowlevel.wait_readable(self._stream.socket)
         try:
-            return os.read(self._stream.socket.fileno(), max_bytes)
+            return self._native.recv(max_bytes)
         except BlockingIOError:
             return await self._stream.receive_some(max_bytes)
         except OSError as error:
@@ -123,5 +123,6 @@ class TrioLoop:
         return secured
 
     def direct(self, stream: Any) -> Any:
-        is_file = isinstance(stream, trio.SocketStream) and os.name == "posix"  # Windows' sockets are not files.
-        return _DirectStream(stream) if is_file else stream
+        # trio has no public name for the socket that it wraps, and its descriptor is no file to pyfakefs or Windows.
+        native = getattr(stream.socket, "_sock", None) if isinstance(stream, trio.SocketStream) else None
+        return stream if native is None else _DirectStream(stream, native)
