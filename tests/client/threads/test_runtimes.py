@@ -512,6 +512,39 @@ def test_a_program_imports_only_the_recipes_that_it_uses(run: Any) -> None:
     run(text)
 
 
+@pytest.mark.parametrize("module", ["lock", "asyncio_tasks", "setting_cache"])
+def test_a_child_uses_the_recipes_that_another_thread_was_importing_at_the_fork(
+    run: Any, tmp_path: Path, module: str
+) -> None:
+    text = f"""
+        import signal
+        client = connect()
+        importing, forking = threading.Event(), threading.Event()
+
+        def pause(event, arguments):
+            if event == "exec" and getattr(arguments[0], "co_filename", "").endswith("client/recipes/{module}.py"):
+                importing.set()
+                forking.wait()
+
+        def use():
+            with client.lock(f"/lock-{{os.getpid()}}"):
+                client.setting("/limit", int, default=1, cache={str(tmp_path / "cache")!r})
+
+        sys.addaudithook(pause)
+        os.register_at_fork(before=forking.set)
+        (user := threading.Thread(target=use)).start()
+        importing.wait()
+        if os.fork() == 0:
+            signal.alarm({int(DEADLINE_S) // 2})
+            use()
+            sys.exit()
+        user.join()
+        assert os.wait()[1] == 0
+        print("done")
+    """
+    run(text)
+
+
 # --- words ----------------------------------------------------------------------------------------
 
 

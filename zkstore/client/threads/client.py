@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 import os
 import random
+import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from types import EllipsisType
+from types import EllipsisType, LazyImportType
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -293,3 +294,15 @@ def connect_blocking(
         wait=wait,
     )
     return BlockingClient._made_by(make)
+
+
+def _import_recipes() -> None:
+    """Do this before a fork. A module that another thread is importing then would stay locked in the child."""
+    for module in (__name__, Client.__module__):
+        for value in list(vars(sys.modules[module]).values()):
+            if isinstance(value, LazyImportType):
+                value.resolve()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_import_recipes)

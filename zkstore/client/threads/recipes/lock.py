@@ -13,6 +13,7 @@ from typing import (
 )
 
 from zkstore.client import loops
+from zkstore.client.recipes import asyncio_body  # noqa: F401 - The client's thread must not import it during a fork.
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import Election, Lock
 from zkstore.client.threads import green
