@@ -545,6 +545,26 @@ def test_a_child_uses_the_recipes_that_another_thread_was_importing_at_the_fork(
     run(text)
 
 
+def test_a_setting_holds_dates_although_it_was_imported_while_the_time_was_frozen(run: Any) -> None:
+    run("""
+        import datetime, freezegun
+        client = connect()
+        client.create("/soon", b"soon")
+
+        def use():
+            for value in (datetime.date(2030, 1, 2), datetime.time(3, 4), datetime.datetime(2030, 1, 2, 3, 4)):
+                with client.setting("/when", type(value), default=value) as when:
+                    assert when.value == value
+            assert "expected a date such as" in raises(Exception, client.setting("/soon", datetime.date).open)
+            assert "expected a date and time" in raises(Exception, client.setting("/soon", datetime.datetime).open)
+
+        with freezegun.freeze_time("2020-01-01"):
+            use()
+        use()
+        print("done")
+    """)
+
+
 # --- words ----------------------------------------------------------------------------------------
 
 

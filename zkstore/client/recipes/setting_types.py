@@ -5,14 +5,12 @@ That happens once, so `setting_codec` meets none of them. Only a recursive alias
 
 from annotationlib import Format, get_annotations
 from collections.abc import Iterator
-from datetime import date, datetime, time
+from datetime import date, time
 from enum import Enum
 from types import LazyImportType, NoneType, get_original_bases
-from typing import Annotated, Any, Final, Literal, TypeAliasType, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, TypeAliasType, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from zkstore.client.recipes.setting_dumps import MAPPINGS, field_names, is_dataclass, is_model, per_class
-
-DATES: Final = (date, time, datetime)
 
 type _Bindings = dict[TypeVar, Any]
 
@@ -41,7 +39,7 @@ def resolve_type(given: Any) -> Any:
 
 def _check(kind: Any, checked: list[Any]) -> None:
     origin, parts = get_origin(kind) or kind, get_args(kind)
-    if kind in checked or origin is Literal or kind is Any or is_enum(kind) or is_model(kind):
+    if kind in checked or origin is Literal or kind is Any or is_enum(kind) or is_date(kind) or is_model(kind):
         return
     checked.append(kind)
     if isinstance(kind, Recursion):
@@ -52,7 +50,7 @@ def _check(kind: Any, checked: list[Any]) -> None:
         pass
     elif origin is tuple and parts[1:] == (...,):  # tuple[X, ...]
         parts = parts[:1]
-    elif origin not in (bool, int, float, str, list, NoneType, Union, *DATES):
+    elif origin not in (bool, int, float, str, list, NoneType, Union):
         raise TypeError(
             f"a setting cannot hold {kind!r}; use int, float, bool, str, an enum, a dataclass, a pydantic 2 model,"
             " a date, list[...], dict[str, ...], frozendict[str, ...], or bytes alone"
@@ -142,3 +140,11 @@ class _Resolver:
 def is_enum(kind: Any) -> bool:
     """Return whether this is an enum's class."""
     return isinstance(kind, type) and issubclass(kind, Enum)
+
+
+def is_date(kind: Any) -> bool:
+    """Return whether this is the class of dates, of times, or of both.
+
+    No constant may hold these classes. If freezegun has stopped the clock during the import, it would keep their fakes.
+    """
+    return isinstance(kind, type) and issubclass(kind, date | time)
