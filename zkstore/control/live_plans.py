@@ -43,7 +43,7 @@ async def for_undo(client: Client, plan: Plan, *, merges: bool = False) -> Plan:
     With `merges`, the znodes that others have changed since are left out instead.
     """
     in_history = {path: current for path, current, _ in plan.changes}
-    plan = listings.without_outdated_listings(plan, await _readable_records(client, listings.with_same_names(plan)))
+    plan = listings.without_outdated_listings(plan, await _readable_records(client, listings.replaced_listings(plan)))
     plan = containers.noted_in(await refreshing.refreshed(client, plan, _CHANGED_ADVICE, merges=merges), in_history.get)
     if not merges:
         planner.check_childless(plan.changes)

@@ -18,8 +18,8 @@ from zkstore.model.record import acl_of, data_of, stat_of, with_stat
 from zkstore.model.trial_listing import is_rewrite
 
 
-def with_same_names(plan: Plan) -> list[str]:
-    """Return the folders in which the plan replaces a listing, and a later push may have left the same names."""
+def replaced_listings(plan: Plan) -> list[str]:
+    """Return the folders in which the plan replaces one listing by another."""
     return [
         path
         for path, (_, current, wanted) in _with_new_values(plan).items()
@@ -28,7 +28,7 @@ def with_same_names(plan: Plan) -> list[str]:
 
 
 def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> Plan:
-    """Return the plan as it fits the listings that were written since. `live` has those of `with_same_names`.
+    """Return the plan as it fits the listings that were written since. `live` has those of `replaced_listings`.
 
     A later push's listing stays, unless the undo changes its names. The undone files then count as somebody else's,
     because they are newer than their listing. Otherwise the undo replaces a listing that has the names it expects.

@@ -15,7 +15,6 @@ from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
 from zkstore.model.stat import OWNER_FROM_END, STAT_BYTES
-from zkstore.model.trial_listing import is_only_rewritten
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _OWNER: Final = slice(-OWNER_FROM_END, 8 - OWNER_FROM_END)  # the position of ephemeral_owner in a record without extras
@@ -53,7 +52,7 @@ def differences(
 
     Stats and ephemeral znodes are compared only on request. Turn off `has_kinds` (container, TTL) or `has_digests` (the
     hashes in ACLs) if one side does not provide that information. `on_skipped` gets each ephemeral that differs,
-    but is left out. A trial's rewrite of a listing only notes a new Stat there, so it counts with the Stats.
+    but is left out.
     """
     for path, old, new in _unequal(iter(before), iter(after)):
         if old and new and not has_stats and _differ_only_in_stat(old, new):
@@ -118,8 +117,7 @@ def _unless_ephemeral(record: bytes | None) -> bytes | None:
 
 def _aspects(old: bytes, new: bytes, *, has_stats: bool, has_kinds: bool, has_digests: bool) -> Iterator[Aspect]:
     old_end, new_end = records_.image_end(old), records_.image_end(new)
-    has_other_data = old[: old_end - STAT_BYTES] != new[: new_end - STAT_BYTES]
-    if has_other_data and (has_stats or not (is_only_rewritten(old, new) or is_only_rewritten(new, old))):
+    if old[: old_end - STAT_BYTES] != new[: new_end - STAT_BYTES]:
         yield Aspect.DATA
     if old[old_end:] != new[new_end:] and _differ_in_acl(records_.acl_of(old), records_.acl_of(new), has_digests):
         yield Aspect.ACL
