@@ -73,7 +73,7 @@ def test_a_member_reads_its_part_of_an_offer_and_answers_each_step(address, back
         ("proof too high", "not from the txn that last wrote its folder"),
         ("later value", "was changed later"),
         ("later record", "not from the txn that last wrote its folder"),
-        ("no value", "is missing"),
+        ("no value", "has been withdrawn"),
         ("closed", "may not read the offer of /t/sub/a"),
         ("other session", "not from the session that holds the trial"),
         ("ended", "has ended"),

@@ -307,5 +307,5 @@ async def _read_values(ops: Operations, files: Mapping[str, str], record: Stat) 
                 case (data, stat) if stat.mzxid == record.mzxid:
                     values[files[offer]] = data or b""
                 case _:
-                    raise AbstainError(f"the offer of {files[offer]} is missing, or was changed later")
+                    raise AbstainError(f"the offer of {files[offer]} has been withdrawn, or was changed later")
     return values
