@@ -417,7 +417,9 @@ def test_the_most_specific_name_of_a_foreign_setting_applies_as_the_manual_says(
 
 def test_every_command_and_word_stands_in_the_manual_and_no_other() -> None:
     rows = dict(re.findall(r"^\| `(\w+)` \| (.*) \|$", manual.page("admin-commands"), re.MULTILINE))
-    assert rows.keys() >= command_tables.MEANINGS.keys() | {word.decode() for word in WORDS} | {"hlth"}
+    assert rows.keys() >= command_tables.MEANINGS.keys()
+    words = manual.source("admin-commands").partition("generated: four-letter words")[2]
+    assert set(re.findall(r"`(\w{4})`", words)) >= {word.decode() for word in WORDS} | {"hlth"}
     assert rows["shed_connections"].startswith("`shed` | POST | closes")
     assert rows["configuration"].startswith("`conf`, `config` | GET | ")
 

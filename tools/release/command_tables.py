@@ -86,11 +86,13 @@ def public_commands() -> str:
     return f"Any caller may run {names}."
 
 
-def four_letter_words() -> Iterator[Sequence[str]]:
-    """Yield each word and its meaning, which is usually that of the admin command with the same name."""
-    commands = {name: command for command in COMMANDS for name in command.names}
-    for word in sorted({each.decode() for each in WORDS} | _WORD_MEANINGS.keys()):
-        yield f"`{word}`", _WORD_MEANINGS.get(word) or _meaning(commands[word].names[0], None)
+def four_letter_words() -> str:
+    """Return a list of all words. Most mean the same as an admin command, and need no description of their own."""
+    commands = {name for command in COMMANDS for name in command.names}
+    words = sorted({each.decode() for each in WORDS} - _WORD_MEANINGS.keys())
+    assert commands >= set(words), "a word that is no admin command needs a meaning"
+    own = (f"- `{word}`: {meaning}" for word, meaning in sorted(_WORD_MEANINGS.items()))
+    return "\n".join([*own, f"- {', '.join(f'`{word}`' for word in words)}: as the admin commands with these names"])
 
 
 def _routes_by_command() -> dict[str, list[Route]]:

@@ -80,14 +80,13 @@ def _index() -> str:
 
 
 def _command_line() -> str:
-    def row(name: str, summary: str) -> Sequence[str]:
+    def item(name: str, summary: str) -> str:
         topic = manual.find(name)
-        return f"`{name}`", summary, f"zkstore manual {topic}" if topic else ""
+        return f"- [`{name}`]({topic}.md): {summary}" if topic else f"- `{name}`: {summary}"
 
     parts = []
     for task, commands in BY_TASK.items():
-        rows = (row(name, summary) for name, (_, summary) in commands.items())
-        parts += [f"## {task}", table(("command", "use it to", "page"), rows)]
+        parts += [f"## {task}", "\n".join(item(name, summary) for name, (_, summary) in commands.items())]
     return "\n\n".join(parts)
 
 
@@ -156,10 +155,6 @@ def _admin_commands() -> str:
     return f"{table(heading, command_tables.admin_commands())}\n\n{command_tables.public_commands()}"
 
 
-def _four_letter_words() -> str:
-    return table(("word", "what it shows or does"), command_tables.four_letter_words())
-
-
 _PARTS: Final[dict[str, Callable[[], str]]] = {
     "client reference": reference,
     "testing reference": testing_reference,
@@ -174,7 +169,7 @@ _PARTS: Final[dict[str, Callable[[], str]]] = {
     "metrics": _metrics,
     "alerts": _alerts,
     "admin commands": _admin_commands,
-    "four-letter words": _four_letter_words,
+    "four-letter words": command_tables.four_letter_words,
 }
 
 if __name__ == "__main__":

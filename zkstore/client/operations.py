@@ -317,10 +317,7 @@ class Operations:
         return listings
 
     async def children_and_stat(self, path: str, *, watch: EventReceiver | None = None) -> tuple[list[str], Stat]:
-        """Like `children`, but also return the parent's Stat.
-
-        names, stat = await client.children_and_stat("/jobs")
-        """
+        """Like `children`, but also return the parent's Stat."""
         response = await self._read(Opcode.GET_CHILDREN2, path, watch, PathWatch.CHILD, Children2Response.decode)
         return _names(response.children), response.stat
 
@@ -391,18 +388,12 @@ class Operations:
         return found
 
     async def get_acl(self, path: str) -> tuple[tuple[Acl, ...], Stat]:
-        """Return a znode's ACL and Stat.
-
-        acl, stat = await client.get_acl("/settings")
-        """
+        """Return a znode's ACL and Stat."""
         request = PathRequest(self._chroot.to_server(path))
         return await self._request(Opcode.GET_ACL, request.encode(), path, _decode_acl)
 
     async def get_config(self, *, watch: EventReceiver | None = None) -> tuple[bytes | None, Stat]:
-        """Return the ensemble's configuration as text, and the Stat of its znode. The chroot does not apply.
-
-        members, stat = await client.get_config()
-        """
+        """Return the ensemble's configuration as text, and the Stat of its znode. The chroot does not apply."""
         path = "/zookeeper/config"
         body = PathWatchRequest(path.encode(), watch is not None).encode()
         register_watch = self._watch_on_success(PathWatch.DATA, path.encode(), watch)
@@ -431,20 +422,14 @@ class Operations:
         return response.data, response.stat
 
     async def ephemerals(self, prefix: str = "/") -> list[str]:
-        """Return the sorted paths of this session's ephemeral znodes that start with the string `prefix`.
-
-        paths = await client.ephemerals("/workers")
-        """
+        """Return the sorted paths of this session's ephemeral znodes that start with the string `prefix`."""
         request = PathRequest(self._chroot.to_server(prefix, is_beginning=True))
         response = await self._request(Opcode.GET_EPHEMERALS, request.encode(), prefix, ChildrenResponse.decode)
         # The server compares strings, so with the chroot /app it also finds znodes below /apple.
         return sorted(self._chroot.to_user(path) for path in response.children if self._chroot.contains(path))
 
     async def descendant_count(self, path: str) -> int:
-        """Return how many znodes are below `path`, at any depth, except those below a znode that you may not read.
-
-        count = await client.descendant_count("/jobs")
-        """
+        """Return how many znodes are below `path`, at any depth, except those below a znode that you may not read."""
         request = PathRequest(self._chroot.to_server(path))
         response = await self._request(Opcode.GET_ALL_CHILDREN_NUMBER, request.encode(), path, NumberResponse.decode)
         return response.number
@@ -493,10 +478,7 @@ class Operations:
         )
 
     async def who_am_i(self) -> list[ClientInfo]:
-        """Return the identities with which this connection is authenticated.
-
-        identities = await client.who_am_i()
-        """
+        """Return the identities with which this connection is authenticated."""
         response = await self._request(Opcode.WHO_AM_I, b"", None, WhoAmIResponse.decode)
         return list(response.identities)
 

@@ -56,10 +56,7 @@ class Barrier(RecipeBase):
         self._parent = parent_of(path)
 
     async def set(self) -> None:
-        """Set the barrier, unless it is set already.
-
-        await client.barrier("/migration").set()
-        """
+        """Set the barrier, unless it is set already."""
 
         async def write(marker: CommitMarker) -> None:
             with suppress(NodeExistsError):
@@ -68,10 +65,7 @@ class Barrier(RecipeBase):
         await self._write_once(self._parent, write)
 
     async def lift(self) -> bool:
-        """Lift the barrier. Returns False if it was not set.
-
-        await client.barrier("/migration").lift()
-        """
+        """Lift the barrier. Returns False if it was not set."""
 
         async def write(marker: CommitMarker) -> bool:
             try:
@@ -163,8 +157,6 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
     async def enter(self) -> None:
         """Wait until `count` members have arrived.
 
-            await barrier.enter()
-
         Raises TimeoutError after the barrier's `timeout_ms`. Raises BarrierBrokenError if the session is lost, since
         the round may have begun without you.
         """
@@ -184,8 +176,6 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
     async def leave(self) -> None:
         """Wait until all members of the round have called `leave`.
 
-            await barrier.leave()
-
         Raises BarrierBrokenError if a member has dropped out or your session is lost, and TimeoutError after the
         barrier's `timeout_ms`.
         """
@@ -200,10 +190,7 @@ class DoubleBarrier(AsyncOnly, RecipeBase):
             await self.abandon()
 
     async def abandon(self) -> None:
-        """Leave without finishing. The other members of the round get BarrierBrokenError.
-
-        await barrier.abandon()
-        """
+        """Leave without finishing. The other members of the round get BarrierBrokenError."""
         member = self._member
         self._member = None
         self._is_in_use = False

@@ -32,10 +32,7 @@ class Counter(RecipeBase):
     """
 
     async def get(self) -> int:
-        """Return the value, including every addition that completed before the call.
-
-        total = await client.counter("/visits").get()
-        """
+        """Return the value, including every addition that completed before the call."""
 
         async def read(ops: Operations) -> int:
             await retry(ops.sync)

@@ -136,11 +136,7 @@ class Members[T](AsyncOnly, LiveMapping[T]):
         await self._opened().sync()
 
     async def wait_for(self, count: int = 1) -> None:
-        """Wait until there are at least `count` members.
-
-        Example:
-            await service.wait_for(3)
-        """
+        """Wait until there are at least `count` members."""
         changes = self.changes()
         try:
             # The iterator's count is cheap but may lag. `len(self)` confirms it, and rebuilds the mapping to do so.
@@ -239,8 +235,8 @@ def _checked_name(name: str) -> str:
 class LiveService(Members[Instance]):
     """A live mapping from znode names to the instances of a service. `Client.discover` creates it.
 
-    It reads serversets and the entries of Curator, Spring Cloud, Nerve, Druid, Kafka and Dubbo, even under one path. It
-    skips any other child with a warning. With `alive_only` it omits instances whose status is not ALIVE.
+    It reads any mix of [these formats](keep-copies-current.md#formats-of-services), and skips any other child with a
+    warning. With `alive_only` it omits instances whose status is not ALIVE.
 
     Example:
         async with client.discover("/services/api") as api:
@@ -299,10 +295,7 @@ class _ServiceEntry(_Membership):
 class Announcement(AsyncOnly):
     """One instance of a service, announced while you are in the block. `Client.announce` creates it.
 
-    It is maintained like a `Registration`. The format `serverset` is for Finagle and Prometheus'
-    `serverset_sd_configs`. `curator` is for Curator's x-discovery: `path` is its base path plus the service name, and
-    `name` is the instance's id, a UUID by default. `spring` is the same with the payload of Spring Cloud Zookeeper.
-    `nerve` is for Synapse and Prometheus' `nerve_sd_configs`.
+    It is maintained like a `Registration`, in one of [these formats](keep-copies-current.md#formats-of-services).
 
     Example:
         async with client.announce("/services/api", "10.0.0.7", 8080, endpoints={"admin": 9990}) as announcement:

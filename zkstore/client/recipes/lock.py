@@ -144,8 +144,6 @@ class Lock(AsyncOnly, RecipeBase):
     async def release(self) -> None:
         """Release the lock that `acquire` took, from any task. Raises LockLostError if it was lost meanwhile.
 
-            await lock.release()
-
         It cannot know whether your work succeeded, so it does not commit pending writes of `held.transaction()`.
         """
         await self._pop_turn(self._acquired).__aexit__(None, None, None)
@@ -392,8 +390,6 @@ class Election(Lock):
 
     async def leader(self) -> Contender | None:
         """Return the current leader.
-
-            leader = await client.election("/leaders/nightly").leader()
 
         The result is None if there are no candidates.
         """

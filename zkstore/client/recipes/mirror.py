@@ -505,11 +505,7 @@ class Changes:
 
 
 class MirrorSnapshots:
-    """An iterator over the consistent views of a mirror; see `Mirror.snapshots`.
-
-    Example:
-        snapshot = await anext(mirror.snapshots())
-    """
+    """An iterator over the consistent views of a mirror; see `Mirror.snapshots`."""
 
     def __init__(self, mirror: Mirror) -> None:
         self._mirror = mirror

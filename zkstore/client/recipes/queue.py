@@ -204,8 +204,6 @@ class Queue(QueueBase):
     async def put(self, data: bytes) -> None:
         """Append an item, exactly once.
 
-            await client.queue("/jobs").put(b"resize 7.png")
-
         A lost connection is handled safely. If the session ends or the queue is deleted before the reply arrives,
         ConnectionLossError is raised, and the item was added once or not at all. The same holds if you cancel the call.
         A full server or quota raises SystemFailureError or QuotaExceededError, and the item was not added.
@@ -304,10 +302,7 @@ class Queue(QueueBase):
         raise self._timeout(f"got no item from {self.path}", limit_s)
 
     async def size(self) -> int:
-        """Return how many items are waiting, delayed or being worked on.
-
-        backlog = await client.queue("/jobs").size()
-        """
+        """Return how many items are waiting, delayed or being worked on."""
 
         async def read(ops: Operations) -> int:
             await retry(ops.sync)
@@ -317,8 +312,6 @@ class Queue(QueueBase):
 
     async def dead(self) -> list[DeadItem]:
         """Return the items that have used up their tries, oldest first, each with its last error.
-
-            dead = await client.queue("/jobs").dead()
 
         If a consumer dies in the last try, the next `take` moves the item here.
         """
@@ -372,10 +365,7 @@ class Queue(QueueBase):
         await clean_up(self._client, partial(in_any_session, self._client, partial(dead._delete, errors)))
 
     async def discard(self, dead: DeadItem) -> None:
-        """Delete a dead item, if it is still there.
-
-        await queue.discard(dead)
-        """
+        """Delete a dead item, if it is still there."""
         for folder in (self._queue_paths.dead, self._queue_paths.errors):
             await in_any_session(self._client, partial(_checked(dead)._delete, folder))
 

@@ -167,9 +167,6 @@ class Registration(AsyncOnly):
         """Change the data, and wait until the znode has it or newer data, across lost sessions if necessary.
 
         If you cancel the call, the data is still written. If a server rejects it, the previous data stays.
-
-        Example:
-            await registration.update(b"draining")
         """
         data = _data_of(data)
         self._check_open()
