@@ -12,6 +12,7 @@ from tests.replica.world import World
 from zkstore.model.acl import ADMIN, ALL, OPEN_ACL, READ, READ_ACL, Acl, digest_id
 from zkstore.model.tree import ACLS_HELD_MAX
 from zkstore.net.http.messages import HttpError, Request
+from zkstore.net.listeners import ClientAuth
 from zkstore.net.locality import Locality
 from zkstore.replica.sasl import SaslSettings
 from zkstore.server.access.digest_users import DigestUsers
@@ -39,6 +40,7 @@ CLOSED_ROOT = {"root": READ_ACL + grant("admin")}
 USERS_ZNODE = {"znodes": {"/app": grant("user")}}
 NEEDS_SASL = {"required_schemes": frozenset({"sasl"})}
 NEEDS_CERTIFICATE = {"config": {"client_port": None, "secure_client_port": 2281}}
+WANTS_CERTIFICATE = {"config": NEEDS_CERTIFICATE["config"] | {"tls_client_auth": ClientAuth.WANT}}
 NEEDS_LOGIN = {"config": {"admin_znodes_need_login": True}}
 BY_DEFAULT = {"config": {"admin_znodes_need_login": None}}
 CLOSES_ROOT = {"close_root": True}
@@ -82,6 +84,7 @@ def who(view: Any, has_right: Callable[[HttpRights], object]) -> set[str]:
         ("is_admitted", {}, EVERYBODY),
         ("is_admitted", NEEDS_SASL, {"sasl", *SUPERS}),
         ("is_admitted", NEEDS_CERTIFICATE | CLOSED_ROOT | USERS_ZNODE, KNOWN),
+        ("is_admitted", WANTS_CERTIFICATE | CLOSED_ROOT, EVERYBODY),
         ("is_local", {}, {"local", "owner"}),
         ("is_local", NEEDS_CERTIFICATE, {"owner"}),
         ("is_admin", {}, SUPERS),

@@ -2,6 +2,7 @@
 
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import lmdb
 import msgpack
@@ -177,6 +178,20 @@ def test_changes_too_large_for_one_batch_go_into_a_copy_that_takes_the_checkpoin
     assert file.stat().st_ino == second.st_ino, "a few changes need no copy"
     assert loaded(checkpoint).records == tree.records
     assert list(tmp_path.iterdir()) == [checkpoint.path]
+
+
+def test_a_copy_is_committed_in_small_batches_although_a_larger_one_would_fit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkstore.storage.checkpoint._COMMIT_BYTES", 100_000)
+    checkpoint, _, _, changes = before_many_changes(tmp_path / "tree")
+    checkpoint.begin()
+    checkpoint.put(changes)
+    commits = Mock(wraps=checkpoint._commit_partial)
+    monkeypatch.setattr(checkpoint, "_commit_partial", commits)
+    checkpoint.put([(b"/more%d" % number, record(bytes(20_000))) for number in range(25)])
+    checkpoint.abandon()
+    assert commits.call_count >= 5
 
 
 def test_a_crash_while_the_copy_is_written_leaves_the_checkpoint_before(tmp_path: Path) -> None:

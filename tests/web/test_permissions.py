@@ -88,6 +88,18 @@ async def test_a_stranger_is_offered_writes_and_the_load_only_while_the_root_is_
         assert ((await stranger.ask("overview"))["load"] is not None) == is_open
 
 
+async def test_a_stranger_who_may_not_write_gets_no_texts_compared(live: LiveWebUi) -> None:
+    stranger = live.browser("10.0.0.7")
+    assert await stranger.order("difference", data=b"new") == [["+", "new"]]
+    await live.client.set_acl("/", READ_ACL)
+    assert (await stranger.order("difference", data=b"new"))["kind"] == "NoAuth"
+
+
+async def test_a_user_who_may_not_create_there_is_not_asked_for_an_acl(live: LiveWebUi) -> None:
+    await live.client.create("/shared", acl=(Acl(ALL, "digest", digest_id(b"alice:pw")),))
+    assert (await (await live.browser_of("ops")).order("create", path="/shared/new"))["kind"] == "NoAuth"
+
+
 async def test_a_znode_offers_what_its_acl_allows_and_delete_if_its_parent_does(live: LiveWebUi) -> None:
     await live.client.transaction().create("/app").create("/app/open").commit()
     await live.client.set_acl("/app", READ_ACL)
@@ -109,6 +121,14 @@ async def test_only_super_counts_lists_and_brings_back_a_deleted_subtree(live: L
     assert (await alice.ask("plan", **undo))["kind"] == "NoNode"
     await super_user.order("take-back", **undo, mark=(await super_user.ask("plan", **undo))["mark"])
     assert await live.client.exists("/app/gone/child")
+
+
+async def test_super_sees_the_deleted_value_of_a_znode_that_one_txn_has_made_anew(live: LiveWebUi) -> None:
+    await live.client.create("/broker", b"old")
+    before = moment(live)
+    await live.client.transaction().delete("/broker").create("/broker", b"new").commit()
+    found = await (await live.browser_of("super")).ask("changes", path="/broker", since=before)
+    assert found["own"] == {"difference": [["-", "old"], ["+", "new"]]}
 
 
 async def test_super_brings_back_a_subtree_that_grew_while_it_was_deleted(live: LiveWebUi) -> None:
@@ -135,8 +155,9 @@ async def test_a_preview_is_refused_if_the_parent_or_the_top_forbids_the_write(l
             await browser.upload("preview/import", exported("/new"), path="/public/new"),
             await browser.upload("preview/import", exported("/shared"), path="/shared", file_acls=True),
             await browser.order("preview/acl", path="/shared", acl=values.acl_value(OPEN_ACL), with_subtree=True),
+            await browser.order("preview/acl", path="/shared", acl=values.acl_value(READ_ACL)),
         ]
-        assert [each.get("kind") for each in previews] == [kind] * 3
+        assert [each.get("kind") for each in previews] == [kind] * 4
 
 
 async def test_a_preview_names_only_the_ephemerals_that_the_user_may_read(live: LiveWebUi) -> None:

@@ -50,6 +50,8 @@ TESTS: Final = (
     "tests/net/peers",
     "tests/net/http",
     "tests/offline",
+    "tests/control/folders/test_versions.py",
+    "tests/client/recipes/test_setting_cache.py",
     "tests/provisioning/test_power_cuts.py",
     "tests/server",
     "tests/testing/test_disk_probe.py",

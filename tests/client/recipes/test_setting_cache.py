@@ -20,6 +20,7 @@ from tests.waiting import DEADLINE_S, until
 from zkstore.client import Client, InvalidSettingError, connect, connect_blocking
 from zkstore.client.connect_string import parse
 from zkstore.client.recipes.setting_cache import CacheFile
+from zkstore.common import system
 from zkstore.errors import ConnectionLossError, NoAuthError
 
 # ruff: noqa: F811
@@ -297,3 +298,10 @@ def test_only_old_drafts_are_removed(file) -> None:
 def test_cache_must_name_a_file(shared, cache) -> None:
     with connect_blocking(shared.address) as client, pytest.raises(TypeError, match="cache is the name of a file"):
         client.setting("/a", int, cache=cache)
+
+
+def test_a_value_is_synced_before_it_gets_the_name_and_the_folder_afterwards(file, monkeypatch) -> None:
+    synced = []
+    monkeypatch.setattr(system, "sync_all", lambda fd: synced.append((os.fstat(fd).st_ino, file.exists())))
+    CacheFile(file, parse("zk1"), "/a").write(b"1")
+    assert synced == [(file.stat().st_ino, False), (file.parent.stat().st_ino, True)]

@@ -56,6 +56,23 @@ def test_all_of_a_version_is_synced_before_the_link_points_to_it(
         assert [name for name, _ in synced] == ["new", "d", "b", f"{version.name}.digest"]
 
 
+def test_new_parents_and_each_step_of_the_way_back_are_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    synced: list[Path] = []
+    for module in (versions_, layouts):
+        monkeypatch.setattr(module, "sync_directory", synced.append)
+    parent = tmp_path / "new"
+    with Versions(parent / "live", 0o600) as versions:
+        assert synced == [tmp_path]
+        versions.keep_way_back()
+        assert synced[1:] == [parent / ".live.zkstore"]
+        switch(versions, FILES)
+        synced.clear()
+        assert versions.go_back()
+        assert synced == [parent]
+        versions.drop_way_back()
+        assert synced[1:] == [parent / ".live.zkstore"]
+
+
 def test_each_of_many_files_is_synced_and_one_failure_leaves_no_version(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

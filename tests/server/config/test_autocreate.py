@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from zkstore.errors import DirectoryUnusableError
+from zkstore.server.config import autocreate
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
 from zkstore.server.host import boot
@@ -63,6 +64,17 @@ def test_the_file_initialize_lets_a_member_found_an_ensemble_once(data: Path) ->
     (data / "initialize").touch()
     assert may_found("db.autocreate=false")
     assert not may_found("db.autocreate=false")
+
+
+def test_no_power_cut_brings_the_file_initialize_back(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    synced = []
+    monkeypatch.setattr(
+        autocreate, "sync_directory", lambda path: synced.append((path, (data / "initialize").exists()))
+    )
+    data.mkdir()
+    (data / "initialize").touch()
+    start("db.autocreate=false")
+    assert synced == [(data, False)]
 
 
 def test_the_file_initialize_does_not_override_the_founders(data: Path) -> None:
