@@ -193,9 +193,24 @@ def test_a_new_group_below_an_open_parent_admits_the_logins_of_the_path_but_no_s
                 async with running(second) as other:
                     assert await other.is_stored_in(await second.session_lease())
                     assert len(await reports(stranger)) == 2
-                assert set(digest_acl("deploy", "pw")) < set((await first.get_acl("/hosts"))[0])
+                assert set(digest_acl("deploy", "pw", "cdrw")) < set((await first.get_acl("/hosts"))[0])
                 with pytest.raises(NoAuthError):
                     await stranger.create("/hosts/visitor")
+
+    run(main, "trio")
+
+
+@pytest.mark.parametrize("rights", ["rw", "rwa"])
+def test_a_new_group_shows_its_digests_only_to_a_writer_who_sees_those_of_the_path(shared, rights):
+    async def main():
+        async with clients(shared.address) as (writer, host, _):
+            await host.add_auth("digest", b"web:pw")
+            await writer.add_auth("digest", b"deploy:pw")
+            await host.create("/t", acl=digest_acl("web", "pw") + digest_acl("deploy", "pw", rights))
+            async with running(host) as member:
+                assert await member.is_stored_in(await host.session_lease())
+                acl, _ = await writer.get_acl("/hosts")
+                assert (set(digest_acl("web", "pw")) < set(acl)) is ("a" in rights)
 
     run(main, "trio")
 

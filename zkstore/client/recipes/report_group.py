@@ -13,7 +13,7 @@ from zkstore.client.recipes.protected import RecipeClient, retry
 from zkstore.client.recipes.registration import Registration
 from zkstore.client.session_lease import SessionLease
 from zkstore.errors import InvalidAclError, NoAuthError, NodeExistsError, NoNodeError
-from zkstore.model.acl import ALL, CREATE, OPEN_ACL, READ, READ_ACL, WRITE, Acl, is_hidden
+from zkstore.model.acl import CREATE, DELETE, OPEN_ACL, READ, READ_ACL, WRITE, Acl, is_hidden
 from zkstore.model.public import public_perms
 
 _PREFIX: Final = "member_"
@@ -93,11 +93,16 @@ async def _create_group(client: Operations, paths: list[str], followed: str) -> 
 
 
 async def _entries_for_users_of(client: Operations, followed: str) -> tuple[Acl, ...]:
-    """Return the entries that admit the other hosts and the pushers: the logins that may read or write `followed`."""
+    """Return the entries that admit the other hosts and the pushers: the logins that may read or write `followed`.
+
+    The right `a` shows the others' digests, so a pusher gets it only if it has it there.
+    """
     acl = (await new_acls.acls_of(client, [followed])).get(followed, ())
     logins = [entry for entry in acl if entry.scheme not in ("world", "ip") and not is_hidden(entry)]
     return tuple(
-        entry._replace(perms=ALL if entry.perms & WRITE else READ | CREATE) for entry in logins if entry.perms & READ
+        entry._replace(perms=entry.perms | CREATE | DELETE if entry.perms & WRITE else READ | CREATE)
+        for entry in logins
+        if entry.perms & READ
     )
 
 
