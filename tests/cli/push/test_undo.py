@@ -97,6 +97,15 @@ def test_an_undo_drops_neither_a_later_name_nor_a_later_acl(run, server, client,
     assert "/shop was changed" in run(f"undo data --txn {zxid:#x} --to {server.address} --apply", 1)
 
 
+def test_an_undo_does_not_drop_the_group_that_a_later_push_has_named(run, server, client):
+    run(PUSH, a=b"1")
+    run(PUSH, added=b"bad")
+    run(f"{PUSH} --report /hosts --wait 0", a=b"2")
+    undo = f"undo data --txn {client.exists('/shop/added').mzxid:#x} --to {server.address} --apply"
+    assert "/shop was changed" in run(undo, 1)
+    assert listing.parse("/shop", client.get("/shop")[0]).header.group == "/hosts"
+
+
 def test_the_undo_of_a_folders_first_listing_2_claims_neither_the_undone_nor_a_kept_file(run, client, undo_write_of):
     client.transaction().create("/shop", listing.encode("ab")).create("/shop/a", b"1").create("/shop/b", b"1").commit()
     client.set("/shop/b", b"program")

@@ -31,7 +31,8 @@ def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> P
     """Return the plan as it fits the listings that were written since. `live` has those of `replaced_listings`.
 
     A later push's listing stays, unless the undo changes its names. The undone files then count as somebody else's,
-    because they are newer than their listing. Otherwise the undo replaces a listing that has the names it expects.
+    because they are newer than their listing. Otherwise the undo replaces a listing that has the names and the group
+    that it expects. Without a later push's group, the next push would get no trial.
     """
     staying, replaced = {}, {}
     for path, (_, current, wanted) in _with_new_values(plan).items():
@@ -40,7 +41,7 @@ def without_outdated_listings(plan: Plan, live: Mapping[str, bytes | None]) -> P
             continue
         if _have_same_names(path, current, wanted) and not is_rewrite(data_of(current), data_of(now)):
             staying[path] = data_of(current)
-        elif _have_same_names(path, current, now) and _has_later_listing(now) and planner.is_same_znode(current, now):
+        elif _is_only_stamped(path, current, now):
             replaced[path] = _with_value_of(current, now)
     steps = [step for step in plan.steps if step.verb is not StepVerb.SET or step.path not in staying]
     changes = [each._replace(current=replaced.get(each.path.decode(), each.current)) for each in plan.changes]
@@ -102,6 +103,17 @@ def _parse(path: str, folder: bytes | None) -> listing.Listing | None:
 def _have_same_names(path: str, folder: bytes | None, other: bytes | None) -> bool:
     first, second = _parse(path, folder), _parse(path, other)
     return first is not None and second is not None and first.marks.keys() == second.marks.keys()
+
+
+def _is_only_stamped(path: str, folder: bytes, later: bytes) -> bool:
+    """Return whether the later writes have left a listing 2 with the same names and the same group."""
+    is_same_folder = planner.is_same_znode(folder, later) and _have_same_names(path, folder, later)
+    return is_same_folder and _has_later_listing(later) and _group(path, folder) == _group(path, later)
+
+
+def _group(path: str, folder: bytes) -> str | None:
+    found = _parse(path, folder)
+    return found.header.group if found and found.header else None
 
 
 def _with_value_of(record: bytes, later: bytes) -> bytes:
