@@ -354,6 +354,27 @@ def test_push_creates_no_place_in_which_it_could_not_write(fleet):
     assert fleet.admin.exists("/hosts/trials") is None
 
 
+def test_a_push_is_tried_if_the_server_lets_it_write_beyond_the_groups_acl(tmp_path):
+    server = ServerProcess(tmp_path / "data", "--skip-acl", "true")
+    with server, Fleet.on(server.hosts, tmp_path) as fleet:
+        fleet.admin.delete("/hosts/trials")
+        fleet.push_v1()
+        fleet.follow(1, then=NOT_BAD)
+        for _ in ("creates the place", "finds it"):
+            fleet.push({"site.conf": "bad"}).ends(1, "trying on", "no file was written")
+        assert fleet.admin.exists("/hosts").version == 0
+
+
+def test_a_subfolder_that_somebody_has_given_a_value_is_tried_like_any_other(fleet):
+    fleet.push({"sites/a": "v1"}).ends(0)
+    (host,) = fleet.follow(1, "--check", "! grep -q bad sites/a")
+    fleet.admin.set("/shop/app/sites", b"written by mistake")
+    overwrite = ("--overwrite", "0x7fffffffffffffff")
+    fleet.push({"sites/a": "bad"}, *overwrite).ends(1, "the check failed", "no file was written")
+    fleet.push({"sites/a": "v2"}, *overwrite).ends(0, "trying on", "applied by 1")
+    assert (host.home / "live/sites/a").read_text() == "v2\n"
+
+
 def test_a_pusher_that_the_places_own_acl_leaves_out_writes_nothing(fleet):
     fleet.admin.set_acls("/hosts/trials", acl(web="ra", ops="r"))
     fleet.follow(1)

@@ -18,7 +18,7 @@ from zkstore.client.transaction import Transaction
 from zkstore.control.folders import pushing
 from zkstore.control.folders.push_txn import Pusher, Txn
 from zkstore.control.folders.pushing import Prepared, Push
-from zkstore.model import trial_listing, trials
+from zkstore.model import listing, trial_listing, trials
 from zkstore.model.acl import Acl, is_hidden
 from zkstore.model.pushed_versions import PushedVersion, is_within
 from zkstore.model.reports import Report
@@ -51,8 +51,9 @@ async def has_place(client: Client, group: str) -> bool:
         return True
     try:
         acl = await client.retry(new_acls.acl_below, client, group)
-        if not (await client.retry(Pusher.of, client)).may_write(acl):
-            return False
+        # Only the server knows who may write: it may skip ACLs, or not tell a client its identities.
+        with suppress(errors.BadVersionError):
+            await client.retry(client.set, group, b"", version=_NO_VERSION)
         with suppress(errors.NodeExistsError):
             await client.retry(client.create, place, acl=new_acls.exactly(acl))
     except errors.NoAuthError, errors.InvalidAclError, new_acls.AclNeededError:
@@ -117,7 +118,8 @@ class TrialZnodes:
         """
         changes = pushing.changes_of(push, prepared)
         folders = trial_listing.folders_to_rewrite(changes, prepared.tree.znodes)
-        if files := sorted(filter(prepared.tree.is_listed_file, folders)):  # Its rewrite would look like an edit.
+        unmarked = (path for path in folders if prepared.tree.mark(path) != listing.FOLDER)
+        if files := sorted(filter(prepared.tree.is_listed_file, unmarked)):  # Its rewrite would look like an edit.
             raise StoppedError(f"a trial cannot turn the file {files[0]} into a folder; first delete it", AT_ONCE)
         offering = await self._offering(push, prepared, folders, pusher)
         rehearsal = prepared.txn
