@@ -6,7 +6,7 @@ too, and whatever the history cannot tell counts as an ordinary write. `model.tr
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from typing import Final
 
 from zkstore.errors import StorageError
@@ -117,9 +117,8 @@ class RoutineReports:
     """Tells which of the hosts' reports only answer a deploy. It keeps what it has read, so use it for one query."""
 
     def __init__(self, history: History) -> None:
-        self._history = history
-        self._is_deploy = cache(self._read_is_deploy)
-        self._replaced = cache(self._read_replaced)
+        self._is_deploy = cache(partial(_read_is_deploy, history))
+        self._replaced = cache(partial(_read_replaced, history))
 
     def is_routine_write(self, zxid: int, part: Txn) -> bool:
         """Apply `is_routine` to a part of the txn `zxid`."""
@@ -143,19 +142,21 @@ class RoutineReports:
             return new.problem in ("", old.problem)
         return new.problem == old.problem and old.zxid > 0 and self._is_deploy(new.zxid)
 
-    def _read_is_deploy(self, zxid: int) -> bool:
-        info = self._history.info
-        found = self._history.txns(zxid - 1, zxid) if info.start.zxid < zxid <= info.end.zxid else ()
-        return any(is_offer(txn) or any(map(pushed_header, parts_of(txn))) for _, txn in found)
 
-    def _read_replaced(self, group: bytes, block: int) -> dict[tuple[int, bytes], Report | None]:
-        """Map each write of a report in one block of zxids to the report that it replaced."""
-        after_zxid = max(self._history.info.start.zxid, (block - 1) * _NEARBY_TXNS)
-        last: dict[bytes, Report | None] = {}
-        replaced = {}
-        for zxid, txn in self._history.txns(after_zxid, (block + 1) * _NEARBY_TXNS, containing=group):
-            for part in parts_of(txn):
-                if isinstance(part, CreateTxn | SetDataTxn) and parent_of(part.path) == group:
-                    replaced[zxid, part.path] = last.get(part.path)
-                    last[part.path] = report_in(part.path, part.data)
-        return replaced
+def _read_is_deploy(history: History, zxid: int) -> bool:
+    info = history.info
+    found = history.txns(zxid - 1, zxid) if info.start.zxid < zxid <= info.end.zxid else ()
+    return any(is_offer(txn) or any(map(pushed_header, parts_of(txn))) for _, txn in found)
+
+
+def _read_replaced(history: History, group: bytes, block: int) -> dict[tuple[int, bytes], Report | None]:
+    """Map each write of a report in one block of zxids to the report that it replaced."""
+    after_zxid = max(history.info.start.zxid, (block - 1) * _NEARBY_TXNS)
+    last: dict[bytes, Report | None] = {}
+    replaced = {}
+    for zxid, txn in history.txns(after_zxid, (block + 1) * _NEARBY_TXNS, containing=group):
+        for part in parts_of(txn):
+            if isinstance(part, CreateTxn | SetDataTxn) and parent_of(part.path) == group:
+                replaced[zxid, part.path] = last.get(part.path)
+                last[part.path] = report_in(part.path, part.data)
+    return replaced

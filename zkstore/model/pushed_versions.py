@@ -6,7 +6,6 @@ A push writes its label, its time and its group into each listing that it change
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
-from functools import cache
 from typing import Final, NamedTuple
 
 from zkstore.model import listing, paths
@@ -62,7 +61,7 @@ class Listings:
     def __init__(self, znodes: Znodes) -> None:
         self._znodes = znodes
         self._listings: dict[str, Listing] = {}
-        self._has_edits = cache(self._find_edits)
+        self._edits_by_folder: dict[str, bool] = {}
         for path, (data, _) in znodes.items():
             with suppress(listing.ListingVersionError):
                 if found := listing.parse(path, data):
@@ -114,8 +113,10 @@ class Listings:
     def _pushed_zxid(self, folder: str) -> int | None:
         return self._listings[folder].pushed_zxid(self._znodes[folder][1])
 
-    def _find_edits(self, folder: str) -> bool:
-        return any(self._is_edited(folder, name) for name in self._listings[folder].marks)
+    def _has_edits(self, folder: str) -> bool:
+        if folder not in self._edits_by_folder:
+            self._edits_by_folder[folder] = any(self._is_edited(folder, name) for name in self._listings[folder].marks)
+        return self._edits_by_folder[folder]
 
     def _is_edited(self, folder: str, name: str) -> bool:
         """Only what is certain counts. A missing file may be unreadable, and after an undo only digests can tell."""

@@ -46,7 +46,8 @@ _SWITCH_INTERVAL_S: Final = 0.0005
 
 # All clients wait while the garbage collector runs, so the two young generations stay small enough to scan in a few
 # milliseconds. A full collection walks the tree's dicts, which takes about 90 ms for a million znodes. The last
-# threshold makes that rare: about once in 90 million creates.
+# threshold makes that rare: about once in 90 million creates. So whatever is large must be in no reference cycle, such
+# as the one that `functools.cache` makes of a bound method.
 _GC_THRESHOLDS: Final = (10_000, 1, 3_500)
 
 

@@ -1,7 +1,9 @@
 """A traced view gives what the whole view gives, without building it, and notices the same damage."""
 
+import gc
 import random
 import shutil
+import weakref
 from collections.abc import Callable
 from itertools import chain
 from pathlib import Path
@@ -75,6 +77,20 @@ def test_it_equals_the_whole_view_and_never_reads_a_whole_tree(
 ) -> None:
     monkeypatch.setattr(View, "check", refuse)
     compare(make_random(tmp_path / "data", seed), seed, PATHS, refuse)
+
+
+def test_a_closed_source_frees_what_it_has_traced_without_a_garbage_collection(tmp_path: Path) -> None:
+    made = make_random(tmp_path / "data", 0)
+    gc.disable()
+    try:
+        with open_source(made.root) as source:
+            view = source.traced_view(made.end, refuse)
+            view.get_many(PATHS)
+            tracers = [weakref.ref(base.tracer) for base in view._bases()]
+            del view
+        assert tracers and not any(tracer() for tracer in tracers)
+    finally:
+        gc.enable()
 
 
 @pytest.mark.parametrize("seed", SEEDS)

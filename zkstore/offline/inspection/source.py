@@ -140,6 +140,8 @@ class Source:
         for view in self._views:
             view.close()
         self._views.clear()
+        if self._traced is not None:
+            self._traced.close()
         self._traced = None
         self._close()
 

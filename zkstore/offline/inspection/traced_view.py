@@ -101,6 +101,10 @@ class TracedViews:
             self._views[zxid] = TracedView(last_zxid, bases, partial(whole, last_zxid))
         return self._views[zxid]
 
+    def close(self) -> None:
+        """Forget the views. They refer back to this object, and a server rarely looks for such cycles."""
+        self._views.clear()
+
     def _last_zxid(self, zxid: int) -> int:
         """Return `zxid`, or the earlier epoch's last zxid if it lies between two. Return 0 if the log cannot tell."""
         try:

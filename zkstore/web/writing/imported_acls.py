@@ -9,7 +9,6 @@ If the user asks for the file's ACLs, they apply exactly, to existing znodes too
 """
 
 from collections.abc import Collection, Mapping
-from functools import cache
 from typing import Final, NamedTuple
 
 from zkstore import errors
@@ -46,7 +45,7 @@ class AclChoice:
         self._file = file
         self._existing = existing
         self._takes_file_acls = file_acls
-        self._passed_down = cache(self._acl_below)  # The cache lets all children of a parent share one ACL object.
+        self._passed_down: dict[bytes, tuple[Acl, ...]] = {}  # All children of a parent share one ACL object.
         self._hidden: set[bytes] = set()  # the new znodes that inherit digests which the user may not see
         self.by_path: dict[bytes, tuple[Acl, ...]] = {}
         for path, record in file.records.items():
@@ -68,7 +67,9 @@ class AclChoice:
     def _for_new(self, path: bytes, in_file: tuple[Acl, ...]) -> tuple[Acl, ...]:
         if not self._follows_parent(path, in_file):
             return self._from_file(path, in_file)
-        acl = self._passed_down(parent_of(path))
+        if (parent := parent_of(path)) not in self._passed_down:
+            self._passed_down[parent] = self._acl_below(parent)
+        acl = self._passed_down[parent]
         if not self._writer.may(acls.READ, acl):
             raise _hidden_acl_error(path)
         # The ACL has digests, and only the admin permission would let the user see them.
