@@ -3,6 +3,7 @@
 import pytest
 
 from tests.model.deploy_trees import file, folder, stat
+from zkstore.model import listing
 from zkstore.model.hosts import Group, Line, Patience, State, Subtree
 from zkstore.model.pushed_versions import PushedVersion
 from zkstore.model.reports import Answer, Kind, Report, Verdict
@@ -67,6 +68,18 @@ def test_a_member_of_another_path_counts_neither_way(report):
     table = SHOP.judge(group(report))
     assert (table.rows, table.head_count, table.is_well) == ([], 0, True)
     assert "which is not part of this push" in table.arrival().unrelated[0]
+
+
+@pytest.mark.parametrize("stray", [None, b"stray"])
+def test_a_change_counts_below_a_subfolder_that_has_lost_its_listing(stray):
+    tree = {
+        "/shop": folder({"sub": listing.FOLDER}, 10),
+        "/shop/sub": file(15, stray, children=1),
+        "/shop/sub/a": file(20),
+    }
+    for zxid, state in ((19, State.UPDATING), (20, State.CURRENT)):
+        (line,) = Subtree("/shop", tree).judge(group(FOLLOWER._replace(zxid=zxid))).lines()
+        assert line.state is state
 
 
 def test_equal_rows_fold_and_the_worst_come_first():

@@ -67,9 +67,13 @@ class Listings:
                 if found := listing.parse(path, data):
                     self._listings[path] = found
 
+    def mark(self, path: str) -> str | None:
+        """Return a znode's mark in its parent's listing, or None if it is not listed."""
+        parent, name = _split(path)
+        return self._listings[parent].marks.get(name) if parent in self._listings else None
+
     def is_listed_file(self, path: str) -> bool:
-        """Return whether a znode is a file whatever is below it, such as a program's lock."""
-        return self._lists(path) and not listing.is_listing(self._znodes[path][0])
+        return listing.is_listed_file(self.mark(path), self._znodes[path][0])
 
     def group_at(self, path: str) -> str | None:
         """Return the group that the nearest listing at or above `path` names. The znodes must include those above."""
@@ -92,13 +96,9 @@ class Listings:
         if below:
             return _version(below[self._last_of(below)], is_edited=any(map(self._has_edits, below)))
         parent, name = _split(path)
-        if self._lists(path) and (header := self._listings[parent].header):
+        if self.mark(path) is not None and (header := self._listings[parent].header):
             return _version(header, is_edited=self._is_edited(parent, name))
         return None
-
-    def _lists(self, path: str) -> bool:
-        parent, name = _split(path)
-        return parent in self._listings and name in self._listings[parent].marks
 
     def _headers_in(self, top: str) -> dict[str, Header]:
         return {path: each.header for path, each in self._listings.items() if each.header and is_within(path, top)}

@@ -28,7 +28,7 @@ def group_at(reader: UserView, path: bytes) -> str | None:
     text = path.decode(errors="replace")
     if text not in nearest:
         own = _readable(reader, path) if nearest else {}
-        if not own or not Listings(nearest | own).is_listed_file(text):
+        if not own or Listings(nearest).mark(text) is None:
             return None
     return Listings(dict(_listings_among(reader, (path, *ancestors(path))))).group_at(text)
 

@@ -57,8 +57,7 @@ class PushedTree:
         return None if found is None else found.marks.get(name_of(path))
 
     def is_listed_file(self, path: str) -> bool:
-        """Return whether a znode is a file whatever is below it, such as a program's lock."""
-        return self.mark(path) is not None and not listing.is_listing(self.znodes[path].data)
+        return listing.is_listed_file(self.mark(path), self.znodes[path].data)
 
     def is_pushed(self, path: str) -> bool:
         """Return whether a file has the value that a push gave it."""
