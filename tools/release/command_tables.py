@@ -91,8 +91,10 @@ def four_letter_words() -> str:
     commands = {name for command in COMMANDS for name in command.names}
     words = sorted({each.decode() for each in WORDS} - _WORD_MEANINGS.keys())
     assert commands >= set(words), "a word that is no admin command needs a meaning"
-    own = (f"- `{word}`: {meaning}" for word, meaning in sorted(_WORD_MEANINGS.items()))
-    return "\n".join([*own, f"- {', '.join(f'`{word}`' for word in words)}: as the admin commands with these names"])
+    lines = [f"- `{word}`: {meaning}" for word, meaning in sorted(_WORD_MEANINGS.items())]
+    names = ", ".join(f"`{word}`" for word in words)
+    lines.append(f"- {names}: as the admin commands with these names")
+    return "\n".join(lines)
 
 
 def _routes_by_command() -> dict[str, list[Route]]:

@@ -58,7 +58,8 @@ def nearest_existing(record_of: RecordOf, path: str, bytes_max: int) -> str:
     """Return `path` if it exists, or else its nearest ancestor that does. Raises like `missing_parents`."""
     if record_of(path.encode()) is not None:
         return path
-    topmost, *_ = *missing_parents(record_of, path, bytes_max), path
+    missing = missing_parents(record_of, path, bytes_max)
+    topmost = missing[0] if missing else path
     return parent_of(topmost.encode()).decode()
 
 
