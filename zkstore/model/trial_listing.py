@@ -25,6 +25,14 @@ def folders_to_rewrite(changed: Iterable[str], existing: Container[str]) -> set[
     return {folder for folder in nearest if folder is not None}
 
 
+def is_plain_file(data: bytes | None, stat: Stat) -> bool:
+    """Return whether a znode counts as missing in `folders_to_rewrite` if the offer turns it into a folder.
+
+    Its rewrite would look like an edit. And who may write its parent may offer any value for it anyway.
+    """
+    return not stat.num_children and not listing.is_listing(data)
+
+
 def rewritten(path: str, data: bytes | None, stat: Stat) -> bytes | None:
     """Return the value that a trial gives this folder, in a set that checks `stat.version`.
 

@@ -9,7 +9,8 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
 
 from tests.cli.push import nginx
-from tests.cli.push.fleet import REPORT, Fleet, Host, acl, all_serve, held_in_first_wave, with_nginx
+from tests.cli.push.fleet import REPORT, SHOP_ACL, Fleet, Host, acl, all_serve, held_in_first_wave, with_nginx
+from tests.cli.push.steps import offered
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore.model import trials
@@ -98,6 +99,22 @@ def test_the_hosts_of_a_frozen_pusher_go_back_and_it_writes_nothing_when_it_wake
     push.signal(signal.SIGCONT)
     push.ends(1, "session has ended")
     assert (fleet.stored(), first.ran) == ("v1", ["v1", "v2", "v1"])
+
+
+def test_a_file_becomes_a_folder_in_a_trial_and_a_failed_one_leaves_the_file_untouched(fleet):
+    fleet.push({"site.conf": "v1", "extra": "a file"}).ends(0)
+    (host,) = fleet.follow(1, then="! grep -rq bad live/")
+    before = fleet.admin.exists("/shop/app/extra")
+    (fleet.home / "config/extra").unlink()
+    overwrite = offered(fleet.push({"extra/a": "bad"}).ends(1, "listing would replace"))
+    fleet.push({"extra/a": "bad"}, *overwrite).ends(1, "1 host went back")
+    assert (fleet.admin.exists("/shop/app/extra"), (host.home / "live/extra").read_text()) == (before, "a file\n")
+
+    fleet.admin.create("/shop/app/extra/lock", acl=SHOP_ACL, ephemeral=True)
+    fleet.push({"extra/a": "good"}, *overwrite).ends(1, "while it has children", "--at-once")
+    fleet.admin.delete("/shop/app/extra/lock")
+    fleet.push({"extra/a": "good"}, *overwrite).ends(0, "trying on", "applied by 1")
+    assert (host.home / "live/extra/a").read_text() == "good\n"
 
 
 def test_readers_of_the_path_see_nothing_of_a_trial_but_a_rewritten_listing(fleet):

@@ -110,6 +110,29 @@ def test_a_member_abstains_from_an_offer_that_it_cannot_verify(shared, flaw, rea
     run(main, "trio")
 
 
+@pytest.mark.parametrize("old", ["file", "pushed folder", "empty folder", "subtree"])
+def test_only_a_plain_file_may_become_a_folder_by_the_proof_of_its_parent(shared, old):
+    async def main():
+        async with clients(shared.address) as (writer, reader, _), running(reader) as member:
+            await push(writer, "/t", {})
+            if old.endswith("folder"):
+                await push(writer, "/t/sub", {"b": b"1"} if old == "pushed folder" else {})
+            else:
+                await writer.create("/t/sub", b"1")
+            if old == "subtree":
+                await writer.create("/t/sub/b", b"1")
+            await offer(writer, {"/t/sub": Change.FOLDER, "/t/sub/a": b"2"}, folders=["/t"])
+            await give_turn(writer, member.report.id, Step.CHECK)
+            await until(lambda: member.turn)
+            if old == "file":
+                assert (await member.read_offer(member.turn)).values == {"/t/sub/a": b"2"}
+            else:
+                with pytest.raises(AbstainError, match="not from the txn that last wrote its folder"):
+                    await member.read_offer(member.turn)
+
+    run(main, "trio")
+
+
 @pytest.mark.parametrize("kind", ["stream", "persistent", "one-shot"], indirect=True)
 def test_a_new_session_repeats_the_reading_and_never_stores_an_answer_that_was_taken_back(address, shared):
     async def main():

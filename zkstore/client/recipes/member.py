@@ -24,7 +24,7 @@ from zkstore.client.recipes.report_group import ReportZnode
 from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import in_batches
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
-from zkstore.model import listing, trials
+from zkstore.model import listing, trial_listing, trials
 from zkstore.model.pushed_versions import Listings, PushedVersion, Znodes, ancestors, is_within
 from zkstore.model.reports import Answer, Kind, Report, Verdict
 from zkstore.model.stat import Stat
@@ -262,7 +262,8 @@ class Member:
         if not own:
             raise AbstainError("the trial changes none of its files")
         to_user = {path: self._chroot.to_user(path.encode()) for path in own}
-        await _verify(ops, list(to_user.values()), made)
+        new_folders = {path for path, change in record.changes.items() if change is Change.FOLDER}
+        await _verify(ops, list(to_user.values()), new_folders, made)
         files = {
             trials.offer_path(self._group, turn.value.trial, path): to_user[path]
             for path, change in own.items()
@@ -281,14 +282,24 @@ def _turn_of(data: bytes | None, stat: Stat) -> OwnTurn | None:
         return OwnTurn(stat.mzxid, stat.ephemeral_owner, None)
 
 
-async def _verify(ops: Operations, changed: list[str], record: Stat) -> None:
-    """Require that the txn which wrote the record also wrote the nearest existing znode above each changed path."""
+async def _verify(ops: Operations, changed: list[str], new_folders: set[str], record: Stat) -> None:
+    """Require that the txn which wrote the record also wrote the nearest existing znode above each changed path.
+
+    `new_folders` are those of the record, so they include any chroot.
+    """
+
+    async def stat_of(folder: str) -> Stat | None:
+        stat = await ops.exists(folder)
+        if stat is None or ops._chroot.to_server(folder).decode() not in new_folders:
+            return stat
+        return None if trial_listing.is_plain_file(*await ops.get(folder)) else stat
+
     stats: dict[str, Stat | None] = {}
     for path in changed:
         stat = None
         for folder in ancestors(path):
             if folder not in stats:
-                stats[folder] = await ops.exists(folder)
+                stats[folder] = await stat_of(folder)
             if (stat := stats[folder]) is not None:
                 break
         if stat is None or stat.mzxid != record.mzxid:

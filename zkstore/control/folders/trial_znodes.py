@@ -3,7 +3,7 @@
 Each write may be sent twice, because its reply may get lost.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -17,8 +17,9 @@ from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import Transaction
 from zkstore.control.folders import pushing
 from zkstore.control.folders.push_txn import Pusher, Txn
+from zkstore.control.folders.pushed_tree import PushedTree
 from zkstore.control.folders.pushing import Prepared, Push
-from zkstore.model import listing, trial_listing, trials
+from zkstore.model import trial_listing, trials
 from zkstore.model.acl import Acl, is_hidden
 from zkstore.model.pushed_versions import PushedVersion, is_within
 from zkstore.model.reports import Report
@@ -85,6 +86,15 @@ async def stop_trials(client: Client, push: Push) -> list[str]:
     return [chroot.to_user(path.encode()) for path in tops.values()]
 
 
+def _folders_to_rewrite(changes: Mapping[str, Change], tree: PushedTree) -> set[str]:
+    new_folders = (path for path in tree.znodes if changes.get(path) is Change.FOLDER)
+    replaced = {path for path in new_folders if trial_listing.is_plain_file(*tree.znodes[path])}
+    folders = trial_listing.folders_to_rewrite(changes, tree.znodes.keys() - replaced)
+    if files := sorted(filter(tree.is_listed_file, folders)):  # Its rewrite would look like an edit.
+        raise StoppedError(f"a trial cannot turn the file {files[0]} into a folder while it has children", AT_ONCE)
+    return folders
+
+
 class TrialZnodes:
     """The znodes of the trial in the session of `lease`. Each method raises SessionLostError after that has ended."""
 
@@ -117,10 +127,7 @@ class TrialZnodes:
         Raises one of `pushing.RACES`, and offers nothing, if the plan is out of date.
         """
         changes = pushing.changes_of(push, prepared)
-        folders = trial_listing.folders_to_rewrite(changes, prepared.tree.znodes)
-        unmarked = (path for path in folders if prepared.tree.mark(path) != listing.FOLDER)
-        if files := sorted(filter(prepared.tree.is_listed_file, unmarked)):  # Its rewrite would look like an edit.
-            raise StoppedError(f"a trial cannot turn the file {files[0]} into a folder; first delete it", AT_ONCE)
+        folders = _folders_to_rewrite(changes, prepared.tree)
         offering = await self._offering(push, prepared, folders, pusher)
         rehearsal = prepared.txn
         rehearsal.transaction.check(self.record_path, version=_NO_VERSION)
