@@ -144,6 +144,15 @@ def test_a_lock_on_a_file_does_not_block_a_push(push, program, folder, flags):
     assert said == "set /shop/limit\npushed to /shop in one txn\n"
 
 
+def test_a_file_that_becomes_a_folder_is_marked_at_any_depth(push, program, folder):
+    write(folder, {"sites/a": b"1"})
+    push("--apply")
+    (folder / "sites/a").unlink()
+    write(folder, {"sites/a/x": b"1"})
+    push("--apply", *offered(push("--apply", code=1)))
+    assert listing.parse("/shop/sites", program.get("/shop/sites")[0]).marks == {"a": listing.FOLDER}
+
+
 def test_a_subfolder_is_marked_and_stays_so_while_it_is_excluded(push, program, folder):
     write(folder, {"sites/a": b"1"})
     push("--apply")

@@ -82,7 +82,10 @@ def test_a_marked_folder_keeps_its_files_whatever_its_value(value: bytes, child:
     top = listing.encode_version_2({"d": listing.FOLDER}, listing.Header(0, 1))
     znodes = subtree({"/t": top, "/t/d": value, "/t/d/a": child})
     assert contents_of(znodes, "/t", is_file=False) == Contents({b"d": None, b"d/a": child})
-    assert contents_of(subtree({"/t": top, "/t/d": value}), "/t", is_file=False).files == {b"d": value}
+    childless = subtree({"/t": top, "/t/d": value})
+    contents = contents_of(childless, "/t", is_file=False)
+    assert contents.files == {b"d": value}
+    assert not contents.differ_only_in_locks(childless, znodes | {"/t": childless["/t"]})
 
 
 def test_an_empty_pushed_file_stays_a_file_under_a_lock() -> None:
