@@ -10,7 +10,7 @@ from kazoo.exceptions import NoAuthError
 
 from tests.cli.push import nginx
 from tests.cli.push.fleet import REPORT, SHOP_ACL, Fleet, Host, acl, all_serve, held_in_first_wave, with_nginx
-from tests.cli.push.steps import offered
+from tests.cli.push.steps import offered, write
 from tests.interop.processes import ServerProcess
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore.model import trials
@@ -115,6 +115,30 @@ def test_a_file_becomes_a_folder_in_a_trial_and_a_failed_one_leaves_the_file_unt
     fleet.admin.delete("/shop/app/extra/lock")
     fleet.push({"extra/a": "good"}, *overwrite).ends(0, "trying on", "applied by 1")
     assert (host.home / "live/extra/a").read_text() == "good\n"
+
+
+def test_a_lock_on_a_file_that_is_to_become_a_folder_stops_the_trial(fleet):
+    write(fleet.home / "config", {"extra": b""})
+    fleet.push({}).ends(0)
+    followers = fleet.follow(1)
+    (fleet.home / "config/extra").unlink()
+    write(fleet.home / "config", {"extra/a": b"1"})
+    push, first = held_in_first_wave(fleet, followers, "v2")
+    fleet.admin.create("/shop/app/extra/lock", acl=SHOP_ACL, ephemeral=True)
+    first.release()
+    push.ends(1, "the znodes have changed during the trial")
+    assert fleet.stored() == "v1"
+
+
+def test_a_pusher_who_may_not_write_the_proof_is_offered_at_once(fleet):
+    write(fleet.home / "config", {"sub/extra": b""})
+    fleet.push({}).ends(0)
+    fleet.follow(1)
+    fleet.admin.set_acls("/shop/app/sub", acl(ops="r", web="r"))
+    (fleet.home / "config/sub/extra").unlink()
+    write(fleet.home / "config", {"sub/extra/a": b"1"})
+    fleet.push({}).ends(1, "the right to write /shop/app/sub", "--at-once")
+    fleet.push({}, "--at-once").ends(0)
 
 
 def test_readers_of_the_path_see_nothing_of_a_trial_but_a_rewritten_listing(fleet):

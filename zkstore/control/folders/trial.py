@@ -289,11 +289,16 @@ class Trial:
         return await pushing.run(self._client, self._push, applies=True, guard=guard)
 
     def _files_of(self, prepared: Prepared) -> dict[str, tuple[Change, int | None]]:
-        """Return each change, with the mzxid of the file that it replaces. The new values are always the folder's."""
-        found = {}
+        """Return each change, with a zxid of the file that it replaces. The new values are always the folder's."""
+        found: dict[str, tuple[Change, int | None]] = {}
         for path, change in pushing.changes_of(self._push, prepared).items():
-            old = prepared.tree.znodes.get(path) if change is Change.FILE else None
-            found[path] = (change, old and old.stat.mzxid)
+            old = prepared.tree.znodes.get(path)
+            if old is None or change is Change.GONE:
+                found[path] = (change, None)
+            elif change is Change.FILE:
+                found[path] = (change, old.stat.mzxid)
+            else:  # A child, such as a lock, voids the offer's proof, and the hosts would abstain.
+                found[path] = (change, old.stat.pzxid)
         return found
 
     # --- helpers ----------------------------------------------------------------------------------

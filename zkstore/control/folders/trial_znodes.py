@@ -138,6 +138,8 @@ class TrialZnodes:
         await self._rehearse(rehearsal.transaction)
         try:
             await retry(offering.transaction.commit)
+        except errors.NoAuthError as error:
+            raise StoppedError(f"a trial needs the right to write {error.path}", AT_ONCE) from None
         except pushing.RACES:
             if (await self._own_stat(self.record_path)).version == 0:
                 raise
