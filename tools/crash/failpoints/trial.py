@@ -215,12 +215,12 @@ class Trial(RecordedRun):
 
     def _rest(self) -> None:
         self._let_clients_rest(TIMEOUT_MS, _SERVE_US_MAX)
+        self.outcome.problems += self._wait_until_idle(_STOP_US_MAX)
         for server in self.servers.values():
             if not server.is_running:
                 text = _bad_end(server, may_refuse=False) or f"server {server.server_id} has ended by itself"
                 self.outcome.problems.append(text)
             server.send(SIGTERM)
-        # The clients no longer run. One that moved to a slower server would log a txn there that the others lack.
         for server in self.servers.values():
             server.wait_or_kill()
             if server.exit_code != 0:

@@ -20,7 +20,6 @@ from tools.harness.command_line import Reporter
 from tools.harness.real_runs.faults import PROCESS_KINDS, FaultPace, plan_with_kinds
 from tools.harness.real_runs.run import RecordedRun
 from tools.harness.servers.ensemble import SYNC_LIMIT, EnsembleServer, RealEnsemble
-from tools.harness.servers.ensemble_under_test import srvr_line
 from tools.harness.servers.fork_server import ForkServer
 from zkstore.model.acl import digest_id
 
@@ -33,7 +32,6 @@ _SLACK: Final = 20
 """
 _CONVERGE_US_MAX: Final = 60_000_000
 _PROGRESS_US: Final = 5_000_000
-_QUERY_TIMEOUT_S: Final = 1.0
 
 
 CRASHES: Final = NemesisCase(
@@ -188,10 +186,7 @@ class HistoryLoad(RecordedRun):
         if self._reconfig_client is not None:
             self._reconfig_client.rest()
         self._let_clients_rest(max(self._case.timeouts_ms), _SERVED_US_MAX)
-        self._run_until(_CONVERGE_US_MAX, lambda: _have_converged(self._zxids()))
-        zxids = self._zxids()
-        if not _have_converged(zxids):
-            self._context.findings.append(f"the servers' final zxids differ: {zxids}")
+        self._context.findings.extend(self._wait_until_idle(_CONVERGE_US_MAX))
 
     def check(self) -> None:
         """Check the recorded history against the servers' logs."""
@@ -229,10 +224,7 @@ class HistoryLoad(RecordedRun):
             reply_us=5_000_000 + slack_us,
         )
 
-    # --- querying the servers ---------------------------------------------------------------------
-
-    def _zxids(self) -> list[str | None]:
-        return [srvr_line(self.servers[voter].address, "Zxid", _QUERY_TIMEOUT_S) for voter in self._ensemble.voters]
+    # --- progress ---------------------------------------------------------------------------------
 
     def _tell_progress(self) -> None:
         history = self._history
@@ -250,7 +242,3 @@ def _drawn(case: NemesisCase, kinds: tuple[str, ...]) -> set[str]:
     if case.plan is not None or case.load != "history" or not kinds:
         return set(kinds)
     return {kind for kind, _ in plan_with_kinds(case.seed, case.servers, case.for_ms, kinds, case.pace)}
-
-
-def _have_converged(zxids: list[str | None]) -> bool:
-    return None not in zxids and len(set(zxids)) == 1

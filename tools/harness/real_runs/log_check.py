@@ -63,6 +63,7 @@ class DeferredHistory(RunHistory):
 
 
 _SHOWN_MARGIN_US: Final = 50_000
+_NEVER_US: Final = 1 << 62
 _UNSTEPPED: Final = (ClockOffset(0, 0),)
 
 
@@ -174,17 +175,19 @@ class _Times:
     def of(self, segment: Segment) -> int:
         """Return the segment's timestamp in true time or, if that is implausible, when a client first saw it."""
         index = bisect_left(self._zxids, segment.first_zxid)
-        shown_us = self._times_us[index] if index < len(self._zxids) else self._ended_us
+        # What no client saw may come after the end of the recording, as the expiry of their sessions does.
+        shown_us = self._times_us[index] if index < len(self._zxids) else _NEVER_US
         clocks = self._clocks
         said_us = int((max(txn.time_ms for txn in segments.txns(segment)) - clocks.began_ms) * 1000)
         steps = clocks.steps.get(clocks.leaders.get(epoch_of(segment.first_zxid), 1), _UNSTEPPED)
-        ends_us = [step.time_us for step in steps[1:]] + [self._ended_us]
+        ends_us = [step.time_us for step in steps[1:]] + [_NEVER_US]
         possible = [
             said_us - step.offset_us
             for step, end_us in zip(steps, ends_us, strict=True)
             if step.time_us - _SHOWN_MARGIN_US <= said_us - step.offset_us <= end_us + _SHOWN_MARGIN_US
         ]
-        return max((time_us for time_us in possible if time_us <= shown_us + _SHOWN_MARGIN_US), default=shown_us)
+        plausible = [time_us for time_us in possible if time_us <= shown_us + _SHOWN_MARGIN_US]
+        return max(plausible, default=min(shown_us, self._ended_us))
 
 
 def check_logs(

@@ -1,5 +1,7 @@
 """Runs the simulator's recording clients against real servers, and checks the history. Subclasses add the faults."""
 
+import re
+import time
 from collections.abc import Callable
 from typing import Final
 
@@ -9,6 +11,8 @@ from tools.harness.clients.workloads import Workload
 from tools.harness.real_runs.log_check import Clocks, CollectedLogs, DeferredHistory, check_logs
 from tools.harness.real_runs.sockets import Sockets
 from tools.harness.servers.ensemble import EnsembleServer, RealEnsemble
+from tools.harness.servers.ensemble_under_test import srvr_line
+from tools.harness.servers.under_test import four_letter_word
 
 _STEP_US: Final = 50_000
 _FINAL_READ_US: Final = 2_000_000
@@ -61,6 +65,24 @@ class RecordedRun:
         self._run_for(_FINAL_READ_US)
         self._history.ended(self._sockets.now_us)
 
+    def _wait_until_idle(self, at_most_us: int) -> list[str]:
+        """Wait until the voters have the same zxid and no sessions, and return the problem if they never do.
+
+        The clients must not run again. Otherwise a session could expire, or move, while the servers stop one by one,
+        and only some of them would log that txn.
+        """
+        until_us = self._sockets.now_us + at_most_us
+        while True:
+            addresses = [self.servers[voter].address for voter in self._ensemble.voters]
+            sessions = [_session_count(address) for address in addresses]
+            zxids = [srvr_line(address, "Zxid") for address in addresses]
+            if set(sessions) == {0} and None not in zxids and len(set(zxids)) == 1:
+                return []
+            if self._sockets.now_us > until_us:
+                return [f"the servers do not come to rest: their zxids are {zxids}, with {sessions} sessions"]
+            time.sleep(_STEP_US / 1_000_000)
+            self._ensemble.follow_logs(self._sockets.now_us)
+
     def _close(self) -> None:
         """Close the clients' connections, kill the servers, and read the rest of their output."""
         self._sockets.close()
@@ -79,3 +101,12 @@ class RecordedRun:
         steps = {server_id: server.clock for server_id, server in self.servers.items()}
         clocks = Clocks(self._sockets.began_ms, self._ensemble.leaders(), steps)
         return check_logs(self._history, self._logs, directories, clocks, tolerances)
+
+
+def _session_count(address: tuple[str, int]) -> int | None:
+    """Return the number of global sessions, or None if the server is not serving."""
+    try:
+        found = re.search(rb"^zk_global_sessions\t(\d+)", four_letter_word(address, b"mntr"), re.MULTILINE)
+    except OSError:
+        return None
+    return int(found[1]) if found else None

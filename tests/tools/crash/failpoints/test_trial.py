@@ -1,6 +1,7 @@
 """The failpoint sweep: every failpoint has trials, and they pass on real servers."""
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from tools.crash.failpoints.loads import LOADS, Load, ensemble, later_life, life
 from tools.crash.failpoints.trial import Trial, trials
 from tools.harness.servers.fork_server import ForkServer
 from zkstore.common.failpoints import FAILPOINTS
+from zkstore.storage.store import Store
 
 pytestmark = pytest.mark.interop
 
@@ -43,6 +45,14 @@ def test_nothing_is_lost_at_selected_failpoints(
 ) -> None:
     outcome = run(trial, tmp_path, fork_server)
     assert outcome.refused == (trial[1] == "fail(EIO)@1-3")
+
+
+@pytest.mark.heavy
+def test_no_session_is_left_to_expire_while_the_servers_stop(tmp_path: Path, fork_server: ForkServer) -> None:
+    run(("discovery.promise.after", "crash", ensemble), tmp_path, fork_server)
+    for server_id in (1, 2, 3):
+        with closing(Store.open(tmp_path / str(server_id))) as store:
+            assert not store.recover().tree.sessions
 
 
 @pytest.mark.long

@@ -177,6 +177,17 @@ def test_a_segments_time_is_derived_from_its_leaders_clock_despite_jumps(tmp_pat
     assert closed_us([ClockOffset(0, 0)]) == 60_000_000
 
 
+def test_a_session_that_expires_after_the_recording_has_not_expired_early(tmp_path: Path) -> None:
+    made = Leader()
+    made.add(open_session())
+    made.add(CloseSessionTxn(CLOSE_SESSION, SESSION, 0, int(BEGAN_MS) + 4_100, ()))
+    history = recording()
+    history.connected(SESSION, 4_000_000, b"p" * 16, 1, 0, 0)
+    history.ended(1_000_000)
+    assert "expiry not early" not in rules(history, {1: write(tmp_path / "1", made.segments)})
+    assert [closing.applied_us for closing in history.closings] == [4_100_000]
+
+
 def test_a_log_is_read_before_its_server_is_corrupted(tmp_path: Path) -> None:
     made, shelf = leader(), CollectedLogs()
     first, last = made.segments[:-1], made.segments[-1]
