@@ -51,7 +51,7 @@ TESTS: Final = (
     "tests/net/http",
     "tests/offline",
     "tests/control/folders/test_versions.py",
-    "tests/client/recipes/test_setting_cache.py",
+    "tests/client/recipes/setting/test_cache.py",
     "tests/provisioning/test_power_cuts.py",
     "tests/server",
     "tests/testing/test_disk_probe.py",

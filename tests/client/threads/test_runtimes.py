@@ -506,13 +506,13 @@ def test_a_program_imports_only_the_recipes_that_it_uses(run: Any) -> None:
         client.transaction().create("/limit", b"1").commit()
         assert not recipes() and not {"zkstore.client.history", "msgpack", "json", "uuid"} & set(sys.modules)
         assert client.setting("/limit", int).open().value == 1
-        assert "setting" in recipes() and not recipes() & {"lock", "queue", "groups", "barrier", "setting_cache"}
+        assert "setting" in recipes() and not recipes() & {"lock", "queue", "groups", "barrier", "cache"}
         print("done")
     """
     run(text)
 
 
-@pytest.mark.parametrize("module", ["lock", "asyncio_tasks", "setting_cache"])
+@pytest.mark.parametrize("module", ["lock", "asyncio_tasks", "setting/cache"])
 def test_a_child_uses_the_recipes_that_another_thread_was_importing_at_the_fork(
     run: Any, tmp_path: Path, module: str
 ) -> None:

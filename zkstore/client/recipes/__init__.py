@@ -5,9 +5,7 @@ defines the wait queue of a lock, and `claim` is one entry in it. `protected` ha
 survives a lost connection. `detection` recognises locks and services by their znodes, for the web UI and the shell.
 
 `mirror` is a live copy of a subtree. `mirror_copy` holds its znodes, and `mirror_sources` keeps them up to date.
-`setting` is one typed value on top of a mirror, encoded by `setting_codec` and `setting_dumps`. The stored value may
-have keys that its type does not declare. `setting_update` uses `setting_pairs` to find those keys, and keeps them by
-the rule in `unknown_keys`.
+The folder `setting` builds one typed value on top of a mirror.
 
 `queue`, `counter`, `barrier` and `partitioner` share work among programs, and `base` has their common code.
 `queue_layout` defines a queue's znodes, `queue_search` finds an item, and `queue_waiters` orders waiting consumers.

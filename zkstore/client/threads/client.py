@@ -42,7 +42,7 @@ from zkstore.client.threads.wrappers import (
 )
 from zkstore.model.acl import Acl
 from zkstore.protocol.opcodes import AddWatchMode
-lazy from zkstore.client.recipes.setting import LiveSetting
+lazy from zkstore.client.recipes.setting.live import LiveSetting
 lazy from zkstore.client.threads.history import BlockingHistory
 lazy from zkstore.client.threads.recipes.barrier import BlockingBarrier, BlockingDoubleBarrier
 lazy from zkstore.client.threads.recipes.counter import BlockingCounter

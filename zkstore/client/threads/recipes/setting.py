@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
-from zkstore.client.recipes.setting import LiveSetting
+from zkstore.client.recipes.setting.live import LiveSetting
 from zkstore.client.threads.feeds import BlockingIterator
 from zkstore.client.threads.loop import LoopThread
 from zkstore.client.threads.wrappers import (

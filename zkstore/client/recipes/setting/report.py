@@ -13,7 +13,7 @@ from anyio.abc import TaskGroup
 from zkstore.client.recipes.member import AbstainError, Member, MemberClient, OwnTurn
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Znode
-from zkstore.client.recipes.setting_cache import SettingCache
+from zkstore.client.recipes.setting.cache import SettingCache
 from zkstore.errors import InvalidSettingError, NoAuthError, ZkStoreError
 from zkstore.model.reports import Kind, Verdict
 from zkstore.model.trials import Change

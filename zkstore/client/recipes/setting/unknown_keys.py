@@ -17,8 +17,8 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable
 from typing import Any, Final, NamedTuple
 
-from zkstore.client.recipes.setting_dumps import Dump
-from zkstore.client.recipes.setting_pairs import key_in, objects_of
+from zkstore.client.recipes.setting.dumps import Dump
+from zkstore.client.recipes.setting.pairs import key_in, objects_of
 
 NAME_KEYS: Final = ("id", "name", "host", "url", "address")
 """An object's name is the value of its first field whose key is one of these."""

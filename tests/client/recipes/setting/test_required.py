@@ -14,8 +14,8 @@ from tests.client.recipes.mirror_servers import CLOSED, address, apache, clients
 from tests.client.recipes.mirror_steps import Dialler, run
 from tests.waiting import DEADLINE_S
 from zkstore.client import InvalidSettingError, connect, connect_blocking
-from zkstore.client.recipes.setting_codec import decode, encode
-from zkstore.client.recipes.setting_parse import translate
+from zkstore.client.recipes.setting.codec import decode, encode
+from zkstore.client.recipes.setting.parsing import translate
 from zkstore.errors import ConnectionLossError, NoAuthError
 
 # ruff: noqa: F811

@@ -12,9 +12,9 @@ import json
 from collections.abc import Iterator
 from typing import Any, Final
 
-from zkstore.client.recipes import setting_codec, unknown_keys
-from zkstore.client.recipes.setting_dumps import Dump, Mend, layout_of, plain_of
-from zkstore.client.recipes.setting_pairs import has_other_keys, pairs
+from zkstore.client.recipes.setting import codec, unknown_keys
+from zkstore.client.recipes.setting.dumps import Dump, Mend, layout_of, plain_of
+from zkstore.client.recipes.setting.pairs import has_other_keys, pairs
 
 _SUSPECTS_MAX: Final = 20
 """The most keys to test for undoing an update. Each test decodes the whole value."""
@@ -36,7 +36,7 @@ class Update:
         self._kind = kind
         self._unknown: dict[int, dict[str, Any]] = {}  # the unknown keys of each old `Dump`, by its `id()`
         self._has_aliases = False  # whether the stored JSON has a key that a model reads, but writes by another name
-        raw = setting_codec.json_in(kind, stored)
+        raw = codec.json_in(kind, stored)
         if not has_other_keys(raw, plain_of(value)):
             return
         self._old = plain_of(value, Mend.ALL)
@@ -47,10 +47,10 @@ class Update:
                 self._unknown[id(pair.dump)] = pair.unknown
                 self._has_aliases |= not pair.raw.keys().isdisjoint(layout_of(pair.dump.kind).renamed.values())
 
-    def encode(self, value: Any) -> setting_codec.Encoded:
+    def encode(self, value: Any) -> codec.Encoded:
         """Encode the new value with the unknown keys that it inherits. Raises ValueError."""
         # A stored alias must stay even if its value is the default, because another program's default may differ.
-        encoded = setting_codec.round_trip(self._kind, value, prefers_aliases=self._has_aliases)
+        encoded = codec.round_trip(self._kind, value, prefers_aliases=self._has_aliases)
         if not any(self._unknown.values()):
             return encoded
         # An unknown key stays with its Python object, but `new` is dumped from a decoded copy of `value`. So set the
@@ -71,9 +71,7 @@ class Update:
         }
         return encoded._replace(data=self._with_harmless(kept, to_store, encoded))
 
-    def _with_harmless(
-        self, kept: dict[str, list[tuple[Dump, Any]]], new: Any, encoded: setting_codec.Encoded
-    ) -> bytes:
+    def _with_harmless(self, kept: dict[str, list[tuple[Dump, Any]]], new: Any, encoded: codec.Encoded) -> bytes:
         """Encode `new` with each kept key that does not undo the update."""
         if not kept:
             return encoded.data
@@ -112,7 +110,7 @@ class Update:
 
     def _reads_as(self, data: bytes, meant: Any) -> bool:
         try:
-            read = setting_codec.decode(self._kind, data)
+            read = codec.decode(self._kind, data)
         except Exception:  # noqa: BLE001 - A user's validator may raise anything.
             return False
         # Compare the dumps too: a model with a private attribute, such as a lock, may never equal another instance.

@@ -15,7 +15,7 @@ from tests.client.recipes.running import both_loops, with_harness
 from tests.waiting import DEADLINE_S, until
 from zkstore import manual
 from zkstore.client import Acl, InvalidSettingError, connect_blocking
-from zkstore.client.recipes import setting as setting_module
+from zkstore.client.recipes.setting import live
 from zkstore.errors import ConnectionLossError, NoAuthError, SessionLostError
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.testing.servers import Server
@@ -157,7 +157,7 @@ async def test_a_znode_that_you_may_not_read_is_not_taken_for_missing(harness: H
 @one_loop
 async def test_a_reader_that_lags_skips_to_the_newest_values(harness: Harness) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(setting_module, "UNREAD_BYTES_MAX", 1000)
+        patch.setattr(live, "UNREAD_BYTES_MAX", 1000)
         async with harness.admin.setting("/a", int, default=0) as setting:
             changes = setting.changes()
             for value in range(1, 7):

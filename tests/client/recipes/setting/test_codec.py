@@ -15,9 +15,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zkstore.client.recipes.setting_codec import decode, encode
-from zkstore.client.recipes.setting_types import resolve_type
-from zkstore.client.recipes.setting_update import Update
+from zkstore.client.recipes.setting.codec import decode, encode
+from zkstore.client.recipes.setting.types import resolve_type
+from zkstore.client.recipes.setting.update import Update
 
 
 def rebuilt(kind: Any, data: bytes, stored: bytes) -> tuple[Any, set[str]]:

@@ -19,13 +19,13 @@ from tests.client.recipes.mirror_steps import Dialler, run
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import Client, InvalidSettingError, connect, connect_blocking
 from zkstore.client.connect_string import parse
-from zkstore.client.recipes.setting_cache import CacheFile
+from zkstore.client.recipes.setting.cache import CacheFile
 from zkstore.common import system
 from zkstore.errors import ConnectionLossError, NoAuthError
 
 # ruff: noqa: F811
 
-SAMPLE = Path(__file__).parents[3] / "data/samples/settings/cache-1"
+SAMPLE = Path(__file__).parents[4] / "data/samples/settings/cache-1"
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def file(tmp_path: Path) -> Path:
 @pytest.fixture
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine, a server that runs may need more than a second."""
-    monkeypatch.setattr("zkstore.client.recipes.setting.FIRST_CONNECTION_S", DEADLINE_S)
+    monkeypatch.setattr("zkstore.client.recipes.setting.live.FIRST_CONNECTION_S", DEADLINE_S)
 
 
 def cache_of(client: Client, file: Path) -> CacheFile:
@@ -165,7 +165,7 @@ def test_a_slow_disk_delays_no_change_and_a_closing_client_writes_the_last(share
                 gate.set()
             assert cache_of(reader, file).read() == b"4"
 
-    monkeypatch.setattr("zkstore.client.recipes.setting_cache._DISK_S_MAX", DEADLINE_S)
+    monkeypatch.setattr("zkstore.client.recipes.setting.cache._DISK_S_MAX", DEADLINE_S)
     run(main, backend)
 
 
@@ -175,7 +175,7 @@ def test_the_file_catches_up_after_the_disk_has_hung(shared, file, backend, monk
 
     async def main() -> None:
         async with clients(shared.address) as (_, reader, _), reader.setting("/a", int, default=0, cache=file) as live:
-            monkeypatch.setattr("zkstore.client.recipes.setting_cache._DISK_S_MAX", 0.01)
+            monkeypatch.setattr("zkstore.client.recipes.setting.cache._DISK_S_MAX", 0.01)
             monkeypatch.setattr(CacheFile, "write", lambda *given: gate.wait(DEADLINE_S) and write(*given))
             await live.set(1)
             await until(lambda: "its cache" in caplog.text)
@@ -192,7 +192,7 @@ def test_the_file_catches_up_after_the_program_has_used_all_worker_threads(share
 
     async def main() -> None:
         async with clients(shared.address) as (_, reader, _), reader.setting("/a", int, default=0, cache=file) as live:
-            monkeypatch.setattr("zkstore.client.recipes.setting_cache._DISK_S_MAX", 0.01)
+            monkeypatch.setattr("zkstore.client.recipes.setting.cache._DISK_S_MAX", 0.01)
             asyncio.get_running_loop().set_default_executor(pool := ThreadPoolExecutor(1))
             pool.submit(gate.wait, DEADLINE_S)
             await live.set(1)
@@ -234,7 +234,7 @@ def test_a_setting_without_a_cache_does_not_import_its_code(shared) -> None:
     program = (
         "import sys; from zkstore.client import connect_blocking\n"
         "with connect_blocking(sys.argv[1]) as client, client.setting('/none', int, default=0) as setting:\n"
-        "    print(setting.is_cached, 'zkstore.client.recipes.setting_cache' in sys.modules)"
+        "    print(setting.is_cached, 'zkstore.client.recipes.setting.cache' in sys.modules)"
     )
     command = [sys.executable, "-c", program, shared.address]
     assert subprocess.check_output(command, text=True, timeout=DEADLINE_S) == "False False\n"

@@ -7,8 +7,8 @@ from typing import Any
 import pydantic
 import pytest
 
-from zkstore.client.recipes.setting_codec import decode
-from zkstore.client.recipes.setting_resets import ResetGuard, StoredValue
+from zkstore.client.recipes.setting.codec import decode
+from zkstore.client.recipes.setting.resets import ResetGuard, StoredValue
 
 
 @dataclass

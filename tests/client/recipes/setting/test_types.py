@@ -12,9 +12,9 @@ import pytest
 
 from tests.client.recipes.harness import Harness
 from tests.client.recipes.running import both_loops, port  # noqa: F401
-from zkstore.client.recipes.setting_codec import decode, encode
-from zkstore.client.recipes.setting_types import resolve_type
-from zkstore.client.recipes.setting_update import Update
+from zkstore.client.recipes.setting.codec import decode, encode
+from zkstore.client.recipes.setting.types import resolve_type
+from zkstore.client.recipes.setting.update import Update
 from zkstore.errors import InvalidSettingError
 
 

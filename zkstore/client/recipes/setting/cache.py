@@ -21,7 +21,7 @@ import anyio
 
 from zkstore.client.connect_string import ConnectString
 from zkstore.client.recipes.mirror_sources import Notifier
-from zkstore.client.recipes.setting_threads import in_thread
+from zkstore.client.recipes.setting.threads import in_thread
 from zkstore.client.session.session import Session
 from zkstore.common import system
 from zkstore.model.pushed_versions import PushedVersion

@@ -11,8 +11,8 @@ import pydantic
 import pytest
 from typing_extensions import TypedDict
 
-from zkstore.client.recipes.setting_codec import decode
-from zkstore.client.recipes.setting_update import Update
+from zkstore.client.recipes.setting.codec import decode
+from zkstore.client.recipes.setting.update import Update
 
 
 @dataclass

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from zkstore.client.recipes.setting_dumps import MAPPINGS, Dump, Mend, is_model, layout_of, plain_of
+from zkstore.client.recipes.setting.dumps import MAPPINGS, Dump, Mend, is_model, layout_of, plain_of
 
 
 class Pair(NamedTuple):

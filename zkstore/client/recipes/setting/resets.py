@@ -12,10 +12,10 @@ unique name, or else with the one that had its index, if the two agree in all fi
 from collections.abc import Iterator
 from typing import Any, Final
 
-from zkstore.client.recipes.setting_codec import json_in
-from zkstore.client.recipes.setting_dumps import MAPPINGS, Dump, Mend, field_names, model_fields, plain_of
-from zkstore.client.recipes.setting_pairs import Pair, key_in, pairs
-from zkstore.client.recipes.unknown_keys import items_of, namesakes
+from zkstore.client.recipes.setting.codec import json_in
+from zkstore.client.recipes.setting.dumps import MAPPINGS, Dump, Mend, field_names, model_fields, plain_of
+from zkstore.client.recipes.setting.pairs import Pair, key_in, pairs
+from zkstore.client.recipes.setting.unknown_keys import items_of, namesakes
 
 _LISTED_MAX: Final = 10
 

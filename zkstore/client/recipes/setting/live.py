@@ -1,4 +1,4 @@
-"""The setting recipe: one znode as a live, typed value. `setting_codec` defines how the value is stored."""
+"""The setting recipe: one znode as a live, typed value. `codec` defines how the value is stored."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ from zkstore.client.chroot import Chroot, parent_of
 from zkstore.client.mistakes import AsyncOnly, NotOpenError
 from zkstore.client.operations import Operations
 from zkstore.client.parents import make_parents
-from zkstore.client.recipes import setting_codec, setting_parse
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
 from zkstore.client.recipes.mirror_sources import while_worth_waiting
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
-from zkstore.client.recipes.setting_dumps import short_repr
-from zkstore.client.recipes.setting_resets import ResetGuard, StoredValue, listed
-from zkstore.client.recipes.setting_secrets import SecretGuard, SettingClient
-from zkstore.client.recipes.setting_threads import compute
-from zkstore.client.recipes.setting_types import resolve_type
-from zkstore.client.recipes.setting_update import Update
+from zkstore.client.recipes.setting import codec, parsing
+from zkstore.client.recipes.setting.dumps import short_repr
+from zkstore.client.recipes.setting.resets import ResetGuard, StoredValue, listed
+from zkstore.client.recipes.setting.secrets import SecretGuard, SettingClient
+from zkstore.client.recipes.setting.threads import compute
+from zkstore.client.recipes.setting.types import resolve_type
+from zkstore.client.recipes.setting.update import Update
 from zkstore.client.retrying import SESSION_ERRORS
 from zkstore.client.session.session import FIRST_CONNECTION_S, Session
 from zkstore.errors import (
@@ -46,8 +46,8 @@ from zkstore.errors import (
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import wrap32
-lazy from zkstore.client.recipes.setting_cache import SettingCache
-lazy from zkstore.client.recipes.setting_report import SettingReport
+lazy from zkstore.client.recipes.setting.cache import SettingCache
+lazy from zkstore.client.recipes.setting.report import SettingReport
 
 UNREAD_BYTES_MAX = 16 << 20
 """An iterator with more unread bytes than this skips its oldest values, so it never delays `LiveSetting.value`."""
@@ -59,9 +59,9 @@ _PAUSE_S: Final = 0.05
 # A request above the server's jute.maxbuffer loses the connection on every try, so the number of tries is limited.
 _TRIES_MAX: Final = 8
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("zkstore.client.recipes.setting")
 
-type _Mismatches = set[setting_codec.Mismatch]
+type _Mismatches = set[codec.Mismatch]
 
 
 class _Basis(NamedTuple):
@@ -387,7 +387,7 @@ class LiveSetting[T](AsyncOnly):
             outcome = "uses its default" if self._is_default else "keeps its last good value"
             _log.warning("%s; the setting %s", error, outcome)
 
-    def _warn_of_mismatches(self, mismatches: Collection[setting_codec.Mismatch]) -> None:
+    def _warn_of_mismatches(self, mismatches: Collection[codec.Mismatch]) -> None:
         for class_name in sorted({each.class_name for each in mismatches}):
             own = [each for each in mismatches if each.class_name == class_name]
             _log.warning(
@@ -413,11 +413,11 @@ class LiveSetting[T](AsyncOnly):
         return (znode.data or b"") if znode and self._has_value(znode) else self._default
 
     def _translated(self, stored: bytes) -> bytes:
-        return stored if self._parse is None else setting_parse.translate(self._kind, stored, self._parse)
+        return stored if self._parse is None else parsing.translate(self._kind, stored, self._parse)
 
     def _decode(self, data: bytes, mismatches: _Mismatches | None = None) -> T:
         try:
-            value = setting_codec.decode(self._kind, data, mismatches)
+            value = codec.decode(self._kind, data, mismatches)
         except ValueError as error:
             _, dot, suffix = self.path.lower().rpartition(".")
             if self._parse is None and dot and suffix in _PARSERS:
@@ -433,9 +433,9 @@ class LiveSetting[T](AsyncOnly):
 
     def _encode(self, value: T, what: str = "the new value", update: Update | None = None) -> _Text:
         try:
-            data, stored, _ = setting_codec.round_trip(self._kind, value) if update is None else update.encode(value)
+            data, stored, _ = codec.round_trip(self._kind, value) if update is None else update.encode(value)
             self._checked(stored)
-            secrets = setting_codec.shown_secrets(self._kind, data, stored)
+            secrets = codec.shown_secrets(self._kind, data, stored)
         except Exception as error:
             raise self._invalid(what, error) from error
         if len(data) > FRAME_BYTES_MAX:
@@ -552,7 +552,7 @@ class LiveSetting[T](AsyncOnly):
     async def _check_secrets(self, basis: _Basis, secrets: frozenset[str]) -> None:
         if secrets:
             stored = (basis.znode and basis.znode.data) or b""
-            await self._secret_guard.check(is_new=not secrets <= setting_codec.texts_in(self._kind, stored))
+            await self._secret_guard.check(is_new=not secrets <= codec.texts_in(self._kind, stored))
 
     def _unknown_outcome(self, call: str) -> ConnectionLossError:
         return ConnectionLossError(

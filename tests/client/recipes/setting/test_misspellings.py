@@ -5,7 +5,7 @@ from dataclasses import dataclass, make_dataclass
 
 import pytest
 
-from zkstore.client.recipes.setting_codec import Mismatch, decode
+from zkstore.client.recipes.setting.codec import Mismatch, decode
 
 
 def mismatches_of(key: str, field: str) -> set[Mismatch]:

@@ -1,6 +1,6 @@
 """Checks a setting's type, and resolves its `type` aliases, type parameters and deferred annotations.
 
-That happens once, so `setting_codec` meets none of them. Only a recursive alias leaves a trace, a `Recursion`.
+That happens once, so `codec` meets none of them. Only a recursive alias leaves a trace, a `Recursion`.
 """
 
 from annotationlib import Format, get_annotations
@@ -10,7 +10,7 @@ from enum import Enum
 from types import LazyImportType, NoneType, get_original_bases
 from typing import Annotated, Any, Literal, TypeAliasType, TypeVar, Union, get_args, get_origin, get_type_hints
 
-from zkstore.client.recipes.setting_dumps import MAPPINGS, field_names, is_dataclass, is_model, per_class
+from zkstore.client.recipes.setting.dumps import MAPPINGS, field_names, is_dataclass, is_model, per_class
 
 type _Bindings = dict[TypeVar, Any]
 
@@ -27,7 +27,7 @@ class Recursion:
 
 
 def resolve_type(given: Any) -> Any:
-    """Return the type in the form that `setting_codec` takes. Raises TypeError unless its values can be stored."""
+    """Return the type in the form that `codec` takes. Raises TypeError unless its values can be stored."""
     try:
         kind = _Resolver().resolve(given, {})
         if kind is not bytes:

@@ -1,4 +1,4 @@
-"""Translates what a setting's `parse` function reads, such as YAML or TOML, into the text that `setting_codec` reads.
+"""Translates what a setting's `parse` function reads, such as YAML or TOML, into the text that `codec` reads.
 
 So a parsed value meets the same checks as one that is stored as JSON.
 """
@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from datetime import date, time
 from typing import Any, Final
 
-from zkstore.client.recipes import setting_codec
+from zkstore.client.recipes.setting import codec
 
 # A few lines of YAML's aliases can stand for gigabytes.
 _EXPANDED_BYTES_MAX: Final = 16 << 20
@@ -17,15 +17,15 @@ _PART_BYTES: Final = 16
 
 
 def translate(kind: Any, data: bytes, parse: Callable[[str], object]) -> bytes:
-    """Parse `data`, and encode the result for `setting_codec.decode`. Raises ValueError, or whatever `parse` raises."""
-    text = setting_codec.text_of(data).replace("\r\n", "\n")
+    """Parse `data`, and encode the result for `codec.decode`. Raises ValueError, or whatever `parse` raises."""
+    text = codec.text_of(data).replace("\r\n", "\n")
     if not text.strip():  # TOML would read an emptied file as a table, and so reset every field.
         raise ValueError("it is empty")
     try:
         plain = _Converter().plain(parse(text))
     except RecursionError:
         raise ValueError("it is nested too deeply, or contains itself") from None
-    return setting_codec.encode(str, plain) if kind is str else json.dumps(plain).encode()
+    return codec.encode(str, plain) if kind is str else json.dumps(plain).encode()
 
 
 class _Converter:

@@ -20,7 +20,7 @@ from zkstore.errors import (
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.public import is_public
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("zkstore.client.recipes.setting")
 
 
 class SettingClient(RecipeClient, Protocol):

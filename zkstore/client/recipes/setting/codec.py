@@ -1,6 +1,6 @@
 """Encodes a setting's value as text that people can edit, and decodes it. Scalars are bare, and the rest is JSON.
 
-Here, `kind` is the setting's type as `setting_types` has resolved it, `plain` is parsed JSON, and `read_back` is a
+Here, `kind` is the setting's type as `types` has resolved it, `plain` is parsed JSON, and `read_back` is a
 value after encoding and decoding.
 
 pydantic cannot read all of its own dumps: it masks secrets with asterisks, for example. To mend a dump is to correct
@@ -20,8 +20,7 @@ from enum import Enum
 from types import NoneType
 from typing import Any, Final, Literal, NamedTuple, Union, get_args, get_origin
 
-from zkstore.client.recipes.misspellings import is_misspelling
-from zkstore.client.recipes.setting_dumps import (
+from zkstore.client.recipes.setting.dumps import (
     MAPPINGS,
     MASK,
     Mend,
@@ -37,7 +36,8 @@ from zkstore.client.recipes.setting_dumps import (
     short_repr,
     without_root,
 )
-from zkstore.client.recipes.setting_types import Recursion, fields_of, is_date, is_enum
+from zkstore.client.recipes.setting.misspellings import is_misspelling
+from zkstore.client.recipes.setting.types import Recursion, fields_of, is_date, is_enum
 
 _BOOLEANS: Final = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
 _EXPECTED: Final[dict[Any, str]] = {
