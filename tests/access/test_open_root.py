@@ -16,8 +16,8 @@ from tests.waiting import DEADLINE_S, wait_until
 from zkstore.admin.commands import transfers
 from zkstore.client import Watch, connect_blocking
 from zkstore.client.client import Client
-from zkstore.client.restoring import executor
 from zkstore.model.acl import ALL, OPEN_ACL, READ, Acl, digest_id
+from zkstore.restoring import executor
 from zkstore.testing.servers import Server
 
 ALICE = (Acl(ALL, "digest", digest_id(b"alice:secret")),)

@@ -19,8 +19,8 @@ from tools.harness.in_use.stepping import Interruption
 from tools.harness.in_use.task import Outcome
 from tools.harness.in_use.users import ALICE, ANYONE, BOB, CLERK, SUPER, User
 from zkstore.cli.common import finishing
-from zkstore.client.restoring import executor
 from zkstore.model.acl import DELETE, READ
+from zkstore.restoring import executor
 
 _USERS_BY_TOP: Final = {
     "/shop": (SUPER, SUPER, ALICE, CLERK),

@@ -26,10 +26,10 @@ from tools.harness.in_use.replay import Replay, Znode
 from tools.harness.in_use.stepping import Interruption, Stepper
 from tools.harness.in_use.task import Asked, Outcome, Task
 from tools.harness.in_use.users import ANYONE, BOB, SHOP_ACL, SUPER, User, for_kazoo, patiently, session_of
-from zkstore.client.restoring.counters import NEAR_MAX
 from zkstore.client.transaction import in_batches
 from zkstore.model.acl import EXPLICIT_OPEN_ACL, OPEN_ACL, READ
 from zkstore.offline.inspection.source import open_source
+from zkstore.restoring.counters import NEAR_MAX
 
 LEAKED: Final = b"the password that leaked"
 REFUSED_ADDRESS: Final = "127.0.0.9"

@@ -9,9 +9,9 @@ import pytest
 from tests.web.in_process import live_web_ui
 from tests.web.users import ALICE, ALICE_AND_OPS
 from zkstore.client import OPEN_ACL, Acl
-from zkstore.client.restoring import interim_acls
 from zkstore.model import acl as acls
 from zkstore.model.public import public_perms
+from zkstore.restoring import interim_acls
 
 pytestmark = pytest.mark.trio
 

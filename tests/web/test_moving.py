@@ -9,10 +9,10 @@ import pytest
 from tests.web.in_process import live_web_ui
 from tests.web.users import ALICE, ALICE_AND_OPS
 from zkstore.client import OPEN_ACL, Acl, Client
-from zkstore.client.restoring import sending
-from zkstore.client.restoring.planner import SubtreeWrite
 from zkstore.errors import ClientError, ConnectionLossError
 from zkstore.model import acl as acls
+from zkstore.restoring import sending
+from zkstore.restoring.planner import SubtreeWrite
 from zkstore.web import values
 
 pytestmark = pytest.mark.trio

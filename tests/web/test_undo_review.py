@@ -3,9 +3,9 @@
 from functools import partial
 from typing import Any
 
-from zkstore.client.restoring import executor, planner
-from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
 from zkstore.limits import FRAME_BYTES_MAX
+from zkstore.restoring import executor, planner
+from zkstore.restoring.planner import StepVerb, SubtreeWrite
 from zkstore.web.writing import previews
 from zkstore.web.writing.actions import Action
 

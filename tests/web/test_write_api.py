@@ -12,10 +12,10 @@ from tests.waiting import DEADLINE_S
 from tests.web.in_process import OWNER, ApiCaller, live_web_ui
 from tests.web.users import ALICE
 from zkstore.client import Client
-from zkstore.client.restoring import refreshing
 from zkstore.model import acl as acls
 from zkstore.model.acl import CREATE, Acl
 from zkstore.net.http.messages import Request
+from zkstore.restoring import refreshing
 from zkstore.web import parameters
 
 pytestmark = [pytest.mark.trio, pytest.mark.thorough]

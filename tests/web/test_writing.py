@@ -9,7 +9,6 @@ import trio
 from tests.waiting import DEADLINE_S
 from tests.web.in_process import OWNER, live_web_ui
 from zkstore.client import OPEN_ACL, Acl, Client
-from zkstore.client.restoring import subtrees
 from zkstore.client.session.state import SessionState
 from zkstore.history.access import HistoryAccess
 from zkstore.history.live_undo import LiveUndo
@@ -17,6 +16,7 @@ from zkstore.model import listing
 from zkstore.model.acl import SUPER
 from zkstore.net.http import memory
 from zkstore.net.http.messages import HttpError
+from zkstore.restoring import subtrees
 from zkstore.web import undo_review
 from zkstore.web.writing import sessions
 

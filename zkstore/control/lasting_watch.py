@@ -34,7 +34,7 @@ from zkstore.protocol import mirror as wire
 from zkstore.protocol.opcodes import AddWatchMode, Opcode
 from zkstore.protocol.records import PathWatchRequest
 from zkstore.protocol.responses import DataResponse, StatResponse
-lazy from zkstore.client.restoring.preview import listed
+lazy from zkstore.restoring.preview import listed
 
 ZNODES_MAX = 10_000
 """A watch without data keeps no copy of a larger subtree."""

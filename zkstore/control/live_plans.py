@@ -13,7 +13,13 @@ from typing import Final, NamedTuple
 
 from zkstore.client import new_acls
 from zkstore.client.client import Client
-from zkstore.client.restoring import (
+from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
+from zkstore.history.deleted_records import DeletedRecords
+from zkstore.model import paths
+from zkstore.model import record as records_
+from zkstore.model.paths import parent_of
+from zkstore.model.trial_listing import is_rewrite
+from zkstore.restoring import (
     containers,
     interim_acls,
     listings,
@@ -24,13 +30,7 @@ from zkstore.client.restoring import (
     refreshing,
     subtrees,
 )
-from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb
-from zkstore.errors import NoAuthError, NodeExistsError, NoNodeError, StorageError
-from zkstore.history.deleted_records import DeletedRecords
-from zkstore.model import paths
-from zkstore.model import record as records_
-from zkstore.model.paths import parent_of
-from zkstore.model.trial_listing import is_rewrite
+from zkstore.restoring.planner import Omission, Plan, RecordChange, StepVerb
 
 _CHANGED_ADVICE: Final = (
     "See `zkstore inspect SOURCE history`; a newer --since, or --txn, may still work. --merge undoes the other znodes"

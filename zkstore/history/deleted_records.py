@@ -8,8 +8,6 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from zkstore.client.restoring import openings, planner
-from zkstore.client.restoring.planner import Omission, Plan
 from zkstore.errors import StorageError
 from zkstore.history.deletions import Selection, top_level_of
 from zkstore.history.past import History, PastTree, ignoring_damage
@@ -18,6 +16,8 @@ from zkstore.model.acl import Acl
 from zkstore.model.paths import ROOT, is_at_or_below, is_reserved, parent_of, text_of
 from zkstore.model.stat import COUNTER_MAX, wrap32
 from zkstore.model.txns import CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn, parts_of
+from zkstore.restoring import openings, planner
+from zkstore.restoring.planner import Omission, Plan
 
 
 class DeletedRecords(NamedTuple):

@@ -8,12 +8,12 @@ import hashlib
 from collections.abc import Mapping
 from typing import Any
 
-from zkstore.client.restoring import planner
 from zkstore.errors import StorageError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import quoted
 from zkstore.model.identity_names import NO_USER, shown_id
+from zkstore.restoring import planner
 from zkstore.web import parameters
 
 

@@ -15,12 +15,12 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, Final
 
-from zkstore.client.restoring import choices, preview, rate_limits
-from zkstore.client.restoring.executor import Outcome
 from zkstore.model.escaping import MESSAGE_CHARACTERS_MAX, shorten
 from zkstore.net.http import json_text
 from zkstore.net.http.messages import Request, Response
 from zkstore.net.http.routes import Route
+from zkstore.restoring import choices, preview, rate_limits
+from zkstore.restoring.executor import Outcome
 from zkstore.server.runtime import report_thread
 from zkstore.web import parameters, undo_review
 from zkstore.web.app import WebApp, json_handler
@@ -129,7 +129,7 @@ class _Call:
     async def _writer(self, *, may_get_login: bool = False) -> AsyncIterator[Writer]:
         """Yield a `Writer` with the caller's rights.
 
-        With `may_get_login`, the action may log its client in (see `client.restoring.logins`). An anonymous caller
+        With `may_get_login`, the action may log its client in (see `restoring.logins`). An anonymous caller
         then gets a temporary session, so that it does not keep that login.
         """
         app = self._app

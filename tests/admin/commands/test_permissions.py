@@ -12,12 +12,12 @@ from tests.web.in_process import LiveWebUi, live_web_ui
 from tests.web.users import ALICE, ALICE_AND_OPS
 from tools.harness.servers.apache_data import TreeContent
 from zkstore.admin.commands.routes import routes
-from zkstore.client.restoring import executor
 from zkstore.errors import NoAuthError
 from zkstore.model.acl import ALL, READ_ACL, Acl, Identity, digest_id
 from zkstore.model.tree import Tree
 from zkstore.net.http.messages import Request
 from zkstore.offline.apache import snapshot_writer
+from zkstore.restoring import executor
 from zkstore.server import http_logins
 from zkstore.server.commands import limiting, moves, scrub
 from zkstore.server.reports.ensemble_reports import rights_of

@@ -3,7 +3,7 @@
 from zkstore.cli.common import finishing
 from zkstore.cli.main import main
 from zkstore.client import connect_blocking
-from zkstore.client.restoring import executor
+from zkstore.restoring import executor
 from zkstore.testing.servers import Server
 
 

@@ -4,11 +4,11 @@ import sys
 
 import pytest
 
-from tests.client.restoring.records import znode
+from tests.restoring.records import znode
 from zkstore.cli.common import finishing, planned_writes
-from zkstore.client.restoring import planner, preview
-from zkstore.client.restoring.planner import Omission, RecordChange
 from zkstore.model.acl import ALL, Acl
+from zkstore.restoring import planner, preview
+from zkstore.restoring.planner import Omission, RecordChange
 
 
 @pytest.mark.parametrize(("is_terminal", "counts"), [(True, [9, 6, 5]), (False, [200, 201, 200])])

@@ -13,11 +13,11 @@ from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.shell import Settings
 from zkstore.cli.shell.syntax import split
 from zkstore.client import digest_acl, keeper_requests
-from zkstore.client.restoring import recursive, sending
 from zkstore.model import acl as acls
 from zkstore.model import client_limits
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.record import acl_of
+from zkstore.restoring import recursive, sending
 
 pytestmark = pytest.mark.trio
 

@@ -22,8 +22,8 @@ from tools.harness.in_use.bystanders import QUEUE, Value
 from tools.harness.in_use.replay import SYSTEM, Change, Znode, is_within, parent_of
 from tools.harness.in_use.task import Asked, Outcome, Task
 from tools.harness.in_use.users import ALICE, ANYONE, ORDINARY_USERS, Acls, User
-from zkstore.client.restoring.interim_acls import OPENING_PERMS
 from zkstore.model.acl import ADMIN, ALL, CREATE, READ
+from zkstore.restoring.interim_acls import OPENING_PERMS
 
 _FORGOTTEN: Final = re.compile(rb"\(forgotten\)\.*")
 _HIDDEN_DIGEST: Final = "x"

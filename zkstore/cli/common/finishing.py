@@ -13,12 +13,12 @@ import trio
 from zkstore.cli.common import planned_writes, terminal
 from zkstore.cli.common.connecting import client_of
 from zkstore.client import Client
-from zkstore.client.restoring import choices, executor
-from zkstore.client.restoring.executor import Outcome
-from zkstore.client.restoring.planner import Plan
 from zkstore.client.session.state import SessionState
 from zkstore.common.progress import Progress
 from zkstore.errors import StorageError
+from zkstore.restoring import choices, executor
+from zkstore.restoring.executor import Outcome
+from zkstore.restoring.planner import Plan
 
 _WARN_AFTER_S: Final = 30.0  # This outlasts an election or a restart.
 

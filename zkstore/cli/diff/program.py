@@ -22,7 +22,6 @@ from zkstore.cli.diff.znodes import SIGNS, change_of, print_difference, without_
 from zkstore.cli.inspect.arguments import path_of
 from zkstore.cli.inspect.csv_screen import CSV_HELP, CsvScreen
 from zkstore.client import connect_string
-from zkstore.client.restoring import logins, subtrees
 from zkstore.common.progress import CountReport
 from zkstore.errors import ConfigError, DirectoryUnusableError, StorageError
 from zkstore.model import zxid as zxids
@@ -33,6 +32,7 @@ from zkstore.offline.inspection.folding import FoldedTotals
 from zkstore.offline.inspection.placeholders import ForgottenZnodes
 from zkstore.offline.inspection.report import Report
 from zkstore.offline.inspection.uncommitted import warn_of_uncommitted
+from zkstore.restoring import logins, subtrees
 from zkstore.storage.lmdb_file.page_file import Rows
 
 _EPILOG: Final = """\

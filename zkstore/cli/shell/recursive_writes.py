@@ -18,13 +18,13 @@ from zkstore.cli.shell import formatting
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.client.client import Client
-from zkstore.client.restoring import executor, preview, rate_limits, recursive, sending
-from zkstore.client.restoring.executor import Outcome
-from zkstore.client.restoring.planner import Plan
 from zkstore.common.progress import Progress
 from zkstore.errors import BadArgumentsError, ClientError, NoNodeError, NotEmptyError, RequestError, ZkStoreError
 from zkstore.model.acl import Acl
 from zkstore.model.escaping import escape_line
+from zkstore.restoring import executor, preview, rate_limits, recursive, sending
+from zkstore.restoring.executor import Outcome
+from zkstore.restoring.planner import Plan
 lazy from zkstore.cli.shell.live_shell import LiveShell
 
 _DELETE_FAILED: Final = "Failed to delete some node(s) in the subtree!"  # as in zkCli.sh

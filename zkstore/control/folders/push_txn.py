@@ -4,12 +4,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from zkstore.client.client import Client
-from zkstore.client.restoring.logins import Rights
 from zkstore.client.transaction import Transaction, request_bytes
 from zkstore.control.folders.push_plan import Step, Verb
 from zkstore.model import acl as acls
 from zkstore.model import listing
 from zkstore.model.acl import Acl, Identity
+from zkstore.restoring.logins import Rights
 
 _LOGIN_BYTES: Final = 100
 """The most that one login adds to an ACL beside its user's name: a scheme, a digest, and the fields' lengths."""

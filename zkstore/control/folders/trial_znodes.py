@@ -12,7 +12,6 @@ from zkstore import errors
 from zkstore.client import host_tables, new_acls
 from zkstore.client.client import Client
 from zkstore.client.recipes.protected import OneShotWatch, retry
-from zkstore.client.restoring import pipelining
 from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import Transaction
 from zkstore.control.folders import pushing
@@ -25,6 +24,7 @@ from zkstore.model.pushed_versions import PushedVersion, is_within
 from zkstore.model.reports import Report
 from zkstore.model.stat import Stat
 from zkstore.model.trials import Change, Record, Step, Turn
+from zkstore.restoring import pipelining
 
 AT_ONCE: Final = "to write without a trial, add --at-once"
 ENDED: Final = "the trial's session has ended, or somebody has deleted its znode"

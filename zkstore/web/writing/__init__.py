@@ -1,7 +1,7 @@
 """Writes from the web UI. They go through a client session with the user's identities.
 
 So ACLs, quotas and limits apply as for any client, a follower forwards writes to its leader, and history records the
-author. `client.restoring` plans and executes all writes of many znodes.
+author. `restoring` plans and executes all writes of many znodes.
 
     sessions         the users' client sessions
     single           writes of one znode

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
-from zkstore.client.restoring import choices, openings
-from zkstore.client.restoring.counters import Allowance
+from zkstore.restoring import choices, openings
+from zkstore.restoring.counters import Allowance
 from zkstore.web import parameters
 from zkstore.web.writing.actions import Answers
 

@@ -17,9 +17,6 @@ from typing import Final
 from zkstore import errors
 from zkstore.client import new_acls
 from zkstore.client.client import Client
-from zkstore.client.restoring import executor, logins, planner, preview, refreshing, scheduling, subtrees
-from zkstore.client.restoring.executor import Outcome, Stop
-from zkstore.client.restoring.planner import Plan, RecordChange, own_acl
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.history.tree_at import TreeAt
 from zkstore.model import acl as acls
@@ -28,6 +25,9 @@ from zkstore.model.paths import is_at_or_below, is_reserved, parent_of
 from zkstore.model.record import acl_of, children_ever, czxid_of, stat_of
 from zkstore.model.stat import ZERO_STAT
 from zkstore.net.http import memory
+from zkstore.restoring import executor, logins, planner, preview, refreshing, scheduling, subtrees
+from zkstore.restoring.executor import Outcome, Stop
+from zkstore.restoring.planner import Plan, RecordChange, own_acl
 from zkstore.server.runtime import report_thread
 from zkstore.web.writing import actions, single
 from zkstore.web.writing.actions import COPIES, PLANNED_ZNODE_BYTES, Action, Writer

@@ -12,11 +12,11 @@ from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from zkstore import errors
-from zkstore.client.restoring import planner, scheduling
-from zkstore.client.restoring.planner import Plan, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import ROOT, parent_of
+from zkstore.restoring import planner, scheduling
+from zkstore.restoring.planner import Plan, own_acl
 from zkstore.web.writing.actions import Writer
 
 _ALL_BUT_ADMIN: Final = acls.ALL & ~acls.ADMIN
@@ -108,7 +108,7 @@ class AclChoice:
     def check_digests_stay_hidden(self, plan: Plan) -> None:
         """Raise NoAuthError if a temporary ACL entry could let the user read the digests in a parent's ACL.
 
-        While `client.restoring.executor` writes, it may add an ACL entry for the user. It does so on a znode where the
+        While `restoring.executor` writes, it may add an ACL entry for the user. It does so on a znode where the
         user lacks a permission, and on a new parent that it closes for a while. That entry could also reveal the
         digests that the znode has inherited.
         """

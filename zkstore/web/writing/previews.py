@@ -8,11 +8,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from zkstore import errors
-from zkstore.client.restoring import counters, preview, scheduling
-from zkstore.client.restoring.counters import DEFAULT_ALLOWANCE, Allowance
-from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.escaping import shorten
+from zkstore.restoring import counters, preview, scheduling
+from zkstore.restoring.counters import DEFAULT_ALLOWANCE, Allowance
+from zkstore.restoring.planner import Plan, StepVerb, SubtreeWrite, own_acl
 from zkstore.web import differences, values
 from zkstore.web.writing.actions import Action
 

@@ -1,4 +1,4 @@
-"""Plans to delete a subtree, or to give it one ACL. `client.restoring.recursive` has the rules.
+"""Plans to delete a subtree, or to give it one ACL. `restoring.recursive` has the rules.
 
 `memory.borrow` reserves memory until the response is sent, or refuses the request.
 """
@@ -11,9 +11,6 @@ import trio
 
 from zkstore import errors
 from zkstore.client.client import Client
-from zkstore.client.restoring import preview, recursive
-from zkstore.client.restoring.executor import Outcome
-from zkstore.client.restoring.planner import own_acl
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.acl import Acl
@@ -22,6 +19,9 @@ from zkstore.model.public import opens
 from zkstore.model.record import acl_of, czxid_of, stat_of
 from zkstore.model.stat import ZERO_STAT
 from zkstore.net.http import memory
+from zkstore.restoring import preview, recursive
+from zkstore.restoring.executor import Outcome
+from zkstore.restoring.planner import own_acl
 from zkstore.server.runtime import report_thread
 from zkstore.web.writing import single
 from zkstore.web.writing.actions import COPIES, PLANNED_ZNODE_BYTES, Action, Writer

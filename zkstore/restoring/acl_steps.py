@@ -23,13 +23,13 @@ import anyio.to_thread
 from zkstore import errors
 from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
-from zkstore.client.restoring import counters, interim_acls, logins, permissions, pipelining
-from zkstore.client.restoring.inherited_acls import InheritedAcls
-from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
 from zkstore.model.stat import Stat, children_created
+from zkstore.restoring import counters, interim_acls, logins, permissions, pipelining
+from zkstore.restoring.inherited_acls import InheritedAcls
+from zkstore.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite, own_acl
 
 # Advancing a sequence counter reads the znode's Stat, and creates and deletes children.
 _NEEDED_TO_ADVANCE: Final = acls.READ | acls.CREATE | acls.DELETE

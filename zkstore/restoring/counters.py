@@ -17,12 +17,12 @@ from typing import Final, NamedTuple
 from zkstore import errors
 from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
-from zkstore.client.restoring import pipelining, sending
-from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite, is_container
 from zkstore.common.progress import CountReport
 from zkstore.model.paths import sequence_number_of
 from zkstore.model.record import children_ever
 from zkstore.model.stat import children_created
+from zkstore.restoring import pipelining, sending
+from zkstore.restoring.planner import Plan, StepVerb, SubtreeWrite, is_container
 
 ADVANCE_MAX: Final = 10_000_000
 """How far a sequence counter is advanced by default. Each number costs a create and a delete."""

@@ -13,13 +13,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from typing import Final, NamedTuple
 
-from zkstore.client.restoring import interim_acls
 from zkstore.errors import StorageError
 from zkstore.model import record as records_
 from zkstore.model.acl import OPEN_ACL, Acl, redact
 from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER, is_placeholder
 from zkstore.model.paths import ancestors, parent_of, sequence_number_of, text_of
 from zkstore.model.record import acl_of, data_of, stat_of
+from zkstore.restoring import interim_acls
 lazy from zkstore.model.trial_listing import is_only_rewritten, is_rewrite
 
 CHANGED_MEANWHILE: Final = "it was changed meanwhile, and stays as it is"

@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkstore.client.restoring import interim_acls
 from zkstore.model.acl import ALL, CREATE, Acl, Identity, allows
+from zkstore.restoring import interim_acls
 
 USERS = [Identity("digest", "app:1"), Identity("digest", "app:2"), Identity("sasl", "ops"), Identity("ip", "10.0.0.1")]
 entries = st.builds(

@@ -5,14 +5,14 @@ import json
 import pytest
 import trio
 
-from tests.client.restoring.records import APP, OPS, znode
+from tests.restoring.records import APP, OPS, znode
 from tests.web.in_process import OWNER, live_web_ui
 from zkstore.cli import restore, undo
 from zkstore.client.new_acls import UNREADABLE
-from zkstore.client.restoring import openings, planner
-from zkstore.client.restoring.planner import RecordChange, StepVerb
 from zkstore.errors import StorageError
 from zkstore.model.acl import ALL, OPEN_ACL, READ, READ_ACL, WRITE, Acl, redact
+from zkstore.restoring import openings, planner
+from zkstore.restoring.planner import RecordChange, StepVerb
 
 pytestmark = pytest.mark.trio
 

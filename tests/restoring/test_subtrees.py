@@ -3,9 +3,9 @@ from typing import cast
 import pytest
 
 from zkstore.client.client import Client
-from zkstore.client.restoring import subtrees
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
+from zkstore.restoring import subtrees
 
 pytestmark = pytest.mark.trio
 

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from zkstore.client.chroot import child_of, parent_of
-from zkstore.client.restoring import planner
-from zkstore.client.restoring.planner import Plan, RecordChange, StepVerb
 from zkstore.model import listing
 from zkstore.model.record import acl_of, data_of, stat_of, with_stat
 from zkstore.model.trial_listing import is_rewrite
+from zkstore.restoring import planner
+from zkstore.restoring.planner import Plan, RecordChange, StepVerb
 
 
 def replaced_listings(plan: Plan) -> list[str]:

@@ -9,12 +9,12 @@ from collections.abc import Iterable, Mapping
 from enum import Enum
 
 from zkstore import errors
-from zkstore.client.restoring import planner
-from zkstore.client.restoring.planner import Plan, StepVerb, own_acl
 from zkstore.model.acl import READ, WRITE, Acl, is_hidden
 from zkstore.model.paths import parent_of, text_of
 from zkstore.model.public import narrowed, opens, public_perms
 from zkstore.model.record import acl_of, data_of
+from zkstore.restoring import planner
+from zkstore.restoring.planner import Plan, StepVerb, own_acl
 
 type PublicPerms = Mapping[bytes, int]
 """What the public could do in the source, by the paths in the target. A znode on which it had nothing may be absent."""

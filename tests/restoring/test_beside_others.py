@@ -6,10 +6,16 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 
-from tests.client.restoring.records import APP, OPS, znode
+from tests.restoring.records import APP, OPS, znode
 from tests.web.in_process import live_web_ui
 from zkstore.client import connect, keeper_requests
-from zkstore.client.restoring import (
+from zkstore.control import live_plans
+from zkstore.errors import BadVersionError, ClientError, ConnectionLossError, NoAuthError, NoNodeError
+from zkstore.history.deleted_records import DeletedRecords
+from zkstore.limits import FRAME_BYTES_MAX
+from zkstore.model.acl import ADMIN, OPEN_ACL, READ, Acl
+from zkstore.model.record import acl_of, children_ever, data_of
+from zkstore.restoring import (
     counters,
     executor,
     interim_acls,
@@ -20,13 +26,7 @@ from zkstore.client.restoring import (
     sending,
     subtrees,
 )
-from zkstore.client.restoring.planner import RecordChange
-from zkstore.control import live_plans
-from zkstore.errors import BadVersionError, ClientError, ConnectionLossError, NoAuthError, NoNodeError
-from zkstore.history.deleted_records import DeletedRecords
-from zkstore.limits import FRAME_BYTES_MAX
-from zkstore.model.acl import ADMIN, OPEN_ACL, READ, Acl
-from zkstore.model.record import acl_of, children_ever, data_of
+from zkstore.restoring.planner import RecordChange
 
 pytestmark = pytest.mark.trio
 

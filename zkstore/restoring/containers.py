@@ -8,10 +8,10 @@ znode that was recreated empty and has had a child. That is a guess, and therefo
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from zkstore.client.restoring import planner
-from zkstore.client.restoring.planner import Omission, Plan, RecordChange, is_container
 from zkstore.model.paths import ancestors, sequence_number_of, text_of
 from zkstore.model.record import data_of, stat_of
+from zkstore.restoring import planner
+from zkstore.restoring.planner import Omission, Plan, RecordChange, is_container
 
 _IS_CONTAINER: Final = (
     "it is a container now. Its value is written, but goes with its last child. Give it a persistent child"

@@ -9,13 +9,13 @@ from functools import partial
 
 from zkstore.client.client import Client
 from zkstore.client.operations import Operations
-from zkstore.client.restoring import logins, pipelining
-from zkstore.client.restoring.planner import RecordChange, is_ephemeral, with_content
 from zkstore.errors import NoNodeError
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.paths import is_reserved
 from zkstore.model.record import acl_of
+from zkstore.restoring import logins, pipelining
+from zkstore.restoring.planner import RecordChange, is_ephemeral, with_content
 
 
 def relocated(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) -> tuple[dict[bytes, bytes], int]:

@@ -10,13 +10,13 @@ from contextlib import suppress
 
 from zkstore import errors
 from zkstore.client.client import Client
-from zkstore.client.restoring import interim_acls, logins, pipelining, planner, subtrees
-from zkstore.client.restoring.planner import Omission, Plan, RecordChange, own_acl
 from zkstore.common.slicing import sorted_in_steps
 from zkstore.model import record
 from zkstore.model import zxid as zxids
 from zkstore.model.acl import OPEN_ACL
 from zkstore.model.stat import Stat
+from zkstore.restoring import interim_acls, logins, pipelining, planner, subtrees
+from zkstore.restoring.planner import Omission, Plan, RecordChange, own_acl
 lazy from zkstore.model.listing import is_listing
 lazy from zkstore.model.trial_listing import is_only_rewritten
 

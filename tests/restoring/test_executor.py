@@ -8,15 +8,11 @@ from typing import Any, NamedTuple
 import pytest
 import trio
 
-from tests.client.restoring.records import znode
+from tests.restoring.records import znode
 from tests.web.in_process import OWNER, LiveWebUi, live_web_ui
 from zkstore.admin.commands.routes import _transfer_routes
 from zkstore.cli import restore, undo
 from zkstore.client import Acl, Client, connect
-from zkstore.client.restoring import executor, interim_acls, planner, sending, subtrees
-from zkstore.client.restoring.choices import UndecidedError
-from zkstore.client.restoring.counters import Allowance
-from zkstore.client.restoring.planner import RecordChange, StepVerb
 from zkstore.errors import AuthFailedError, ClientError, ConnectionLossError, NoAuthError, ZkStoreError
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
@@ -24,6 +20,10 @@ from zkstore.model.record import acl_of
 from zkstore.net.http.messages import Request
 from zkstore.net.http.routes import Routes
 from zkstore.net.locality import Locality
+from zkstore.restoring import executor, interim_acls, planner, sending, subtrees
+from zkstore.restoring.choices import UndecidedError
+from zkstore.restoring.counters import Allowance
+from zkstore.restoring.planner import RecordChange, StepVerb
 
 pytestmark = pytest.mark.trio
 

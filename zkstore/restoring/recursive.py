@@ -14,9 +14,6 @@ from zkstore.client import keeper_requests
 from zkstore.client.client import Client
 from zkstore.client.recursive_delete import list_subtree
 from zkstore.client.reply_errors import error_for
-from zkstore.client.restoring import executor, pipelining, planner
-from zkstore.client.restoring.executor import Outcome, Stop
-from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite
 from zkstore.client.session.frames import PlannedRequest
 from zkstore.common.progress import Progress
 from zkstore.model import record
@@ -30,6 +27,9 @@ from zkstore.protocol.keeper import Feature
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import PathWatchRequest, SetAclRequest
 from zkstore.protocol.responses import Children2Response, StatResponse
+from zkstore.restoring import executor, pipelining, planner
+from zkstore.restoring.executor import Outcome, Stop
+from zkstore.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite
 
 _NOTHING_DELETED: Final = "nothing was deleted"
 _UNDELETABLE: Final = (ROOT, b"/zookeeper", CONFIG, QUOTA_ROOT)

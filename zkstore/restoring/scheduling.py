@@ -9,12 +9,12 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 from zkstore.client.chroot import parent_of
-from zkstore.client.restoring import counters, interim_acls, sending
-from zkstore.client.restoring.acl_steps import stays_open
-from zkstore.client.restoring.counters import ADVANCE_MAX, Goal
-from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite
 from zkstore.model import acl as acls
 from zkstore.model.record import acl_of, children_ever
+from zkstore.restoring import counters, interim_acls, sending
+from zkstore.restoring.acl_steps import stays_open
+from zkstore.restoring.counters import ADVANCE_MAX, Goal
+from zkstore.restoring.planner import Plan, StepVerb, SubtreeWrite
 
 _GAP_BYTES_PER_WRITE: Final = 200  # A large plan skips about one more number along with each of its writes.
 

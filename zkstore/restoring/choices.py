@@ -2,11 +2,11 @@
 
 from typing import Final, NamedTuple
 
-from zkstore.client.restoring import counters, preview
-from zkstore.client.restoring.counters import ADVANCE_MAX, Allowance
-from zkstore.client.restoring.planner import Plan
 from zkstore.errors import StorageError
 from zkstore.model.escaping import quoted
+from zkstore.restoring import counters, preview
+from zkstore.restoring.counters import ADVANCE_MAX, Allowance
+from zkstore.restoring.planner import Plan
 
 
 class UndecidedError(StorageError):

@@ -10,15 +10,15 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from zkstore import limits
-from zkstore.client.restoring import interim_acls, scheduling
-from zkstore.client.restoring.counters import ADVANCE_MAX
-from zkstore.client.restoring.planner import Plan, is_ephemeral, own_acl
 from zkstore.model import acl as acls
 from zkstore.model.acl import READ, Acl, Identity
 from zkstore.model.forgetting import AMBIGUOUS_PLACEHOLDER
 from zkstore.model.identity_names import identity_text
 from zkstore.model.paths import parent_of, text_of
 from zkstore.model.record import stat_of
+from zkstore.restoring import interim_acls, scheduling
+from zkstore.restoring.counters import ADVANCE_MAX
+from zkstore.restoring.planner import Plan, is_ephemeral, own_acl
 
 _NAMED_MAX: Final = 5
 _PERMISSIONS: Final = {

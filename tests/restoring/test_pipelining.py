@@ -1,8 +1,8 @@
 import pytest
 import trio
 
-from zkstore.client.restoring import pipelining
 from zkstore.errors import NoAuthError, NoNodeError
+from zkstore.restoring import pipelining
 
 pytestmark = pytest.mark.trio
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from tests.client.restoring.records import APP, OPS, znode
-from zkstore.client.restoring import interim_acls, planner, preview
-from zkstore.client.restoring.planner import RecordChange
+from tests.restoring.records import APP, OPS, znode
 from zkstore.errors import StorageError
 from zkstore.model.acl import ALL, OPEN_ACL, Acl, digest_id, redact
 from zkstore.model.forgetting import placeholder
+from zkstore.restoring import interim_acls, planner, preview
+from zkstore.restoring.planner import RecordChange
 
 
 def steps(plan):

@@ -5,18 +5,18 @@ from urllib.parse import parse_qsl
 
 import pytest
 
-from tests.client.restoring.records import znode
+from tests.restoring.records import znode
 from tests.web.in_process import live_web_ui
 from zkstore.admin.commands import transfers
 from zkstore.client import connect
-from zkstore.client.restoring import containers, counters, executor, planner, scheduling, sending
-from zkstore.client.restoring.planner import RecordChange
 from zkstore.control import live_plans
 from zkstore.errors import NoAuthError
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.record import CONTAINER_OWNER, Extras, children_ever, with_extras
 from zkstore.net.http.messages import Request
 from zkstore.net.locality import Locality
+from zkstore.restoring import containers, counters, executor, planner, scheduling, sending
+from zkstore.restoring.planner import RecordChange
 
 pytestmark = pytest.mark.trio
 

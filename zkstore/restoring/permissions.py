@@ -14,11 +14,11 @@ from zkstore import errors
 from zkstore.client import new_acls
 from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
-from zkstore.client.restoring.logins import Rights
-from zkstore.client.restoring.planner import Plan, StepVerb, SubtreeWrite
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
+from zkstore.restoring.logins import Rights
+from zkstore.restoring.planner import Plan, StepVerb, SubtreeWrite
 
 _UNUSED_VERSION: Final = 2**31 - 1  # In practice no znode has this version, so a write that expects it fails.
 _NEEDED: Final = {

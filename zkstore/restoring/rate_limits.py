@@ -11,11 +11,11 @@ from zkstore import errors
 from zkstore.client.chroot import Chroot
 from zkstore.client.client import Client
 from zkstore.client.operations import Operations
-from zkstore.client.restoring import subtrees
-from zkstore.client.restoring.planner import Plan, SubtreeWrite
 from zkstore.model import client_limits
 from zkstore.model.client_limits import LIMITS, ClientLimit, Kind
 from zkstore.model.paths import is_at_or_below
+from zkstore.restoring import subtrees
+from zkstore.restoring.planner import Plan, SubtreeWrite
 
 _HARMLESS_REQUESTS_MAX: Final = 100
 

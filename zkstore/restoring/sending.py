@@ -12,9 +12,9 @@ import anyio.lowlevel
 
 from zkstore import errors
 from zkstore.client.client import Client
-from zkstore.client.restoring.planner import StepVerb, SubtreeWrite
 from zkstore.client.transaction import Transaction, commit_as_step
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.restoring.planner import StepVerb, SubtreeWrite
 
 STEPS_MAX: Final = 1_000
 """The most steps per transaction when there are several, so that other clients do not wait long."""

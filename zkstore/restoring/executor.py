@@ -26,12 +26,12 @@ import anyio.to_thread
 
 from zkstore import errors, limits
 from zkstore.client.client import Client
-from zkstore.client.restoring import choices, containers, counters, planner, scheduling, sending, subtrees
-from zkstore.client.restoring.acl_steps import AclSteps
-from zkstore.client.restoring.counters import DEFAULT_ALLOWANCE, Allowance
-from zkstore.client.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite
-from zkstore.client.restoring.scheduling import Schedule
 from zkstore.common.progress import CountReport, Progress
+from zkstore.restoring import choices, containers, counters, planner, scheduling, sending, subtrees
+from zkstore.restoring.acl_steps import AclSteps
+from zkstore.restoring.counters import DEFAULT_ALLOWANCE, Allowance
+from zkstore.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite
+from zkstore.restoring.scheduling import Schedule
 
 RUN_AGAIN: Final = "Run it again to finish"
 NOT_EMPTY: Final = "it is not deleted, because a znode below it was created or changed meanwhile"
