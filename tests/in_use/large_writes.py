@@ -10,11 +10,12 @@ from urllib.parse import urlencode
 
 from tests.in_use.drawn import Operator, printed_command
 from tools.harness.in_use.bystanders import CONFIG, PASSWORD
-from tools.harness.in_use.replay import SYSTEM, Tree, Znode, is_within, parent_of, subtree
+from tools.harness.in_use.replay import SYSTEM, Tree, Znode, subtree
 from tools.harness.in_use.task import Asked, Outcome
 from tools.harness.in_use.users import ALICE, ANYONE, BOB, SHOP_ACL, SUPER, Acls, for_kazoo
 from zkstore.model.acl import ADMIN, ALL, CREATE, DELETE, OPEN_ACL, READ, WRITE
 from zkstore.model.public import opens
+from zkstore.model.text_paths import is_within, parent_of
 
 _PERMISSIONS: Final = {CREATE: "create", DELETE: "delete", READ: "read", WRITE: "write", ADMIN: "admin"}
 _QUOTAS: Final = f"{SYSTEM}/quota"

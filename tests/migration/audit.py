@@ -7,9 +7,10 @@ from tests.provisioning.machines import Machine
 from tests.waiting import wait_until
 from tools.harness.in_use import laws
 from tools.harness.in_use.bystanders import QUEUE, Bystanders
-from tools.harness.in_use.replay import SYSTEM, Replay, is_within
+from tools.harness.in_use.replay import SYSTEM, Replay
 from tools.harness.in_use.task import Asked, Outcome, Task
 from tools.harness.in_use.users import ALICE, BOB, session_of
+from zkstore.model.text_paths import is_within
 from zkstore.model.zxid import counter_of
 from zkstore.offline.any_source import open_any
 

@@ -11,13 +11,13 @@ from zkstore.cli.common.data_difference import data_difference
 from zkstore.cli.common.screen import Screen
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.shell.formatting import local_time
-from zkstore.client.chroot import parent_of
 from zkstore.common.durations import duration_text
 from zkstore.control.folders import globs, pushing
 from zkstore.control.folders.push_plan import Conflict, Kept, Plan, Step, Verb
 from zkstore.control.folders.pushing import Prepared, Push
 from zkstore.model import escaping, listing
 from zkstore.model import zxid as zxids
+from zkstore.model.text_paths import parent_of
 
 _NAMED_MAX: Final = 10
 

@@ -44,13 +44,3 @@ class Chroot(NamedTuple):
     def contains(self, path: bytes) -> bool:
         """Return whether a server path is the chroot or below it."""
         return (path + b"/").startswith(self.prefix.encode() + b"/")
-
-
-def child_of(parent: str, name: str) -> str:
-    """Return the path of the child `name`. `parent` may be the root."""
-    return f"{parent.rstrip('/')}/{name}"
-
-
-def parent_of(path: str) -> str:
-    """Return the path of a znode's parent."""
-    return path.rpartition("/")[0] or "/"

@@ -9,7 +9,6 @@ from contextlib import asynccontextmanager, suppress
 
 import anyio
 
-from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Znode
@@ -18,8 +17,9 @@ from zkstore.client.recipes.protected import children_or_empty
 from zkstore.errors import ClientError, NoAuthError, NoNodeError
 from zkstore.model import hosts, trials
 from zkstore.model.hosts import Arrival, Group, Patience, Progress, Subtree, Table
-from zkstore.model.pushed_versions import Listings, Znodes, ancestors
+from zkstore.model.pushed_versions import Listings, Znodes
 from zkstore.model.reports import Report
+from zkstore.model.text_paths import ancestors, parent_of
 
 
 async def remembered_group(client: Client, path: str) -> str | None:

@@ -7,7 +7,6 @@ one. A znode that is copied or brought back keeps its own ACL, unless that opens
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
 from zkstore.errors import ClientError, NoAuthError
@@ -15,6 +14,7 @@ from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.paths import ROOT
 from zkstore.model.public import opens
+from zkstore.model.text_paths import child_of, parent_of
 
 UNREADABLE: Final = (Acl(0, "digest", "unknown:x"),)
 """Stands for an ACL that the user may not read. It is closed, and hidden."""

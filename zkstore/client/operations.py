@@ -11,9 +11,8 @@ from functools import partial
 from typing import Final
 
 from zkstore.client import arguments, keeper_requests
-from zkstore.client.chroot import Chroot, child_of
+from zkstore.client.chroot import Chroot
 from zkstore.client.parents import make_parents
-from zkstore.client.recursive_delete import SubtreeDeletion
 from zkstore.client.reply_errors import error_for
 from zkstore.client.session import sasl_login
 from zkstore.client.session.frames import PlannedRequest, RequestSender
@@ -29,6 +28,7 @@ from zkstore.errors import (
 )
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import child_of
 from zkstore.model.watches import WatchKind
 from zkstore.protocol import jute
 from zkstore.protocol.jute import Reader
@@ -57,6 +57,7 @@ from zkstore.protocol.responses import (
     WhoAmIResponse,
 )
 lazy from zkstore.client.history import History
+lazy from zkstore.client.recursive_delete import SubtreeDeletion
 
 _MAKE_PARENTS_TRIES_MAX: Final = 50
 _READS_IN_FLIGHT_MAX: Final = 100

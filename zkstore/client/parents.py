@@ -7,8 +7,9 @@ private znode and create another in its place. Below a private parent, other tea
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from zkstore.client.chroot import Chroot, parent_of
+from zkstore.client.chroot import Chroot
 from zkstore.model.acl import ADMIN, ALL, CREATE, OPEN_ACL, READ, WRITE, Acl
+from zkstore.model.text_paths import parent_of
 
 _SHARED: Final = Acl(READ | CREATE, "world", "anyone")
 

@@ -14,6 +14,7 @@ from zkstore.errors import (
     UnimplementedError,
     ZkStoreError,
 )
+from zkstore.model.text_paths import parent_of
 from zkstore.protocol.opcodes import CREATES, Opcode
 
 _REASONS: Final = {
@@ -33,7 +34,7 @@ def error_for(code: int, path: str | None, opcode: int | None = None, chroot: st
 
 
 def _reason(code: int, path: str, opcode: int, chroot: str) -> str:
-    parent = path.rpartition("/")[0] or "/"
+    parent = parent_of(path)
     if code == NoNodeError.code:
         missing = parent if opcode in CREATES else path
         if missing == "/" and chroot:

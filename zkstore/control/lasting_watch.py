@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 
 import trio
 
-from zkstore.client.chroot import child_of
 from zkstore.client.client import Client
 from zkstore.client.recipes.mirror import Changes, Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
@@ -29,6 +28,7 @@ from zkstore.control.pending_events import PendingEvents
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, NotReadOnlyError, WatchOverflowError
 from zkstore.model.paths import is_at_or_below
 from zkstore.model.stat import ZERO_STAT, Stat
+from zkstore.model.text_paths import child_of
 from zkstore.model.watches import EventType
 from zkstore.protocol import mirror as wire
 from zkstore.protocol.opcodes import AddWatchMode, Opcode

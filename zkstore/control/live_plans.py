@@ -18,6 +18,7 @@ from zkstore.history.deleted_records import DeletedRecords
 from zkstore.model import paths
 from zkstore.model import record as records_
 from zkstore.model.paths import parent_of
+from zkstore.model.text_paths import child_of
 from zkstore.model.trial_listing import is_rewrite
 from zkstore.restoring import (
     containers,
@@ -151,7 +152,7 @@ async def _ephemerals_below(client: Client, parents: list[str]) -> list[bytes]:
 
     async def children_of(parent: str) -> list[str]:
         with suppress(NoAuthError, NoNodeError):
-            return [f"{parent.rstrip('/')}/{name}" for name in await client.children(parent)]
+            return [child_of(parent, name) for name in await client.children(parent)]
         return []
 
     async def is_ephemeral(path: str) -> bool:

@@ -18,6 +18,7 @@ from zkstore.model.escaping import quoted
 from zkstore.model.forget_requests import SUPER_ACL
 from zkstore.model.integers import hex_text, parse_int, parse_long
 from zkstore.model.record import acl_of, data_of, stat_of
+from zkstore.model.text_paths import is_within, parent_of
 from zkstore.model.tree import Tree
 
 LIMITS: Final = b"/zookeeper/limits"
@@ -65,7 +66,7 @@ class Target(NamedTuple):
     def contains(self, other: Target) -> bool:
         """Return whether `other` is this target, or a part of this network or subtree."""
         if self.kind is other.kind is Kind.SUBTREE:
-            return f"{other.text}/".startswith(f"{self.text.rstrip('/')}/")
+            return is_within(other.text, self.text)
         if self.kind is other.kind is Kind.ADDRESS:
             outer, inner = ipaddress.ip_network(self.text), ipaddress.ip_network(other.text)
             return inner.network_address in outer and inner.prefixlen >= outer.prefixlen
@@ -170,7 +171,7 @@ def _parse_subtree(text: str) -> Target:
     if flaw := paths.invalid_reason(text.encode("utf-8", "surrogatepass")):
         raise ValueError(f"{quoted(text)} is no path: {flaw}")
     if "*" in text:
-        top = text.partition("*")[0].rpartition("/")[0] or "/"
+        top = parent_of(text.partition("*")[0])
         raise ValueError(f"a limit takes no pattern; name the subtree {top}, or one below it")
     return Target(Kind.SUBTREE, text)
 

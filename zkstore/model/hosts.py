@@ -13,9 +13,10 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from zkstore.model import trials
-from zkstore.model.pushed_versions import Listings, PushedVersion, Znodes, is_within
+from zkstore.model.pushed_versions import Listings, PushedVersion, Znodes
 from zkstore.model.reports import Kind, Report, head_count, newest_zxid
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import is_within, parent_of
 from zkstore.model.trials import Record
 
 GRACE_S: Final = 2.0
@@ -273,7 +274,7 @@ class Subtree:
             else:
                 self._zxids[path] = max(self._zxids.get(path, 0), newest_zxid([stat]))
             if path != top:
-                parent = path.rpartition("/")[0] or "/"
+                parent = parent_of(path)
                 self._zxids[parent] = max(self._zxids.get(parent, 0), self._zxids[path])
 
     @property

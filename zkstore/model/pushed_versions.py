@@ -12,6 +12,7 @@ from zkstore.model import listing, paths
 from zkstore.model.json_values import encodable
 from zkstore.model.listing import Header, Listing
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import ancestors, child_of, is_within
 
 type Znodes = Mapping[str, tuple[bytes | None, Stat]]
 """The data and the Stat of znodes by their paths, as in a mirror."""
@@ -120,7 +121,7 @@ class Listings:
 
     def _is_edited(self, folder: str, name: str) -> bool:
         """Only what is certain counts. A missing file may be unreadable, and after an undo only digests can tell."""
-        znode = self._znodes.get(f"{folder.rstrip('/')}/{name}")
+        znode = self._znodes.get(child_of(folder, name))
         if znode is None or listing.is_listing(znode[0]):
             return False
         mark = self._listings[folder].marks[name]
@@ -138,16 +139,6 @@ def _version(header: Header, *, is_edited: bool) -> PushedVersion | None:
 def is_path(text: str) -> bool:
     """Return whether a znode can have this path."""
     return not paths.invalid_reason(text.encode(errors="surrogatepass"))
-
-
-def is_within(path: str, top: str) -> bool:
-    """Return whether `path` is `top`, or below it."""
-    return paths.is_at_or_below(path.encode(), top.encode())
-
-
-def ancestors(path: str) -> list[str]:
-    """Return the paths above `path`, from its parent up to the root."""
-    return [each.decode() for each in paths.ancestors(path.encode())]
 
 
 def _split(path: str) -> tuple[str, str]:

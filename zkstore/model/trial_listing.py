@@ -12,9 +12,9 @@ from typing import Final
 
 from zkstore.model import listing
 from zkstore.model.listing import Header, Listing
-from zkstore.model.pushed_versions import ancestors
 from zkstore.model.record import data_of, stat_of
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import ancestors
 
 _NO_VERSION: Final = -1
 

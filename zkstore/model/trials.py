@@ -20,7 +20,8 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from zkstore.model.json_values import fields_of
-from zkstore.model.pushed_versions import PushedVersion, is_path, is_within
+from zkstore.model.pushed_versions import PushedVersion, is_path
+from zkstore.model.text_paths import child_of, is_within
 
 _VERSION: Final = 1
 _PLACE: Final = "trials"
@@ -104,7 +105,7 @@ def _fields_of(data: bytes | None) -> Mapping[str, object]:
 
 def place_of(group: str) -> str:
     """Return the parent of a group's trials."""
-    return f"{group.rstrip('/')}/{_PLACE}"
+    return child_of(group, _PLACE)
 
 
 def record_name(session_id: int) -> str:

@@ -21,12 +21,12 @@ from typing import Final, NamedTuple
 import anyio.to_thread
 
 from zkstore import errors
-from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
 from zkstore.model.stat import Stat, children_created
+from zkstore.model.text_paths import parent_of
 from zkstore.restoring import counters, interim_acls, logins, permissions, pipelining
 from zkstore.restoring.inherited_acls import InheritedAcls
 from zkstore.restoring.planner import Omission, Plan, RecordChange, StepVerb, SubtreeWrite, own_acl

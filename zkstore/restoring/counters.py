@@ -15,12 +15,12 @@ from itertools import islice, repeat
 from typing import Final, NamedTuple
 
 from zkstore import errors
-from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.common.progress import CountReport
 from zkstore.model.paths import sequence_number_of
 from zkstore.model.record import children_ever
 from zkstore.model.stat import children_created
+from zkstore.model.text_paths import parent_of
 from zkstore.restoring import pipelining, sending
 from zkstore.restoring.planner import Plan, StepVerb, SubtreeWrite, is_container
 

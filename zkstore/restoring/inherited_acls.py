@@ -20,11 +20,11 @@ from typing import Final
 import anyio.to_thread
 
 from zkstore import errors
-from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.model.acl import ALL, Acl
 from zkstore.model.record import children_ever, stat_of
 from zkstore.model.stat import Stat, children_created
+from zkstore.model.text_paths import parent_of
 from zkstore.restoring import counters, interim_acls, pipelining
 from zkstore.restoring.logins import Rights
 from zkstore.restoring.planner import Omission, Plan, has_interim_acl, is_same_znode, own_acl

@@ -12,11 +12,11 @@ import anyio.to_thread
 
 from zkstore import errors
 from zkstore.client import new_acls
-from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl
 from zkstore.model.record import acl_of
+from zkstore.model.text_paths import parent_of
 from zkstore.restoring.logins import Rights
 from zkstore.restoring.planner import Plan, StepVerb, SubtreeWrite
 

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping
 from itertools import chain
 from typing import Final, NamedTuple
 
-from zkstore.client.chroot import parent_of
 from zkstore.model import acl as acls
 from zkstore.model.record import acl_of, children_ever
+from zkstore.model.text_paths import parent_of
 from zkstore.restoring import counters, interim_acls, sending
 from zkstore.restoring.acl_steps import stays_open
 from zkstore.restoring.counters import ADVANCE_MAX, Goal

@@ -14,6 +14,7 @@ from zkstore import errors
 from zkstore.client.client import Client
 from zkstore.client.transaction import Transaction, commit_as_step
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.text_paths import child_of
 from zkstore.restoring.planner import StepVerb, SubtreeWrite
 
 STEPS_MAX: Final = 1_000
@@ -135,7 +136,7 @@ def _skip(transaction: Transaction, parent: str, count: int) -> None:
 
 
 def _filler_below(parent: str) -> str:
-    return f"{parent.rstrip('/')}/{_FILLER_NAME}"
+    return child_of(parent, _FILLER_NAME)
 
 
 def written_path(step: SubtreeWrite) -> str:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from zkstore.client.chroot import parent_of
+from zkstore.model.text_paths import parent_of
 from zkstore.protocol.records import ConnectResponse
 from zkstore.testing.relay import Relay, end_session
 from zkstore.testing.requests import Note, Request

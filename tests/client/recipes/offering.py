@@ -2,8 +2,9 @@
 
 from zkstore.model import listing, trial_listing, trials
 from zkstore.model.listing import Header
-from zkstore.model.pushed_versions import PushedVersion, ancestors
+from zkstore.model.pushed_versions import PushedVersion
 from zkstore.model.reports import Report
+from zkstore.model.text_paths import ancestors
 from zkstore.model.trials import Change, Record, Turn
 
 

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from zkstore.client import ClientError, Znode
-from zkstore.client.chroot import parent_of
 from zkstore.control.folders.contents import Contents, Offered, UnreadableError, contents_of
 from zkstore.model import listing
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import parent_of
 
 
 def subtree(values: dict[str, bytes | None]) -> dict[str, Znode]:

@@ -4,7 +4,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.trials import trials
-from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.control.folders import push_plan
 from zkstore.control.folders.globs import Globs
@@ -12,6 +11,7 @@ from zkstore.control.folders.push_plan import Choices, Verb
 from zkstore.control.folders.pushed_tree import PushedTree
 from zkstore.model import listing
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import child_of, parent_of
 
 TOP = "/shop"
 DELETING = Choices(deletes=True)

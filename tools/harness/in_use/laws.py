@@ -14,15 +14,16 @@ truth       A command reports success for unfinished work, or stops halfway and 
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from typing import Final, NamedTuple
 
 from tools.harness.in_use.bystanders import QUEUE, Value
-from tools.harness.in_use.replay import SYSTEM, Change, Znode, is_within, parent_of
+from tools.harness.in_use.replay import SYSTEM, Change, Znode
 from tools.harness.in_use.task import Asked, Outcome, Task
 from tools.harness.in_use.users import ALICE, ANYONE, ORDINARY_USERS, Acls, User
 from zkstore.model.acl import ADMIN, ALL, CREATE, READ
+from zkstore.model.text_paths import is_within, parent_of
 from zkstore.restoring.interim_acls import OPENING_PERMS
 
 _FORGOTTEN: Final = re.compile(rb"\(forgotten\)\.*")
@@ -78,7 +79,7 @@ def _lost_sessions(task: Task) -> Iterator[str]:
         if task.replay.closed_sessions.get(session_id, 0) > task.checked_zxid:
             yield f"a program lost its session {session_id:#x}"
     for holder in task.bystanders.newly_lost_locks():
-        if holder.session_id not in asked.ends and not is_within(holder.path, *asked.deletes):
+        if holder.session_id not in asked.ends and not _is_within_any(holder.path, asked.deletes):
             yield f"a program lost its lock {holder.path}"
 
 
@@ -88,7 +89,7 @@ def _lost_writes(task: Task, changes: list[Change]) -> Iterator[str]:
     for change in changes:
         path, before, after = change.path, change.before, change.after
         if before is None:
-            if asked.wanted.get(path) is None and not is_within(path, *asked.scratch, *asked.copies.values()):
+            if asked.wanted.get(path) is None and not _is_within_any(path, [*asked.scratch, *asked.copies.values()]):
                 yield f"nobody asked to create {path}"
             continue
         is_kept = after is not None and (after.data, after.owner) == (before.data, before.owner)
@@ -99,7 +100,7 @@ def _lost_writes(task: Task, changes: list[Change]) -> Iterator[str]:
 
 def _may_replace(task: Task, change: Change, before: Znode) -> bool:
     asked, path = task.asked, change.path
-    if change.after is None and is_within(path, *asked.deletes):
+    if change.after is None and _is_within_any(path, asked.deletes):
         needs_preview = before.owner and path in task.before and path not in asked.deletes
         return not needs_preview or any("ephemeral" in line and _names(line, path) for line in task.shown.splitlines())
     if before.owner:
@@ -109,7 +110,7 @@ def _may_replace(task: Task, change: Change, before: Znode) -> bool:
         return copy is not None and copy.data == before.data and copy.mzxid <= change.zxid
     fills_empty_znode = change.after is not None and not before.data
     is_reverted = path in asked.wanted and (fills_empty_znode or before.mzxid <= asked.reverts_until_zxid)
-    return is_reverted or is_within(path, *asked.overwrites)
+    return is_reverted or _is_within_any(path, asked.overwrites)
 
 
 def _unlogged_writes(task: Task) -> Iterator[str]:
@@ -221,7 +222,7 @@ def _temporary_acls(task: Task, outcome: Outcome) -> Iterator[Violation]:
     named = [] if outcome.is_success else re.findall(r"(/\S*): you may no longer list its children", outcome.text)
     unlistable = [path for path in named if not task.asked.user.perms(task.replay.tree[path].acl) & READ]
     for path, znode in task.replay.tree.items():
-        if _is_temporary(znode.acl) and not is_within(parent_of(path), *unlistable):
+        if _is_temporary(znode.acl) and not _is_within_any(parent_of(path), unlistable):
             yield Violation(Law.ACCESS, f"a temporary ACL stays on {path}")
 
 
@@ -320,7 +321,7 @@ def left_undone(task: Task) -> dict[str, str]:
         if now and acl is not None:
             if set(now.acl) != set(acl) and (before or task.inherits_acls):
                 flaws[path] = "has another ACL"
-        elif now and before and now.czxid == before.czxid and path != "/" and is_within(path, *leaving):
+        elif now and before and now.czxid == before.czxid and path != "/" and _is_within_any(path, leaving):
             flaws[path] = "is still there"
         elif path in changed_by_others:
             continue
@@ -340,3 +341,7 @@ def _difference(now: Znode | None, wanted: Znode) -> str:
     if now.data != wanted.data:
         return "has other data"
     return "" if set(now.acl) == set(wanted.acl) else "has another ACL"
+
+
+def _is_within_any(path: str, tops: Iterable[str]) -> bool:
+    return any(is_within(path, top) for top in tops)

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 from tools.harness.in_use.users import Acls
 from zkstore.model import txns
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.text_paths import is_within
 
 SYSTEM: Final = "/zookeeper"
 
@@ -33,15 +34,6 @@ class Change(NamedTuple):
     path: str
     before: Znode | None
     after: Znode | None
-
-
-def is_within(path: str, *tops: str) -> bool:
-    """Return whether a path is at or below one of `tops`."""
-    return any(path == top or path.startswith(top.rstrip("/") + "/") for top in tops)
-
-
-def parent_of(path: str) -> str:
-    return path.rpartition("/")[0] or "/"
 
 
 def subtree(tree: Tree, top: str) -> dict[str, Znode]:

@@ -5,8 +5,9 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from tools.harness.in_use.bystanders import Bystanders
-from tools.harness.in_use.replay import Change, Replay, Znode, is_within
+from tools.harness.in_use.replay import Change, Replay, Znode
 from tools.harness.in_use.users import SUPER, Acls, User
+from zkstore.model.text_paths import is_within
 
 _SERVER_ITSELF = 0
 _LAST_BACKUP = "/zookeeper/backup"  # A member writes it, some time after a backup.

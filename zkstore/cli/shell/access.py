@@ -14,6 +14,7 @@ from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
 from zkstore.model.identity_names import NO_USER, identity_text
+from zkstore.model.text_paths import parent_of
 lazy from zkstore.cli.shell import recursive_writes
 lazy from zkstore.cli.shell.live_shell import LiveShell
 
@@ -149,7 +150,7 @@ def _explain(path: str, matched: MatchedAcl | None) -> list[str]:
 
 async def _explain_parent(shell: Shell, path: str, identities: list[Identity], name: str, permission: int) -> list[str]:
     """Explain whether the client may create or delete `path`, which depends on the parent's ACL."""
-    parent = path.rpartition("/")[0] or "/"
+    parent = parent_of(path)
     matched = await _match_at(shell, parent, identities)
     if matched is None:
         return [f"{name} of {path} itself needs {name} on {parent}, whose ACL you may not see"]

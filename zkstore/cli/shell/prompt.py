@@ -26,8 +26,8 @@ from zkstore.cli.shell.commands import COMMANDS
 from zkstore.cli.shell.formatting import state_name
 from zkstore.cli.shell.live_shell import LiveShell
 from zkstore.cli.shell.syntax import FILE, quote_left_open, quoted, split, unfinished_word
-from zkstore.cli.shell.znodes import join
 from zkstore.errors import ZkStoreError
+from zkstore.model.text_paths import child_of, parent_of
 
 COMPLETION_S_MAX = 1.0
 """How long tab completion waits for the server."""
@@ -79,8 +79,8 @@ class CommandCompleter(Completer):
             return sorted((*command.flags, *command.value_options, *command.list_options))
         if not word.startswith("/"):
             return []
-        parent = word.rpartition("/")[0] or "/"
-        return [join(parent, name) for name in trio.from_thread.run(self._children, parent)]
+        parent = parent_of(word)
+        return [child_of(parent, name) for name in trio.from_thread.run(self._children, parent)]
 
     async def _children(self, path: str) -> list[str]:
         with trio.move_on_after(COMPLETION_S_MAX):

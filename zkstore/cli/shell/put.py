@@ -8,11 +8,11 @@ from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import FILE, Command, CommandLine, UsageError, check_path, parse_acl
 from zkstore.client import new_acls
-from zkstore.client.chroot import parent_of
 from zkstore.client.operations import Operations
 from zkstore.errors import BadVersionError, ClientError, NodeExistsError, NoNodeError
 from zkstore.model.acl import Acl
 from zkstore.model.public import is_public
+from zkstore.model.text_paths import parent_of
 
 _VERSION: Final = "--version"
 _TRIES_MAX: Final = 20  # Other clients may create or delete the znode or its parents meanwhile.

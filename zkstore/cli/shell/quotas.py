@@ -13,11 +13,11 @@ from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path
 from zkstore.cli.shell.znodes import subtree
 from zkstore.client import new_acls
-from zkstore.client.chroot import parent_of
 from zkstore.client.operations import Operations
 from zkstore.errors import ClientError, NodeExistsError, NoNodeError, NotEmptyError
 from zkstore.model.acl import WRITE
 from zkstore.model.public import opens
+from zkstore.model.text_paths import is_within, parent_of
 
 _ROOT: Final = "/zookeeper/quota"
 _LIMITS: Final = "zookeeper_limits"
@@ -87,7 +87,7 @@ async def _setquota(shell: Shell, line: CommandLine) -> CommandResult:
         raise ClientError(f"{path} does not exist.")
     if await client.exists(_ROOT) is None:
         raise ClientError(f"there is no {_ROOT} here: connect without a chroot, and give the whole path")
-    if path == "/" or (path + "/").startswith(f"{_ROOT}/"):
+    if path == "/" or is_within(path, _ROOT):
         raise ClientError(f"cannot set a quota for {path}: this path cannot have one; choose another znode")
     await _refuse_nesting(client, path)
 
@@ -126,7 +126,7 @@ async def _refuse_nesting(client: Operations, path: str) -> None:
     """Raise ClientError if an ancestor or a descendant of `path` has a quota. Quotas cannot be nested."""
     parent = path
     while parent.count("/") > 1:
-        parent = parent.rpartition("/")[0]
+        parent = parent_of(parent)
         if await client.exists(f"{_znode(parent)}/{_LIMITS}"):
             raise ClientError(f"{path} has a parent {parent} which has a quota")
     with suppress(NoNodeError):
@@ -190,7 +190,7 @@ async def _delete_empty_parents(client: Operations, path: str) -> None:
             await client.delete(path)
         except NotEmptyError, NoNodeError:
             return
-        path = path.rpartition("/")[0]
+        path = parent_of(path)
 
 
 COMMANDS = (

@@ -15,7 +15,6 @@ from zkstore.cli.shell.help_pages import SEARCHED_MAX, SHOWN_MAX
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import CommandLine, UsageError, check_path
 from zkstore.cli.shell.znodes import LISTS_AT_ONCE, children_of_each
-from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes import detection
 from zkstore.client.recipes.detection import DetectedRecipe, Participant, VisibleZnodes
@@ -24,6 +23,7 @@ from zkstore.errors import NoAuthError
 from zkstore.model.escaping import escape_line
 from zkstore.model.integers import hex_text
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import child_of
 
 _PADDED_MAX: Final = 40  # A longer cell does not widen its column.
 _DEPTH_MAX: Final = 100  # how deeply a service's metadata may be nested in the JSON output

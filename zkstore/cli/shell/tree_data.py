@@ -9,8 +9,8 @@ from zkstore.cli.common.screen import preview
 from zkstore.cli.shell import formatting
 from zkstore.cli.shell.formatting import CommandResult, DrawnTree
 from zkstore.cli.shell.shell import Shell
-from zkstore.client.chroot import parent_of
 from zkstore.errors import ClientError, NoAuthError, NoNodeError
+from zkstore.model.text_paths import parent_of
 
 SETTLING_S_MAX: Final = 10.0
 

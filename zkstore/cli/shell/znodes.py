@@ -24,15 +24,11 @@ from zkstore.model.acl import OPEN_ACL, READ
 from zkstore.model.escaping import escape_line, is_text
 from zkstore.model.paths import ROOT, is_reserved
 from zkstore.model.public import public_perms
+from zkstore.model.text_paths import child_of
 lazy from zkstore.cli.shell import recursive_writes, tree_data
 
 LISTS_AT_ONCE: Final = 100
 """How many listings are pipelined, so that they share one round trip to a distant server."""
-
-
-def join(parent: str, name: str) -> str:
-    """Return the path of a child."""
-    return f"/{name}" if parent == "/" else f"{parent}/{name}"
 
 
 async def _create(shell: Shell, line: CommandLine) -> CommandResult:
@@ -158,7 +154,7 @@ async def subtree(
     level = {path: await client.children(path, watch=watch)}
     while level:
         for parent, names in level.items():
-            below[parent] = [join(parent, name) for name in names]
+            below[parent] = [child_of(parent, name) for name in names]
         children = [child for parent in level for child in below[parent]]
         level = await children_of_each(client, children, watch=watch, closed=closed)
     paths = [path]
@@ -248,7 +244,7 @@ async def _tree(shell: Shell, line: CommandLine) -> CommandResult:
         below: dict[str, dict[str, formatting.DrawnTree]] = {}
         for parent, names in level.items():
             for name in names:
-                drawn[parent][name] = below[join(parent, name)] = {}
+                drawn[parent][name] = below[child_of(parent, name)] = {}
         depth -= 1
         drawn = below
         if depth:

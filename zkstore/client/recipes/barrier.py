@@ -10,7 +10,6 @@ from typing import Final
 import anyio
 
 from zkstore.client import arguments
-from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import CommitMarker, RecipeBase, WatchGroup, clean_up, seconds_of
@@ -26,6 +25,7 @@ from zkstore.errors import (
     SessionLostError,
 )
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.text_paths import child_of, parent_of
 
 # The name of a double barrier's member: "<guid>__of3__0000000007", where 3 is its `count`.
 _MEMBER: Final = re.compile(f"[0-9a-f]{{32}}__of[0-9]+__(?P<number>{NUMBER})")

@@ -11,7 +11,7 @@ from weakref import WeakKeyDictionary
 import anyio
 
 from zkstore.client import arguments
-from zkstore.client.chroot import Chroot, child_of, parent_of
+from zkstore.client.chroot import Chroot
 from zkstore.client.operations import Operations
 from zkstore.client.parents import make_parents, make_within
 from zkstore.client.recipes.protected import SERVER_IS_FULL, OneShotWatch, RecipeClient, retry
@@ -29,6 +29,7 @@ from zkstore.errors import (
 )
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import child_of, parent_of
 from zkstore.model.watches import WatchKind
 
 _CLEAN_UP_S_MAX: Final = 1.0

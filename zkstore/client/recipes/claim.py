@@ -19,7 +19,6 @@ from typing import Final, NamedTuple
 
 import anyio
 
-from zkstore.client.chroot import child_of
 from zkstore.client.recipes.contenders import blocker_of, in_order
 from zkstore.client.recipes.detection import ContenderName
 from zkstore.client.recipes.held import Held
@@ -27,6 +26,7 @@ from zkstore.client.recipes.protected import OneShotWatch, ProtectedZnode, child
 from zkstore.client.session_lease import SessionLease
 from zkstore.errors import ConfigError, NoNodeError, SessionLostError, ZkStoreError
 from zkstore.model.acl import Acl
+from zkstore.model.text_paths import child_of
 from zkstore.model.watches import EventType
 
 _WATCH_OWN_AFTER_S: Final = 0.02

@@ -14,11 +14,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, Literal, NamedTuple
 
-from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes.detection import ContenderName, Kind, holder_count, parse_contenders
 from zkstore.client.recipes.protected import read_children_or_empty, retry
 from zkstore.errors import NotReadOnlyError
+from zkstore.model.text_paths import child_of
 
 Naming = Literal["kazoo", "curator"]
 

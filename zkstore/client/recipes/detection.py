@@ -9,9 +9,9 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final, Literal, NamedTuple, Protocol
 
-from zkstore.client.chroot import child_of
 from zkstore.client.recipes.sequence_numbers import NUMBER
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import child_of
 lazy from zkstore.client.recipes.service_formats import Instance, read_instance
 
 Kind = Literal["exclusive", "read", "lease"]

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any, Final, NamedTuple, Self
 
 from zkstore.client import arguments
-from zkstore.client.chroot import Chroot, child_of, parent_of
+from zkstore.client.chroot import Chroot
 from zkstore.client.mistakes import AsyncOnly, NotOpenError
 from zkstore.client.parents import make_within
 from zkstore.client.recipes.mirror import Changes, Mirror
@@ -29,6 +29,7 @@ from zkstore.client.recipes.service_formats import (
 )
 from zkstore.errors import ClientError, ConfigError
 from zkstore.model.acl import Acl
+from zkstore.model.text_paths import child_of, parent_of
 lazy from zkstore.client.operations import Operations
 
 _STATUSES: Final = ("STARTING", "ALIVE", "WARNING", "STOPPING", "STOPPED", "DEAD")

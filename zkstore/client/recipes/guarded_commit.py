@@ -12,13 +12,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import SENDS_MAX, delete_if_exists
 from zkstore.client.recipes.protected import children_or_empty, retry
 from zkstore.client.transaction import Transaction, ops_of
 from zkstore.errors import ConnectionLossError, NoAuthError, NodeExistsError, QuotaExceededError, ZkStoreError
 from zkstore.model.acl import Acl
+from zkstore.model.text_paths import child_of
 from zkstore.protocol.multi import Op, OpResponse, Result
 from zkstore.protocol.opcodes import CreateMode, Opcode
 from zkstore.protocol.records import CreateRequest, CreateTtlRequest

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, Protocol
 
 import anyio
 
-from zkstore.client.chroot import Chroot, parent_of
+from zkstore.client.chroot import Chroot
 from zkstore.client.operations import Operations
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_sources import Notifier
@@ -25,9 +25,10 @@ from zkstore.client.session_lease import SessionLease
 from zkstore.client.transaction import in_batches
 from zkstore.errors import ClientError, NoAuthError, NoNodeError, RequestError
 from zkstore.model import listing, trial_listing, trials
-from zkstore.model.pushed_versions import Listings, PushedVersion, Znodes, ancestors, is_within
+from zkstore.model.pushed_versions import Listings, PushedVersion, Znodes
 from zkstore.model.reports import Answer, Kind, Report, Verdict
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import ancestors, is_within, parent_of
 from zkstore.model.trials import Change, Record, Turn
 
 _REFUSED_RETRY_S: Final = 5.0  # No server says when a client that it has refused may come back.

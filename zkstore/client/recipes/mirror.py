@@ -16,7 +16,7 @@ from typing import Final, Self
 import anyio
 import anyio.lowlevel
 
-from zkstore.client.chroot import Chroot, child_of
+from zkstore.client.chroot import Chroot
 from zkstore.client.mistakes import AsyncOnly, NotOpenError
 from zkstore.client.recipes import mirror_sources
 from zkstore.client.recipes.mirror_copy import (
@@ -43,6 +43,7 @@ from zkstore.errors import (
     SystemFailureError,
     ThrottledOpError,
 )
+from zkstore.model.text_paths import child_of
 from zkstore.protocol.mirror import ALL_LEVELS
 from zkstore.protocol.opcodes import Opcode
 from zkstore.protocol.records import PathRequest

@@ -18,7 +18,7 @@ from typing import Final
 import anyio
 import msgpack
 
-from zkstore.client.chroot import Chroot, parent_of
+from zkstore.client.chroot import Chroot
 from zkstore.client.recipes.mirror_copy import Change, MirrorCopy, Znode
 from zkstore.client.recipes.protected import RecipeClient
 from zkstore.client.reply_errors import error_for
@@ -37,6 +37,7 @@ from zkstore.errors import (
     RequestError,
     UnimplementedError,
 )
+from zkstore.model.text_paths import parent_of
 from zkstore.model.watches import EventType, WatchKind
 from zkstore.protocol import mirror as wire
 from zkstore.protocol.mirror import HEAD, MIRROR, MirrorRequest, Status, Verb

@@ -23,7 +23,6 @@ import anyio
 from anyio.abc import TaskGroup
 
 from zkstore.client import arguments
-from zkstore.client.chroot import child_of
 from zkstore.client.recipes.base import RecipeBase, WatchGroup, clean_up
 from zkstore.client.recipes.body import Body, new_body
 from zkstore.client.recipes.held import Held
@@ -33,6 +32,7 @@ from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
 from zkstore.client.session_lease import SessionLease
 from zkstore.errors import BadVersionError, ConfigError, NoNodeError, SessionLostError
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.text_paths import child_of
 
 Work = Callable[[Any, Held], Awaitable[object]]
 

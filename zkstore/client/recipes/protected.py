@@ -11,7 +11,6 @@ from typing import Final, Protocol
 
 import anyio
 
-from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.parents import make_within
 from zkstore.client.retrying import TRANSIENT_REJECTIONS
@@ -30,6 +29,7 @@ from zkstore.errors import (
 )
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import child_of
 from zkstore.model.watches import EventType
 
 SERVER_IS_FULL: Final = "the server may be out of memory or disk space, which its log would show"

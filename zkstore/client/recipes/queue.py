@@ -20,7 +20,6 @@ from weakref import WeakKeyDictionary
 import anyio
 
 from zkstore.client import arguments
-from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import CommitMarker, WatchGroup, clean_up, delete_if_exists, seconds_of
 from zkstore.client.recipes.held import Held
@@ -43,6 +42,7 @@ from zkstore.errors import (
 )
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import child_of
 
 _DATA_BYTES_MAX: Final = 1_000_000
 _ERROR_CHARS_MAX: Final = 2000

@@ -22,9 +22,9 @@ from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from typing import Final, NamedTuple
 
-from zkstore.client.chroot import child_of
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first, steps
 from zkstore.model.stat import Stat, wrap32
+from zkstore.model.text_paths import child_of
 
 ITEM: Final = re.compile(f"item-(?P<number>{NUMBER})")
 DEAD_ITEM: Final = re.compile(f"{ITEM.pattern}(?:-{NUMBER})?")  # A second number is added if the name is already taken.

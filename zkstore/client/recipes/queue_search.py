@@ -24,7 +24,6 @@ from typing import Final, NamedTuple
 import anyio
 
 from zkstore.client import arguments
-from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import RecipeBase, WatchGroup, delete_if_exists
 from zkstore.client.recipes.protected import RecipeClient, children_or_empty, retry
@@ -42,6 +41,7 @@ from zkstore.errors import (
 )
 from zkstore.model.acl import Acl
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import child_of
 from zkstore.model.watches import WatchKind
 
 STUCK_S = 1.0

@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
-from zkstore.client.chroot import child_of
 from zkstore.client.operations import Operations
 from zkstore.client.recipes.base import delete_if_exists
 from zkstore.client.recipes.protected import children_or_empty, retry
 from zkstore.client.recipes.sequence_numbers import NUMBER, oldest_first
 from zkstore.errors import NoNodeError
 from zkstore.model.acl import Acl
+from zkstore.model.text_paths import child_of
 
 _PREFIX: Final = "waiter-"
 _WAITER: Final = re.compile(f"{_PREFIX}(?P<number>{NUMBER})")

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple, Self
 import anyio
 
 from zkstore.client import arguments
-from zkstore.client.chroot import Chroot, child_of, parent_of
+from zkstore.client.chroot import Chroot
 from zkstore.client.mistakes import AsyncOnly
 from zkstore.client.operations import Operations
 from zkstore.client.parents import make_parents
@@ -43,6 +43,7 @@ from zkstore.errors import (
 )
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import child_of, parent_of
 
 _DATA_BYTES_MAX: Final = 1_000_000  # By default, a server closes the connection on a longer request.
 _DATA_BYTES_SAFE: Final = 1024  # Data up to this size is never blamed for a lost connection.

@@ -6,7 +6,6 @@ from typing import Final, override
 
 from zkstore.client import new_acls
 from zkstore.client.acls import CREATOR_ACL
-from zkstore.client.chroot import child_of, parent_of
 from zkstore.client.operations import Operations
 from zkstore.client.parents import acl_of_parents
 from zkstore.client.recipes.protected import RecipeClient, retry
@@ -15,6 +14,7 @@ from zkstore.client.session_lease import SessionLease
 from zkstore.errors import InvalidAclError, NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model.acl import CREATE, DELETE, OPEN_ACL, READ, READ_ACL, WRITE, Acl, is_hidden
 from zkstore.model.public import public_perms
+from zkstore.model.text_paths import child_of, parent_of
 
 _PREFIX: Final = "member_"
 _OWN: Final = CREATOR_ACL + READ_ACL  # A follower does not know the login of the push.

@@ -4,7 +4,7 @@ import glob
 import re
 from collections.abc import Iterable
 
-from zkstore.client.chroot import child_of
+from zkstore.model.text_paths import child_of
 
 
 class Globs:

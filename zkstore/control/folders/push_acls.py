@@ -3,12 +3,12 @@
 from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import NamedTuple
 
-from zkstore.client.chroot import parent_of
 from zkstore.client.client import Client
 from zkstore.client.new_acls import UNREADABLE, AclNeededError, acl_of_value, acls_of
 from zkstore.control.folders.push_plan import Step, Verb
 from zkstore.model.acl import Acl, is_hidden
 from zkstore.model.public import is_public
+from zkstore.model.text_paths import parent_of
 
 
 class Access(NamedTuple):

@@ -2,10 +2,10 @@
 
 from collections import defaultdict
 
-from zkstore.client.chroot import parent_of
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.model import listing
 from zkstore.model.listing import Listing
+from zkstore.model.text_paths import parent_of
 
 
 def name_of(path: str) -> str:

@@ -9,7 +9,6 @@ from typing import Final
 
 import anyio
 
-from zkstore.client.chroot import parent_of
 from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.readings import Reading, Readings
 from zkstore.control.folders.applying import Applier, Outcome
@@ -17,6 +16,7 @@ from zkstore.control.folders.contents import NO_OFFER, Contents, Offered, Unread
 from zkstore.control.folders.reporting import Reporter
 from zkstore.control.folders.settling import Settling
 from zkstore.errors import ClientError, RequestError
+from zkstore.model.text_paths import parent_of
 lazy from zkstore.model.pushed_versions import PushedVersion
 
 RETRY_S_MIN: Final = 1

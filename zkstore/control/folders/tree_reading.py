@@ -6,12 +6,12 @@ from functools import partial
 from typing import Final
 
 from zkstore import errors
-from zkstore.client.chroot import child_of
 from zkstore.client.client import Client
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.client.transaction import in_batches
 from zkstore.control.folders.pushed_tree import PushedTree
 from zkstore.model import paths
+from zkstore.model.text_paths import child_of
 from zkstore.restoring import pipelining
 
 _READS_IN_FLIGHT_MAX: Final = 100

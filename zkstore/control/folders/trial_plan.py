@@ -19,8 +19,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from zkstore.model import reports
-from zkstore.model.pushed_versions import ancestors, is_within
 from zkstore.model.reports import Answer, Kind, Report, Verdict
+from zkstore.model.text_paths import ancestors, is_within
 from zkstore.model.trials import Step
 
 type Members = Mapping[str, Report]

@@ -20,9 +20,10 @@ from zkstore.control.folders.pushed_tree import PushedTree
 from zkstore.control.folders.pushing import Prepared, Push
 from zkstore.model import trial_listing, trials
 from zkstore.model.acl import Acl, is_hidden
-from zkstore.model.pushed_versions import PushedVersion, is_within
+from zkstore.model.pushed_versions import PushedVersion
 from zkstore.model.reports import Report
 from zkstore.model.stat import Stat
+from zkstore.model.text_paths import is_within
 from zkstore.model.trials import Change, Record, Step, Turn
 from zkstore.restoring import pipelining
 

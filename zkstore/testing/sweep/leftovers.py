@@ -6,7 +6,7 @@ These are the two commonest results of a lost reply. A sweep warns of them, so a
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
-from zkstore.client.chroot import parent_of
+from zkstore.model.text_paths import parent_of
 from zkstore.testing.requests import Created, Request, pattern_of
 
 _Remaining = list[tuple[Request, Created]]

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, Self, cast
 import anyio
 import anyio.lowlevel
 
-from zkstore.client.chroot import Chroot, parent_of
+from zkstore.client.chroot import Chroot
 from zkstore.client.mistakes import AsyncOnly, NotOpenError
 from zkstore.client.operations import Operations
 from zkstore.client.parents import make_parents
@@ -46,6 +46,7 @@ from zkstore.errors import (
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.stat import wrap32
+from zkstore.model.text_paths import parent_of
 lazy from zkstore.client.recipes.setting.cache import SettingCache
 lazy from zkstore.client.recipes.setting.report import SettingReport
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from zkstore.client import new_acls
-from zkstore.client.chroot import Chroot, parent_of
+from zkstore.client.chroot import Chroot
 from zkstore.client.operations import Operations
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
 from zkstore.errors import (
@@ -19,6 +19,7 @@ from zkstore.errors import (
 )
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.public import is_public
+from zkstore.model.text_paths import parent_of
 
 _log = logging.getLogger("zkstore.client.recipes.setting")
 
