@@ -10,7 +10,7 @@ from zkstore.cli.common import credentials, parsing, screen, server_options, ter
 from zkstore.cli.common.connecting import client_of
 from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.terminal import counted
-from zkstore.client import Client, host_tables
+from zkstore.client import Client, host_tables, internals
 from zkstore.client.chroot import Chroot
 from zkstore.errors import ClientError, ConfigError, ProtocolError, RequestError
 from zkstore.model import escaping
@@ -58,7 +58,7 @@ async def _run(options: argparse.Namespace) -> int:
                 await _require(client, options.path)
         if timeout.cancelled_caught:
             raise ClientError(f"the hosts could not be read within {options.timeout / 1000:g} s; raise --timeout")
-        lines = [_without_chroot(line, client._chroot) for line in table.lines()]
+        lines = [_without_chroot(line, internals.chroot_of(client)) for line in table.lines()]
 
     if options.json:
         terminal.print_json([line._asdict() | {"state": line.state.value} for line in lines], indent=2)

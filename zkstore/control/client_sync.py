@@ -9,7 +9,7 @@ from pathlib import Path
 
 import trio
 
-from zkstore.client import connect
+from zkstore.client import connect, internals
 from zkstore.client.connect_string import Address
 from zkstore.control import local_servers
 from zkstore.errors import ConnectionLossError, ZkStoreError
@@ -32,5 +32,5 @@ async def _sync(server: str, timeout_s: float) -> int:
     with trio.move_on_after(timeout_s), suppress(ConnectionLossError):
         async with connect(server) as client:
             await client.sync()
-            return client._session.last_zxid
+            return internals.last_zxid_of(client)
     raise TimeoutError

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 import trio
 
+from zkstore.client import internals
 from zkstore.client.client import Client
 from zkstore.client.recipes.mirror import Changes, Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
@@ -129,7 +130,7 @@ class LastingWatch:
 
     async def _suits_mirror(self) -> bool:
         detection = PathWatchRequest(wire.DETECTION_PATH, watch=False).encode()
-        if (await self._client._sender.request(Opcode.EXISTS, detection)).code:
+        if (await internals.sender_of(self._client).request(Opcode.EXISTS, detection)).code:
             return False
         try:
             stat = await self._client.exists(self._top)
@@ -140,7 +141,8 @@ class LastingWatch:
     async def _follow_mirror(self) -> None:
         """Tell a mirror's changes until it holds too much or too little. Then the persistent watch takes over."""
         client = self._client
-        async with client.mirror(self._top)._down_to(wire.ALL_LEVELS if self._is_recursive else 1) as mirror:
+        depth = wire.ALL_LEVELS if self._is_recursive else 1
+        async with internals.mirror_down_to(client, self._top, depth) as mirror:
             changes = mirror.changes()
             start_zxid = mirror.zxid
             await self._watch_beside()
@@ -177,11 +179,11 @@ class LastingWatch:
             self._events = PendingEvents(await client.retry(self._add_watch, tries_max=None))
         if (connection := client.connections) != self._events.connection:
             await client.retry(self._read, [self._top], tries_max=None)
-            self._events.begin(connection, client._session.last_zxid)
+            self._events.begin(connection, internals.last_zxid_of(client))
 
     async def _await_events(self, zxid: int) -> None:
         """Wait until the events up to `zxid` have arrived. They may follow the mirror's change, but never a reply."""
-        if self._is_recursive and self._client._session.last_zxid < zxid:
+        if self._is_recursive and internals.last_zxid_of(self._client) < zxid:
             await self._client.retry(self._read, [self._top], tries_max=None)
 
     async def _tell_while_suitable(self, mirror: Mirror, changes: Changes, start_zxid: int) -> list[str]:
@@ -338,7 +340,7 @@ class LastingWatch:
         connection = client.connections
         with suppress(NotReadOnlyError):
             await client.sync()
-        zxid = client._session.last_zxid
+        zxid = internals.last_zxid_of(client)
         is_too_large = await self._is_too_large()
         found, refused = ({}, []) if is_too_large else await self._read_all()
         if is_first and self._with_data and self._top in refused:
@@ -415,12 +417,13 @@ class LastingWatch:
     async def _read(self, paths: list[str]) -> tuple[dict[str, Znode], list[str]]:
         """Return the znodes that exist, with their data only if the watch needs it, and the paths that are refused."""
         client = self._client
+        chroot = internals.chroot_of(client)
         opcode = Opcode.GET_DATA if self._with_data else Opcode.EXISTS
         found = {}
         refused = []
         for batch in in_batches(paths, len, _READS_IN_FLIGHT_MAX):
-            bodies = (PathWatchRequest(client._chroot.to_server(path), watch=False).encode() for path in batch)
-            replies = await client._sender.request_all([PlannedRequest(opcode, body) for body in bodies])
+            bodies = (PathWatchRequest(chroot.to_server(path), watch=False).encode() for path in batch)
+            replies = await internals.sender_of(client).request_all([PlannedRequest(opcode, body) for body in bodies])
             for path, reply in zip(batch, replies, strict=True):
                 if not reply.code and self._with_data:
                     found[path] = Znode(*DataResponse.decode(reply.body))

@@ -6,6 +6,7 @@ from typing import Final
 
 import anyio.to_thread
 
+from zkstore.client import internals
 from zkstore.client.client import Client
 from zkstore.errors import AuthFailedError
 from zkstore.model import acl as acls
@@ -51,7 +52,7 @@ class Rights:
 
 async def rights_of(client: Client) -> Rights:
     """Ask the server who the client is."""
-    return Rights(await client._identities())
+    return Rights(await internals.identities_of(client))
 
 
 async def ensure_login(client: Client, wanted: Iterable[bytes]) -> None:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from zkstore import errors
-from zkstore.client.chroot import Chroot
+from zkstore.client import internals
 from zkstore.client.client import Client
 from zkstore.client.operations import Operations
 from zkstore.model import client_limits
@@ -25,7 +25,7 @@ async def with_cautions(client: Client, plan: Plan) -> Plan:
     if sum(map(_requests_of, plan.steps)) <= _HARMLESS_REQUESTS_MAX:
         return plan
     try:
-        limits = await _read(Operations(client._sender, Chroot(""), client._watches))
+        limits = await _read(internals.without_chroot(client))
     except errors.NoAuthError:
         unknown = "there are limits that only super may read. If a rate covers these writes, its clients then wait"
         return plan._replace(cautions=[unknown])
@@ -46,7 +46,7 @@ async def with_cautions(client: Client, plan: Plan) -> Plan:
 
 def _requests_below(client: Client, plan: Plan, top: bytes) -> int:
     """Count the requests below a server path. This is an estimate, and may be too high."""
-    prefix = client._chroot.to_server("/").rstrip(b"/")
+    prefix = internals.chroot_of(client).to_server("/").rstrip(b"/")
     return sum(_requests_of(step) for step in plan.steps if is_at_or_below(prefix + step.path.encode(), top))
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from zkstore import errors, limits
-from zkstore.client import keeper_requests
+from zkstore.client import internals, keeper_requests
 from zkstore.client.client import Client
 from zkstore.client.recursive_delete import list_subtree
 from zkstore.client.reply_errors import error_for
@@ -78,7 +78,7 @@ async def read_outline(client: Client, top: str, progress: Progress = lambda _: 
 async def _note_children(client: Client, path: str, outline: Outline) -> list[str]:
     """Add the children to `outline` with one request, if the server can. Return the names that need a visit."""
     listing = await keeper_requests.list_with_data(
-        client._sender, client._chroot.to_server(path), None, with_data=False
+        internals.sender_of(client), internals.chroot_of(client).to_server(path), None, with_data=False
     )
     if listing is None:
         return await client.children(path)
@@ -95,7 +95,7 @@ async def _note_children(client: Client, path: str, outline: Outline) -> list[st
 
 def check_deletable(client: Client, top: str) -> None:
     """Raise BadArgumentsError for a znode that no server deletes. Trying would delete everything below it first."""
-    if client._chroot.to_server(top) in _UNDELETABLE:
+    if internals.chroot_of(client).to_server(top) in _UNDELETABLE:
         raise errors.BadArgumentsError(top, reason="it belongs to the server, and cannot be deleted with all below it")
 
 
@@ -112,7 +112,7 @@ async def list_deletes(client: Client, top: str, progress: Progress) -> list[Sub
 
     Raises NoNodeError, and NoAuthError if a znode may have children that the client cannot list.
     """
-    chroot = client._chroot
+    chroot = internals.chroot_of(client)
     await client.sync()
     with suppress(errors.NoAuthError):
         if await client.exists(top) is None:
@@ -133,7 +133,7 @@ async def list_deletes(client: Client, top: str, progress: Progress) -> list[Sub
 
 async def _list_paths(client: Client, top: str, on_listed: Callable[[int], None]) -> tuple[list[bytes], set[bytes]]:
     """Like `list_subtree`, but without a request for each leaf, if the server lists children with their Stats."""
-    sender, chroot = client._sender, client._chroot
+    sender, chroot = internals.sender_of(client), internals.chroot_of(client)
     if not await keeper_requests.has(sender, Feature.LIST_WITH_STAT_AND_DATA):
         return await list_subtree(sender, chroot, chroot.to_server(top), on_listed)
     paths = [chroot.to_server(top)]
@@ -212,11 +212,11 @@ def _spared_by_set_acl(client: Client, top: str) -> Callable[[str], bool]:
     """
 
     def is_internal(path: str) -> bool:
-        server_path = client._chroot.to_server(path)
+        server_path = internals.chroot_of(client).to_server(path)
         is_for_users = server_path in _UNDELETABLE or is_at_or_below(server_path, QUOTA_ROOT)
         return is_reserved(server_path) and not is_for_users
 
-    if is_at_or_below(client._chroot.to_server(top), LIMITS):
+    if is_at_or_below(internals.chroot_of(client).to_server(top), LIMITS):
         raise errors.BadArgumentsError(top, reason="another ACL would lift the limits and refusals that it holds")
     return (lambda _: False) if is_internal(top) else is_internal
 
@@ -323,8 +323,8 @@ async def _list_and_set(
 
     The two requests travel together, so that hardly any create comes between them.
     """
-    server_path = client._chroot.to_server(path)
-    listed, changed = await client._sender.request_all(
+    server_path = internals.chroot_of(client).to_server(path)
+    listed, changed = await internals.sender_of(client).request_all(
         [
             PlannedRequest(Opcode.GET_CHILDREN2, PathWatchRequest(server_path, watch=False).encode()),
             PlannedRequest(Opcode.SET_ACL, SetAclRequest(server_path, acl, version).encode()),
@@ -335,5 +335,5 @@ async def _list_and_set(
         response = Children2Response.decode(listed.body)
         listing = _Listing(sorted(name.decode() for name in response.children), response.stat.cversion)
     if changed.code:
-        return listing, error_for(changed.code, path, Opcode.SET_ACL, client._chroot.prefix)
+        return listing, error_for(changed.code, path, Opcode.SET_ACL, internals.chroot_of(client).prefix)
     return listing, StatResponse.decode(changed.body).stat

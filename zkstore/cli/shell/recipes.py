@@ -15,6 +15,7 @@ from zkstore.cli.shell.help_pages import SEARCHED_MAX, SHOWN_MAX
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import CommandLine, UsageError, check_path
 from zkstore.cli.shell.znodes import LISTS_AT_ONCE, children_of_each
+from zkstore.client import internals
 from zkstore.client.operations import Operations
 from zkstore.client.recipes import detection
 from zkstore.client.recipes.detection import DetectedRecipe, Participant, VisibleZnodes
@@ -76,7 +77,7 @@ class _ZnodeCache:
     async def fetch(self) -> None:
         await self.list(sorted(self._to_list))
         for some in in_batches(sorted(self._to_read), lambda path: len(path.encode()), LISTS_AT_ONCE):
-            for path, znode in (await self._client._get_each(some)).items():
+            for path, znode in (await internals.get_each(self._client, some)).items():
                 if isinstance(znode, NoAuthError):
                     self._znodes[path] = None
                 else:

@@ -9,6 +9,7 @@ from zkstore.cli.common.screen import preview
 from zkstore.cli.shell import formatting
 from zkstore.cli.shell.formatting import CommandResult, DrawnTree
 from zkstore.cli.shell.shell import Shell
+from zkstore.client import internals
 from zkstore.errors import ClientError, NoAuthError, NoNodeError
 from zkstore.model.text_paths import parent_of
 
@@ -17,7 +18,7 @@ SETTLING_S_MAX: Final = 10.0
 
 async def draw(shell: Shell, top: str, depth: int) -> CommandResult:
     """Return the subtree down to `depth` levels below `top`. It is a failure if a znode there is unreadable."""
-    async with shell.renewing_client() as client, client.mirror(top)._down_to(depth) as mirror:
+    async with shell.renewing_client() as client, internals.mirror_down_to(client, top, depth) as mirror:
         with trio.move_on_after(SETTLING_S_MAX) as settling:
             snapshot = await anext(mirror.snapshots())
         if settling.cancelled_caught:

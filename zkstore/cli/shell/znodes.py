@@ -26,6 +26,7 @@ from zkstore.model.paths import ROOT, is_reserved
 from zkstore.model.public import public_perms
 from zkstore.model.text_paths import child_of
 lazy from zkstore.cli.shell import recursive_writes, tree_data
+lazy from zkstore.client import internals
 
 LISTS_AT_ONCE: Final = 100
 """How many listings are pipelined, so that they share one round trip to a distant server."""
@@ -213,12 +214,12 @@ async def _deleteall(shell: Shell, line: CommandLine) -> CommandResult:
 
 async def _delete_at_once(shell: Shell, top: str) -> int | None:
     """Delete a user's subtree in one txn. Return the number of znodes, or None if nothing was deleted."""
-    server_path = shell.client._chroot.to_server(top)
+    server_path = internals.chroot_of(shell.client).to_server(top)
     if server_path == ROOT or is_reserved(server_path):
         return None
     unknown = f"either everything was deleted, or nothing. Run it again, unless {escape_line(top)} is gone"
     try:
-        return await shell.client._delete_atomically(top)
+        return await internals.delete_atomically(shell.client, top)
     except RequestError:
         raise
     except ClientError as error:

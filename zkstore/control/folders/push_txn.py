@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from zkstore.client import internals
 from zkstore.client.client import Client
 from zkstore.client.transaction import Transaction, request_bytes
 from zkstore.control.folders.push_plan import Step, Verb
@@ -33,7 +34,7 @@ class Pusher:
 
     @staticmethod
     async def of(client: Client) -> Pusher:
-        return Pusher(await client._identities())
+        return Pusher(await internals.identities_of(client))
 
     def may_write(self, acl: tuple[Acl, ...]) -> bool:
         """Return whether it may set a znode with this ACL, in which `auth` stands for its own logins."""

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from zkstore import errors
+from zkstore.client import internals
 from zkstore.client.client import Client
 from zkstore.client.recipes.mirror_copy import Znode
 from zkstore.client.transaction import in_batches
@@ -43,7 +44,7 @@ async def read(client: Client, tree: PushedTree, needs_children: Callable[[str],
 
 def is_reserved(client: Client, path: str) -> bool:
     """Return whether a znode belongs to the servers."""
-    return paths.is_reserved(client._chroot.to_server(path))
+    return paths.is_reserved(internals.chroot_of(client).to_server(path))
 
 
 async def _children(client: Client, parent: str) -> dict[str, Znode | None]:
@@ -66,6 +67,6 @@ async def _each_child(client: Client, parent: str) -> dict[str, Znode | None]:
     children: dict[str, Znode | None] = {}
     wanted = [child_of(parent, name) for name in sorted(await client.children(parent))]
     for batch in in_batches(wanted, len, _READS_IN_FLIGHT_MAX):
-        for path, each in (await client._get_each(batch)).items():
+        for path, each in (await internals.get_each(client, batch)).items():
             children[path] = None if isinstance(each, errors.NoAuthError) else Znode(*each)
     return children

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple, Protocol
 import anyio
 
 from zkstore import errors
-from zkstore.client import host_tables
+from zkstore.client import host_tables, internals
 from zkstore.client.client import Client
 from zkstore.client.host_tables import LiveGroup
 from zkstore.client.retrying import SESSION_ERRORS
@@ -304,7 +304,7 @@ class Trial:
     # --- helpers ----------------------------------------------------------------------------------
 
     def _on_server(self, path: str) -> str:
-        return self._client._chroot.to_server(path).decode()
+        return internals.chroot_of(self._client).to_server(path).decode()
 
     def _is_new(self, prepared: Prepared) -> bool:
         return self._push.top not in prepared.tree.znodes

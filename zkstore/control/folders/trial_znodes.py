@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from zkstore import errors
-from zkstore.client import host_tables, new_acls
+from zkstore.client import host_tables, internals, new_acls
 from zkstore.client.client import Client
 from zkstore.client.recipes.protected import OneShotWatch, retry
 from zkstore.client.session_lease import SessionLease
@@ -65,7 +65,7 @@ async def has_place(client: Client, group: str) -> bool:
 
 async def stop_trials(client: Client, push: Push) -> list[str]:
     """End each trial that would change the files of `push`, as far as the user can see it. Return their paths."""
-    chroot, group = client._chroot, push.stamp.group
+    chroot, group = internals.chroot_of(client), push.stamp.group
     if group is None or not chroot.contains(group.encode()):
         return []
     try:
@@ -109,7 +109,7 @@ class TrialZnodes:
         self.record_path = trials.record_path(group, self._name)
 
     def _on_server(self, path: str) -> str:
-        return self._ops._chroot.to_server(path).decode()
+        return internals.chroot_of(self._ops).to_server(path).decode()
 
     async def join_queue(self) -> None:
         """Create the record, without changes. It and the turns get the ACL of their parent."""
