@@ -85,13 +85,14 @@ class LiveWebUi:
     """A running server, its web UI, and a client."""
 
     def __init__(
-        self, opened: factory.WebUi, client: Client, port: int, view: ServerView, stop: Callable[[], None]
+        self, opened: factory.WebUi, client: Client, port: int, view: ServerView, stop: Callable[[], None], token: str
     ) -> None:
         self.web_ui = opened
         self.view = view
         self.client = client
         self.port = port
         self.stop = stop
+        self.token = token
 
     def browser(self, address: str = "127.0.0.1") -> ApiCaller:
         """Return a new caller, without a cookie."""
@@ -122,5 +123,5 @@ async def live_web_ui(directory: Path, **settings: Any) -> AsyncIterator[LiveWeb
         await nursery.start(opened.sessions.run)
         port = service.address[1]
         async with connect(f"127.0.0.1:{port}") as client:
-            yield LiveWebUi(opened, client, port, service.view, service.stop)
+            yield LiveWebUi(opened, client, port, service.view, service.stop, service.token)
         nursery.cancel_scope.cancel()

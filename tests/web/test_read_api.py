@@ -15,6 +15,7 @@ from zkstore.cli.main import main
 from zkstore.client import OPEN_ACL, Acl, Watch
 from zkstore.errors import AuthFailedError
 from zkstore.history import files
+from zkstore.history.access import HistoryAccess
 from zkstore.model.acl import Identity, x509_identities
 from zkstore.model.origins import Origin
 from zkstore.net.http.messages import HttpError, Request
@@ -26,6 +27,7 @@ from zkstore.server.config.config import Config
 from zkstore.server.http_rights import HttpRights
 from zkstore.server.view import ServerView
 from zkstore.web import factory, history, read_api, values
+from zkstore.web.reading import UserView
 
 pytestmark = pytest.mark.trio
 
@@ -51,10 +53,10 @@ async def test_the_files_of_history_are_closed_once_nobody_reads_them(
         at, app = hex((await live.client.get("/a"))[1].mzxid), live.web_ui.app
         await live.client.set("/a", b"new")
         nursery.start_soon(app.close_idle_files)
-        files = app.trees._files
+        files, reader = app.trees._files, UserView(app.trees, HistoryAccess(()))
         for _ in range(2):
             assert (await live.browser().ask("znode", path="/a", at=at))["size"] == 3
-            assert await app.read(lambda: app.trees.at(at).get(b"/a") and bool(files._tracing), is_past=True)
+            assert await app.read(reader, lambda: app.trees.at(at).get(b"/a") and bool(files._tracing), is_past=True)
             await until(lambda: not (files._views or files._tracing or files._source))
         nursery.cancel_scope.cancel()
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from zkstore.common.caches import drop_oldest
 from zkstore.common.slicing import batches, sorted_in_steps
+from zkstore.errors import NoAuthError
 from zkstore.history.files import Guard, HistoryFiles
 from zkstore.history.partial_tree import ChildCreationIndex, PartialTree, base_zxid_for
 from zkstore.history.past import PastTree
@@ -176,7 +177,9 @@ class TreeHistory:
         self.place = place
         self._live_tree = today
         # A long query may still be reading a source that has been replaced by a newer one, so sources stay open.
-        self._files = HistoryFiles(place, log_directory, guard, stays_open=True, on_damage=on_damage, reopen=reopen)
+        self._allowed_files: HistoryFiles | None = HistoryFiles(
+            place, log_directory, guard, stays_open=True, on_damage=on_damage, reopen=reopen
+        )
         self._is_stale = False
         self._forgotten: list[ErasureRecord] = []
         self._names_now: dict[bytes, tuple[tuple[int, ...], list[bytes]]] = {}
@@ -185,6 +188,27 @@ class TreeHistory:
         self._tracers: dict[int, ZnodeTracer] = {}
         self._child_index = ChildCreationIndex(_CHILDREN_IN_FILES_MAX if today is None else _CHILDREN_IN_MEMORY_MAX)
         self._resolved: dict[str, int] = {}
+
+    def without_past(self) -> TreeHistory:
+        """Return the trees for callers who may not read history. Only the in-memory tree can be read there.
+
+        Anything else raises NoAuthError, because the result has no files, and shares nothing that was read from them.
+        """
+        trees = TreeHistory(self.place, None, self._live_tree)
+        trees._allowed_files = None
+        trees._names_now = self._names_now
+        return trees
+
+    @property
+    def has_past(self) -> bool:
+        """False for the result of `without_past`."""
+        return self._allowed_files is not None
+
+    @property
+    def _files(self) -> HistoryFiles:
+        if self._allowed_files is None:
+            raise NoAuthError
+        return self._allowed_files
 
     @property
     def end_zxid(self) -> int:

@@ -36,9 +36,12 @@ def routes(app: WebApp) -> list[Route]:
     """Return a route for each endpoint. Each takes `at`, the point in time."""
 
     async def handle(work: Callable[[Source, int], Any], request: Request) -> Any:
-        trees = app.reader(request).trees
+        reader = app.reader(request)
+        trees = reader.trees
         at = parameters.moment_of(request)
-        return await app.read(lambda: work(trees.source(), trees.resolve(at) if at else trees.end_zxid), is_past=True)
+        return await app.read(
+            reader, lambda: work(trees.source(), trees.resolve(at) if at else trees.end_zxid), is_past=True
+        )
 
     works = {"summary": _summary, "outline": _outline, "writers": _writers, "file-sessions": _sessions}
     return [Route("GET", f"/api/{name}", json_handler(partial(handle, work))) for name, work in works.items()]

@@ -41,12 +41,12 @@ class StorageApi:
         reader = self._app.reader(request)
         path = parameters.valid_path(request.rest or "/")
         if request.query.get("children") != "true":
-            data = await self._app.read(lambda: reading.data(reader, path, ""), is_past=False)
+            data = await self._app.read(reader, lambda: reading.data(reader, path, ""), is_past=False)
             return Response(content=data, content_type="application/octet-stream")
 
         tree = reader.trees.current()
         stat = record.stat_of(reader.record(tree, path))
-        names = await self._app.read(lambda: tree.names(path), is_past=False)
+        names = await self._app.read(reader, lambda: tree.names(path), is_past=False)
         texts = map(values.text, names)
         stat_value = _stat_value(stat._asdict())
         if len(names) > _BUFFERED_NAMES_MAX:

@@ -143,10 +143,11 @@ class _Call:
                 self._headers = {} if new_user is None else app.users.headers(request, new_user)
             stack.enter_context(app.keep_session_open(client))
             await client.sync()
-            access = app.reader(request).access
+            reader = app.reader(request)
             schemes = app.live.replica.settings.acl_schemes
             chosen = answers.of(self._given)
-            yield Writer(client, access, app.trees.current(), app.frame_bytes_max, schemes, app.inherits_acl, chosen)
+            tree = reader.trees.current()
+            yield Writer(client, reader.access, tree, app.frame_bytes_max, schemes, app.inherits_acl, chosen)
 
     def _path(self, name: str = "path") -> str:
         path = parameters.text_path(self._given, name)

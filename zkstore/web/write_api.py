@@ -127,7 +127,7 @@ class WriteApi:
             raise NoAuthError
         given = await parameters.body(request)
         was, data = (parameters.data_of({"data": given.get(name)}) or b"" for name in ("was", "data"))
-        return await self._app.read(partial(work, was, data), is_past=False)
+        return await self._app.read(self._app.status_reader(request), partial(work, was, data), is_past=False)
 
     # --- writing ----------------------------------------------------------------------------------
 
@@ -151,7 +151,7 @@ class WriteApi:
         )
         for _ in range(_CREATE_TRIES_MAX):
             await client.sync()  # The parent's ACL must be current too, because another server may just have closed it.
-            parents = single.missing_parents(self._app.trees.current_record, wanted, bytes_max)
+            parents = single.missing_parents(self._app.current_record, wanted, bytes_max)
             try:
                 acl = await self._acl_for_create(request, given, client, (*parents, wanted)[0])
                 return self._done(request, user, {"path": await create(acl=acl, parents=parents)})
@@ -170,7 +170,7 @@ class WriteApi:
         try:
             return OPEN_ACL if self._app.inherits_acl else await new_acls.acl_below(client, parent.decode())
         except new_acls.AclNeededError as error:
-            record = self._app.trees.current_record(parent)
+            record = self._app.current_record(parent)
             if record and not self._app.reader(request).access.has_permission(CREATE, acl_of(record)):
                 raise NoAuthError(path) from None
             raise single.ConflictError(f"{path} needs an ACL of its own, because {error.reason}") from None
@@ -183,7 +183,7 @@ class WriteApi:
         client, user = await self._app.client(request)
         given = await parameters.body(request)
         path = parameters.text_path(given)
-        parent = single.nearest_existing(self._app.trees.current_record, path, self._app.frame_bytes_max)
+        parent = single.nearest_existing(self._app.current_record, path, self._app.frame_bytes_max)
         try:
             acl, needs_acl = await new_acls.acl_below(client, parent), ""
         except new_acls.AclNeededError as error:

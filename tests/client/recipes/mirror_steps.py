@@ -13,16 +13,17 @@ CREATED, CHANGED, DELETED = ChangeKind
 
 
 class Dialler:
-    """A dialler whose connections a test can cut and keep down."""
+    """A dialler whose connections a test can cut and keep down. `open` makes them."""
 
     def __init__(self) -> None:
+        self.open = dial_tcp
         self._streams: list[Any] = []
         self._is_up = anyio.Event()
         self._is_up.set()
 
     async def dial(self, address: Address) -> Any:
         await self._is_up.wait()
-        self._streams.append(await dial_tcp(address))
+        self._streams.append(await self.open(address))
         return self._streams[-1]
 
     async def cut(self) -> None:
