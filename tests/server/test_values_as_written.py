@@ -110,7 +110,7 @@ def test_quotes_that_belong_to_a_value_stay_and_so_does_a_secret(tmp_path: Path)
         ("dataDir=__ZK_DATA__", "__ZK_DATA__ is not replaced here"),
         ("dataDir=%S/zk", "%S is not replaced here"),
         ("dataDir=/srv/[% site %]/zk", "[% site %] is not replaced here"),
-        ("dataLogDir=null", "or remove the line"),
+        ("dataLogDir=null", "only if the server has never had one"),
         ("dataDir=/srv/zk1,/srv/zk2", "and no more than one"),
         ("dataDir=/srv/zk*", "and no more than one"),
         ("dataDir=[/srv/zk]", "without brackets"),

@@ -8,7 +8,7 @@ import pytest
 
 from tests.authority import Authority
 from tests.offline.inspection.directories import make
-from zkstore.cli.common import tls_options
+from zkstore.cli.common import client_properties, tls_options
 from zkstore.cli.common.tls_flags import add_arguments
 from zkstore.cli.common.tls_options import TlsOptions, from_arguments, make_context
 from zkstore.cli.main import main
@@ -192,11 +192,29 @@ def test_a_parse_error_is_reported_with_its_line(tmp_path: Path, text: str | byt
     [
         ("zookeeper.ssl.trustStore.lokation=/tls/ca.jks", "did you mean zookeeper.ssl.trustStore.location?"),
         ("zookeeper.client.secured=true", "did you mean zookeeper.client.secure?"),
-        ("zookeeper.ssl.pinnedCertificates=/tls/zk.pem", "correct or remove it"),
+        (
+            "zookeeper.ssl.pinnedCertificates=/tls/zk.pem",
+            "correct its name. Remove it only if you can do without the protection that it may give",
+        ),
     ],
 )
 def test_an_unknown_tls_setting_is_not_ignored(tmp_path: Path, line: str, complaint: str) -> None:
     assert refusal(tmp_path, f"zookeeper.client.secure=true\n{line}\n").endswith(f": no such setting; {complaint}")
+
+
+def test_a_file_shared_with_a_server_gives_the_clients_own_stores(tmp_path: Path, authority: Authority) -> None:
+    own = authority.client("alice", password="hers")
+    shared = (
+        f"client.secure=true\nssl.trustStore.location={authority.ca_file}\n"
+        f"ssl.keyStore.location={authority.server_file}\nssl.keyStore.password=the server's\n"
+        "ssl.server.trustStore.location=clients.pem\nssl.server.trustStore.password=x\nssl.client.keyStore.type=PEM\n"
+    )
+    path = tmp_path / "client.properties"
+    path.write_text(f"{shared}ssl.client.keyStore.location={own}\nssl.client.keyStore.password=hers")
+    found = client_properties.read(path)
+    assert (found.key_store.path, found.key_password, found.trust_store.path) == (own, "hers", authority.ca_file)
+    path.write_text(f"{shared}ssl.client.keyStore.location=")
+    assert client_properties.read(path).key_store.path == authority.server_file
 
 
 def test_java_and_server_settings_are_ignored_and_old_tls_versions_are_dropped(tmp_path: Path) -> None:

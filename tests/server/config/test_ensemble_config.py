@@ -193,7 +193,7 @@ def test_a_dynamic_config_file_may_contain_only_membership_lines(tmp_path: Path)
             (*THREE, "quorum.auth.enableSasl=false", "quorum.auth.serverRequireSasl=true"),
             "/zoo.cfg:6: quorum.auth.serverRequireSasl=true: zkstore servers use a secret or certificates",
         ),
-        ((*THREE, "ssl.quorum.context.supplier.class=x"), "it may be meant to protect"),
+        ((*THREE, "ssl.quorum.context.supplier.class=x"), "trusts into ssl.quorum.trustStore.location"),
         ((*THREE, "sslQuorum=true"), "sslQuorum and portUnification need ssl.quorum.keyStore.location"),
         ((*THREE, "portUnification=true", "ssl.quorum.keyStore.location=/a"), "need ssl.quorum.trustStore.location"),
         ((*THREE, "zkstore.ensembleSecret=short"), "/zoo.cfg:5: zkstore.ensembleSecret: give at least 16 characters"),
@@ -205,7 +205,7 @@ def test_a_dynamic_config_file_may_contain_only_membership_lines(tmp_path: Path)
         ((*THREE, "zkstore.ensembleSecretFile=/dev/null"), "ensembleSecretFile=/dev/null: write into it at least 16"),
         (
             (*THREE, "zkstore.ensembleSecretFile=/dev/null", f"zkstore.ensembleSecret={SECRET}"),
-            "are both given; leave one of them out",
+            "are both given; keep only the one",
         ),
         (
             (*THREE, "zkstore.ensembleSecretOptional=true"),

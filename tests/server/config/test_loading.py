@@ -196,7 +196,10 @@ def test_toml_takes_either_name_and_its_own_types(tmp_path: Path) -> None:
         ("zkstore.historyBytesMax=1,5G", "zkstore.historyBytesMax=1,5G: give a number of bytes above 0"),
         ("zkstore.logLevel=loud", "zkstore.logLevel=loud: give debug, info, warning or error"),
         ("jute.maxbuffer=2147483648", "jute.maxbuffer=2147483648: give a whole number from 64 to 1073741824"),
-        ("dataLogDir=", "dataLogDir=: give the path of a directory, or leave it out"),
+        (
+            "dataLogDir=",
+            "dataLogDir=: give the path of a directory; leave the setting out only if the server has never had one",
+        ),
         (
             "connection_throttle_drop_increase=1.1",
             "connection_throttle_drop_increase=1.1: give a number from 0 to 1, such as 0.02",
@@ -246,9 +249,10 @@ def test_invalid_session_timeout_bounds_are_refused(tmp_path: Path) -> None:
     [
         ("ssl.crl=true", "list revoked certificates in zkstore.tlsCrlFile"),
         ("ssl.ocsp=true", "list revoked certificates in zkstore.tlsCrlFile"),
-        ("ssl.clientHostnameVerification=true", "always the subject of its certificate"),
+        ("ssl.clientHostnameVerification=true", "first keep other hosts out with a firewall"),
         ("ssl.authProvider=mine", "always the subject of its certificate"),
-        ("ssl.context.supplier.class=org.example.Supplier", "it may be meant to protect"),
+        ("ssl.context.supplier.class=org.example.Supplier", "trusts into ssl.trustStore.location"),
+        ("ssl.pinnedCertificates=zk.pem", "it may be meant to protect"),
         ("X509AuthenticationProvider.clientCertIdType=SAN", "always the subject of its certificate"),
         ("peerType=observer", "is standalone"),
         ("server.1=a:2888:3888:observer;2181", "must be a participant"),

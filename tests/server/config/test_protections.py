@@ -50,7 +50,7 @@ def test_a_required_login_is_applied_or_its_file_is_named(folder: Folder, form: 
 def test_an_option_that_java_would_not_get_leaves_acls_on(folder: Folder, form: Form) -> None:
     folder.write(form, "skipACL", "yes")
     if not form.is_read:
-        assert refusal(folder).endswith("move it to zoo.cfg, as skipACL=VALUE, or remove it")
+        assert refusal(folder).endswith("move it to zoo.cfg, as skipACL=VALUE")
         folder.write(EFFECTIVE["a line"], "skipACL", "no")
     assert not loaded(folder).skip_acl
 

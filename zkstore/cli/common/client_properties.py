@@ -34,15 +34,19 @@ _KAFKA_ALIASES: Final = {
 _KNOWN: Final = (
     *("client.secure", "ssl.hostnameVerification", "ssl.endpoint.identification.algorithm", "ssl.crl", "ssl.ocsp"),
     *("ssl.keyStore.location", "ssl.keyStore.password", "ssl.keyStore.passwordPath"),
+    *("ssl.client.keyStore.location", "ssl.client.keyStore.password", "ssl.client.keyStore.passwordPath"),
     *("ssl.trustStore.location", "ssl.trustStore.password", "ssl.trustStore.passwordPath"),
     *("ssl.protocol", "ssl.enabledProtocols", "ssl.ciphersuites"),
 )
 _IGNORED: Final = re.compile(
     r"ssl\.((key|trust)store\.type|(key|trust)manager\.algorithm|(ssl)?provider|secure\.random\.implementation"
     r"|key\.password|client\.?auth|authprovider|clienthostnameverification|allowreversednslookup"
-    r"|handshakedetectiontimeoutmillis|principal\.mapping\.rules|quorum\..*)"
+    r"|handshakedetectiontimeoutmillis|principal\.mapping\.rules|quorum\..*"
+    r"|client\.keystore\.type|server\.truststore\.(location|password|passwordpath|type))"
 )
 """Keys that are accepted and ignored: store types (detected from the file), Java internals, and server settings."""
+
+_MAY_PROTECT: Final = "correct its name. Remove it only if you can do without the protection that it may give"
 
 
 class NamedFile(NamedTuple):
@@ -90,12 +94,15 @@ def _interpret(given: _PropertyTable) -> ClientProperties:
     for check in ("ssl.crl", "ssl.ocsp"):
         if given.value(check, _boolean):
             raise ConfigError(
-                f"{given.location(check)}: zkstore does not check for revoked certificates; set it to false"
+                f"{given.location(check)}: zkstore does not check for revoked certificates; set it to false only if you"
+                " can do without that check"
             )
+    # Since ZooKeeper 3.10, a client may have its own store. The other one is then a server's.
+    key_store = "ssl.client.keystore" if given.has("ssl.client.keystore.location") else "ssl.keystore"
     properties_read = ClientProperties(
         secure=given.value("client.secure", _boolean),
-        key_store=given.file("ssl.keystore.location"),
-        key_password=given.password("ssl.keystore"),
+        key_store=given.file(f"{key_store}.location"),
+        key_password=given.password(key_store),
         trust_store=given.file("ssl.truststore.location"),
         trust_password=given.password("ssl.truststore"),
         checks_host=given.value("ssl.endpoint.identification.algorithm", _https)
@@ -124,6 +131,10 @@ class _PropertyTable:
                 raise ConfigError(
                     f"{where}:{line.line}: {line.key}: line {before.line} says otherwise; keep one of them"
                 )
+
+    def has(self, name: str) -> bool:
+        """Return whether a setting has a value that is not empty."""
+        return name in self._lines and bool(self._lines[name].value)
 
     def location(self, name: str) -> str:
         """Return a setting's location and original key, for an error message."""
@@ -172,7 +183,7 @@ class _PropertyTable:
                 continue
             close = difflib.get_close_matches(name, known, n=1, cutoff=0.8)
             if name.startswith("ssl.") or close:
-                hint = f"did you mean zookeeper.{known[close[0]]}?" if close else "correct or remove it"
+                hint = f"did you mean zookeeper.{known[close[0]]}?" if close else _MAY_PROTECT
                 raise ConfigError(f"{self.location(name)}: no such setting; {hint}")
             options = " ".join(key for key, _ in properties.from_options(line.value)).lower()
             if is_silent and _MENTIONS_TLS.search(f"{name} {options}"):

@@ -134,7 +134,8 @@ def servers_in(config: bytes) -> list[OldServer]:
     if members.groups:
         raise ZkStoreError(
             "the old ensemble decides by groups and weights, and a takeover needs a simple majority of"
-            " voters: remove its group.N and weight.N lines first, or export and import its data"
+            " voters: first remove its groups and weights with a reconfig, or export and import its data. Do not just"
+            " edit its servers' files, because the old and the new quorums may have no server in common"
         )
     if len(members.voters) == 1:
         raise ZkStoreError(

@@ -98,7 +98,8 @@ def tls_settings(config: Config) -> TlsSettings:
     if config.tls_certificate_file is None:
         raise ConfigError(
             "TLS needs ssl.keyStore.location (--tls-certificate-file): name a PEM file with the server's certificate "
-            "and its private key, or remove secureClientPort and client.portUnification"
+            "and its private key. Remove secureClientPort and client.portUnification only if clients are to connect "
+            "without encryption and without a certificate"
         )
     return TlsSettings(
         certificate_file=config.tls_certificate_file,

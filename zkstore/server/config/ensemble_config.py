@@ -141,7 +141,8 @@ def _secret(settings: EnsembleSettings) -> EnsembleSecret | None:
     if path is not None:
         if secrets is not None:
             raise ConfigError(
-                "zkstore.ensembleSecret and zkstore.ensembleSecretFile are both given; leave one of them out"
+                "zkstore.ensembleSecret and zkstore.ensembleSecretFile are both given; keep only the one that has the"
+                " ensemble's secret"
             )
         secrets = _read_secrets(path)
 
@@ -149,7 +150,7 @@ def _secret(settings: EnsembleSettings) -> EnsembleSecret | None:
         if is_optional:
             raise ConfigError(
                 "zkstore.ensembleSecretOptional=true needs a secret: give zkstore.ensembleSecret or "
-                "zkstore.ensembleSecretFile, too, or remove it"
+                "zkstore.ensembleSecretFile, too"
             )
         return None
     return authentication.EnsembleSecret(secrets, is_optional)

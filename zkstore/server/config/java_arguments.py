@@ -58,7 +58,7 @@ def _options_in_file(file: str, named_at: Place, open_files: tuple[str, ...]) ->
     if content is None and (named_at.is_sure or UNKNOWN in file):
         raise ConfigError(
             f"{named_at}: there is no file {file.replace(UNKNOWN, '')}, which may hold options that protect the"
-            " server; correct the path, or remove the argument"
+            " server; correct the path. Remove the argument only if the server needs none of those options"
         )
 
     for number, line in enumerate((content or "").split("\n"), 1):

@@ -163,9 +163,9 @@ def _unapplied(key: str, place: Place, problem: str) -> Unapplied:
     bare = key.removeprefix(PREFIX)
     setting = settings.find(bare)
     if setting is None:
-        return Unapplied(None, f"{place}: {key}: {problem}; write it plainly in SERVER_JVMFLAGS, or remove it")
+        return Unapplied(None, f"{place}: {key}: {problem}; write it plainly in SERVER_JVMFLAGS")
     line = f"{bare if setting.several else setting.key}=VALUE"
-    message = f"{place}: {key}: {problem}; move it to zoo.cfg, as {line}, or remove it"
+    message = f"{place}: {key}: {problem}; move it to zoo.cfg, as {line}"
     # An option of Java itself, such as java.*, overrides zoo.cfg, so a line in zoo.cfg must not silence this error.
     # Such a line would silence it if the `Unapplied` named a field.
     return Unapplied(None if key.startswith(_JAVA_PREFIXES) else setting.field, message)

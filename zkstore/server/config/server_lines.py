@@ -237,7 +237,9 @@ def _add_client_settings(own: RawSetting, source: SettingsSource) -> None:
         setting = settings.BY_NAME[given.key]
         stated = next((each for each in reversed(source.given) if settings.find(each.key) is setting), None)
         if stated is not None and _comparable(stated.value) not in (_comparable(given.value), *_EVERYWHERE):
-            raise ConfigError(f"{stated.label}={stated.value}: {own.label} says {given.value}; leave one of them out")
+            raise ConfigError(
+                f"{stated.label}={stated.value}: {own.label} says {given.value}; write the one that you mean in both"
+            )
         source.given.append(given)
 
 

@@ -154,7 +154,7 @@ def from_properties(text: str, path: Path) -> Iterator[RawSetting]:
         if properties.is_continued(lines[line - 1]) and (swallowed := _key_in_line(next_line)):
             raise ConfigError(
                 f"{path}:{line}: {key}: the backslash at the end of this line makes the next one, {swallowed}, a part"
-                " of its value; remove it"
+                " of its value; remove the backslash"
             )
 
         given = _cleaned(RawSetting(key, value, f"{path}:{line}: {key}"), may_have_comment=True)

@@ -87,8 +87,9 @@ def path(text: str, what: str) -> Path:
     would create a directory with that odd name, and the data would seem lost.
     """
     quotes = {*QUOTES, *QUOTES.values()}
-    if not text:
-        raise ValueError(f"{what}, or leave it out")
+    # A template may have lost the path. Without the setting, the server would then lack its data or a protection.
+    if not text or re.fullmatch(_NULL_WORDS, text):
+        raise ValueError(f"{what}; leave the setting out only if the server has never had one")
     if "\0" in text:
         raise ValueError(what)
     if text[0] in "=>":
@@ -103,8 +104,6 @@ def path(text: str, what: str) -> Path:
         raise ValueError(f"{what} alone; a comment has a line of its own, which begins with #")
     if second := re.search(_SECOND_SETTING, text):
         raise ValueError(f"{what} alone; {second[1]} has a line of its own")
-    if re.fullmatch(_NULL_WORDS, text):
-        raise ValueError(f"{what}, or remove the line")
     if re.search(_SEVERAL_PATHS, text):
         raise ValueError(f"{what}, and no more than one")
     if re.fullmatch(_BRACKETS, text):
