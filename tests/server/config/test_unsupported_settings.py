@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.server.config.test_loading import load_lines, refusal
 from zkstore.errors import ConfigError
 from zkstore.server.config.config import Config
 from zkstore.server.config.loading import load
@@ -16,6 +15,17 @@ MEMBER = (
     *(f"server.{number}=zk{number}:2888:3888;2181" for number in (1, 2, 3)),
     *("my_id=1", "sslQuorum=true", "ssl.quorum.keyStore.location=/tls/server.pem"),
 )
+
+
+def load_lines(directory: Path, *lines: str) -> tuple[Config, list[str]]:
+    (directory / "zoo.cfg").write_text("\n".join(["dataDir=/srv/zk", *lines]))
+    return load(directory / "zoo.cfg", {}, {})
+
+
+def refusal(directory: Path, *lines: str) -> str:
+    with pytest.raises(ConfigError) as caught:
+        load_lines(directory, *lines)
+    return str(caught.value)
 
 
 def after_following_the_advice(directory: Path, *lines: str) -> Config:
