@@ -266,6 +266,36 @@ def test_every_cut_and_every_flipped_bit_is_noticed_and_the_next_write_mends_it(
     assert cache.read() == b""
 
 
+EDITORS = {
+    "adds a newline": lambda text: text + b"\n",
+    "adds blank lines": lambda text: text + b" \t\n\n",
+    "strips the end": bytes.rstrip,
+    "writes CRLF": lambda text: text.replace(b"\r\n", b"\n").replace(b"\n", b"\r\n") + b"\r\n",
+    "writes LF": lambda text: text.replace(b"\r\n", b"\n"),
+    "writes a BOM": lambda text: text.decode().encode("utf-8-sig"),
+    "writes UTF-16": lambda text: text.decode().encode("utf-16"),
+}
+
+
+@pytest.mark.parametrize("editor", EDITORS)
+def test_a_file_that_an_editor_has_saved_gives_the_exact_bytes_of_the_znode(file, editor) -> None:
+    cache = CacheFile(file, parse("zk1"), "/a")
+    for data in (b"", b"8", b"8\n", b"a: 1\nb: 2\n", b"a: 1\r\nb: 2\r\n", "gr\u00fc\u00df".encode()):
+        file.unlink(missing_ok=True)
+        cache.write(data)
+        file.write_bytes(EDITORS[editor](file.read_bytes()))
+        assert cache.read() == data
+
+
+def test_an_edited_value_is_refused_with_the_reason(file) -> None:
+    cache = CacheFile(file, parse("zk1"), "/a")
+    cache.write(b"\xff\r8 ")
+    assert cache.read() == b"\xff\r8 "
+    file.write_bytes(file.read_bytes().replace(b"\r8", b"\r9"))
+    with pytest.raises(ValueError, match="A cache cannot be edited: store the value in the znode"):
+        cache.read()
+
+
 def test_a_pipe_is_neither_read_nor_replaced(file) -> None:
     os.mkfifo(file)
     with pytest.raises(ValueError, match="not a regular file"):

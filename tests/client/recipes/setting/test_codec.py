@@ -110,7 +110,7 @@ def test_what_people_type_is_understood_from_any_editor(kind: Any, text: str, va
         pytest.param(list, b"[" * 100_000, "is not JSON", id="deep"),
         (list[int], b'[1, "2"]', "at 1: expected a whole number"),
         (Pool, b"[]", "expected a JSON object"),
-        (Pool, b"{}", "missing .*'size'"),
+        (Pool, b"{}", "the key 'size' is missing"),
         (Pool, b'{"size": 1, "mod": "ro"}', "Pool has no field 'mod'; it has size, mode"),
         (Pool, b'{"size": 1, "weights": {"a": null}}', "at 'weights': at 'a': expected a number"),
     ],

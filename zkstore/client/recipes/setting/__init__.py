@@ -6,6 +6,6 @@ other formats, such as YAML. `threads` keeps that work off the event loop.
 The stored value may have keys that its type does not declare. `update` uses `pairs` to find those keys, and keeps them
 by the rule in `unknown_keys`. `misspellings` and `resets` tell a mistake from such a key.
 
-`secrets` keeps a secret out of a public znode, `cache` lets a program start in an outage, and `report` takes part in
-deploys.
+`folders` refuses a znode whose values are in its children. `secrets` keeps a secret out of a public znode, `cache` lets
+a program start in an outage, and `report` takes part in deploys.
 """

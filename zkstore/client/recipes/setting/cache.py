@@ -10,7 +10,7 @@ import os
 import re
 import stat
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -21,6 +21,7 @@ import anyio
 
 from zkstore.client.connect_string import ConnectString
 from zkstore.client.recipes.mirror_sources import Notifier
+from zkstore.client.recipes.setting.codec import text_of
 from zkstore.client.recipes.setting.threads import in_thread
 from zkstore.client.session.session import Session
 from zkstore.common import system
@@ -28,6 +29,9 @@ from zkstore.model.pushed_versions import PushedVersion
 
 _MAGIC: Final = b"zkstore setting cache "
 _FIRST_LINE: Final = _MAGIC + b"1\n"
+_FIRST_LINE_BYTES_MAX: Final = 64  # also in UTF-16
+_LINE_END: Final = rb"\r\n|\r|\n"
+_SPACE_BYTES_MAX: Final = 8  # how much of a value's own trailing space is tried
 _DISK_S_MAX: Final = 5.0  # A disk that hangs must not stop the program.
 _DISK_POLL_S: Final = 0.1
 _DRAFT_AGE_S_MAX: Final = 3600
@@ -57,17 +61,24 @@ class CacheFile:
             is_strangers = os.fstat(file.fileno()).st_uid not in (0, os.geteuid())
             if is_strangers and self.file.parent.stat().st_mode & stat.S_IWOTH:
                 raise ValueError(f"it belongs to user {status.st_uid}, in a folder where everybody may write")
-            if (first_line := file.readline(2 * len(_FIRST_LINE))) != _FIRST_LINE:
-                is_newer = re.fullmatch(_MAGIC + rb"\d+\n", first_line)
-                raise ValueError("a newer zkstore has written it" if is_newer else "it is damaged, or is no cache")
-            line, data = file.readline(), file.read()
+            content = file.read(_FIRST_LINE_BYTES_MAX)
+            if not _is_cache(content):  # It may be a large file of another kind.
+                raise ValueError("it is damaged, or is no cache")
+            content += file.read()
+        first_line, line, saved = _parts_of(content)
+        if first_line.rstrip() != _FIRST_LINE.rstrip():
+            is_newer = re.fullmatch(_MAGIC + rb"\d+\s*", first_line)
+            raise ValueError("a newer zkstore has written it" if is_newer else "it is damaged, or is no cache")
         try:
             header = json.loads(line)
-            servers, path, is_intact = header["servers"], header["path"], header["crc32"] == crc32(data)
+            servers, path, crc = header["servers"], header["path"], header["crc32"]
         except ValueError, LookupError, TypeError, RecursionError:
-            is_intact = False
-        if not is_intact:
-            raise ValueError("it is damaged")
+            raise ValueError("it is damaged") from None
+        data = next((each for each in _originals_of(saved) if crc32(each) == crc), None)
+        if data is None:
+            raise ValueError(
+                "its value is damaged or was edited. A cache cannot be edited: store the value in the znode instead"
+            )
         if (servers, path) != (self._servers, self._path):
             raise ValueError(f"it is for {path!r} on {servers}, not for {self._path!r} on {self._servers}")
         return data, PushedVersion.from_json(header.get("pushed"))
@@ -129,6 +140,36 @@ class CacheFile:
                     raise
             finally:
                 os.close(descriptor)
+
+
+def _is_cache(beginning: bytes) -> bool:
+    try:
+        return _as_utf8(beginning).startswith(_MAGIC)
+    except UnicodeError:
+        return False
+
+
+def _as_utf8(content: bytes) -> bytes:
+    """Undo the encoding of an editor that writes a BOM. Other files stay as they are, since a value may be binary."""
+    if content.startswith(_MAGIC):
+        return content
+    return text_of(content).encode()
+
+
+def _parts_of(content: bytes) -> tuple[bytes, bytes, bytes]:
+    """Return the first two lines, and the rest."""
+    first_line, line, saved, *_ = *re.split(_LINE_END, _as_utf8(content), maxsplit=2), b"", b""
+    return first_line, line, saved
+
+
+def _originals_of(saved: bytes) -> Iterator[bytes]:
+    """Yield the values that `saved` may have been before an editor changed its line ends, or the space at its end."""
+    yield saved
+    for line_end in (None, b"\n", b"\r\n"):
+        text = saved if line_end is None else re.sub(_LINE_END, line_end, saved)
+        stripped = text.rstrip()
+        yield from (text[: len(stripped) + kept] for kept in range(_SPACE_BYTES_MAX + 1))
+        yield stripped + (line_end or b"")
 
 
 class SettingCache:

@@ -31,6 +31,7 @@ from zkstore.client.recipes.setting.dumps import (
     objects_in,
     parts_of,
     plain_of,
+    required_names,
     revealed,
     secrets_in,
     short_repr,
@@ -384,9 +385,23 @@ def _instance(kind: Any, plain: dict[str, Any], mismatches: set[Mismatch] | None
         mismatches.add(Mismatch(kind.__name__, unknown, missing))
     try:
         return kind(**{key: _at(key, fields[key], item, mismatches) for key, item in plain.items() if key in fields})
-    except TypeError as error:  # Its message names the missing fields.
-        hint = f", beside the unknown keys {list(unknown)}; a field that another program omits needs a default"
-        raise ValueError(f"{error}{hint if missing else ''}") from None
+    except TypeError as error:
+        lacking = [name for name in required_names(kind) if name not in plain]
+        if not lacking:  # The class's own code has raised it.
+            raise ValueError(str(error)) from None
+        raise _lacks(kind, lacking, unknown) from None
+
+
+def _lacks(kind: Any, names: list[str], unknown: tuple[str, ...]) -> ValueError:
+    if len(names) == 1:
+        problem = f"the key {names[0]!r} is missing, which {kind.__name__} requires"
+    else:
+        problem = f"the keys {', '.join(map(repr, names))} are missing, which {kind.__name__} requires"
+    if not unknown:
+        return ValueError(problem)
+    return ValueError(
+        f"{problem}, beside the unknown keys {list(unknown)}; a field that another program omits needs a default"
+    )
 
 
 def _unexpected(kind: Any, plain: Any) -> ValueError:

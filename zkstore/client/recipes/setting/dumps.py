@@ -221,6 +221,15 @@ def field_names(kind: Any) -> list[str]:
     return [field.name for field in dataclasses.fields(kind) if field.init] if is_dataclass(kind) else []
 
 
+def required_names(kind: Any) -> list[str]:
+    """Return the names of a dataclass's stored fields that have no default."""
+    return [
+        field.name
+        for field in dataclasses.fields(kind)
+        if field.init and field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING
+    ]
+
+
 def parts_of(value: Any) -> Mapping[Any, Any]:
     """Return the items or the compared fields of a value, by key, index or name."""
     if fields := model_fields(value):

@@ -24,7 +24,7 @@ from zkstore.client.recipes.mirror import Mirror
 from zkstore.client.recipes.mirror_copy import Change, ChangeKind, Znode
 from zkstore.client.recipes.mirror_sources import while_worth_waiting
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, retry
-from zkstore.client.recipes.setting import codec, parsing
+from zkstore.client.recipes.setting import codec, folders, parsing
 from zkstore.client.recipes.setting.dumps import short_repr
 from zkstore.client.recipes.setting.resets import ResetGuard, StoredValue, listed
 from zkstore.client.recipes.setting.secrets import SecretGuard, SettingClient
@@ -45,6 +45,7 @@ from zkstore.errors import (
 )
 from zkstore.limits import FRAME_BYTES_MAX
 from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model.listing import is_listing
 from zkstore.model.stat import wrap32
 from zkstore.model.text_paths import parent_of
 lazy from zkstore.client.recipes.setting.cache import SettingCache
@@ -89,6 +90,7 @@ class LiveSetting[T](AsyncOnly):
     While the znode is missing, the value is the default. The last good value stays, and `error` says why, if a stored
     value has the wrong type, is [a wrong object](keep-copies-current.md#reject-a-wrong-object), or if `validate` raises
     or returns False. It also stays while you may not read the znode, but entering raises NoAuthError then.
+    Entering raises InvalidSettingError if the znode is [a folder](keep-copies-current.md#a-setting-is-one-znode).
 
     A client with `wait=False` does not wait for an unreachable server. The setting then starts with its default, and
     `is_behind` is true until a server answers.
@@ -139,6 +141,7 @@ class LiveSetting[T](AsyncOnly):
         # The znode that gave the last good value: None if it was missing, and ... until a server has given one.
         self._adopted: Znode | EllipsisType | None = ...
         self._is_cached = False
+        self._is_inherited = False  # whether it continues a setting of the parent process
         self._is_provisional = False  # whether a setting with a cache has its value from that, or from its parent
         self._acl = OPEN_ACL if acl is None else acl
         self._mirror = _TopMirror(client, session, chroot, path, self._take, self._take_missing, self._take_access)
@@ -181,6 +184,9 @@ class LiveSetting[T](AsyncOnly):
             if self._mirror.zxid >= 0:
                 with suppress(NotReadOnlyError, ConnectionLossError), anyio.CancelScope(deadline=deadline):
                     await self._mirror.sync()
+                if not (self._is_inherited or self._is_cached):
+                    with anyio.CancelScope(deadline=deadline):
+                        await self._refuse_folder()
             if self._default is None:
                 self._start_required()
             if self._cache is not None:
@@ -214,6 +220,21 @@ class LiveSetting[T](AsyncOnly):
             if self._report is not None:
                 self._report.member.note_runs(cache.version)
 
+    async def _refuse_folder(self) -> None:
+        """Raise InvalidSettingError if the values are in znodes below the setting's own."""
+        znode = self._mirror.get(self.path)
+        self._refuse_listing(znode)
+        if znode is None or znode.data:
+            return
+        with suppress(NoNodeError, NoAuthError, *_OUTCOME_UNKNOWN):  # An outage must not prevent the start.
+            lease = await self._client.session_lease(is_patient=False)
+            if child := await folders.value_below(lease.client, self.path, self._kind):
+                raise InvalidSettingError(folders.advice_for(self.path, child))
+
+    def _refuse_listing(self, znode: Znode | None) -> None:
+        if znode is not None and is_listing(znode.data):
+            raise self._invalid("the stored value", ValueError(folders.PUSHED_FOLDER))
+
     def _start_required(self) -> None:
         """Raise unless a valid value is stored now, or the setting has inherited one, or may use its cache."""
         has_copy = self._mirror.zxid >= 0
@@ -238,6 +259,7 @@ class LiveSetting[T](AsyncOnly):
 
     def _inherit(self, parents: LiveSetting[T]) -> None:
         """In a forked child, go on from the parent's last good value, if the setting is required or has a cache."""
+        self._is_inherited = True
         if self._cache is not None and parents._cache is not None:
             self._cache.disk = parents._cache.disk  # The program may have changed its directory since.
             self._is_provisional = not (parents._needs_value or parents._is_default)
@@ -414,6 +436,8 @@ class LiveSetting[T](AsyncOnly):
         return (znode.data or b"") if znode and self._has_value(znode) else self._default
 
     def _translated(self, stored: bytes) -> bytes:
+        if is_listing(stored):
+            raise ValueError(folders.PUSHED_FOLDER)
         return stored if self._parse is None else parsing.translate(self._kind, stored, self._parse)
 
     def _decode(self, data: bytes, mismatches: _Mismatches | None = None) -> T:
@@ -439,6 +463,8 @@ class LiveSetting[T](AsyncOnly):
             secrets = codec.shown_secrets(self._kind, data, stored)
         except Exception as error:
             raise self._invalid(what, error) from error
+        if is_listing(data):
+            raise self._invalid(what, ValueError("its first line would mark the znode as a pushed folder"))
         if len(data) > FRAME_BYTES_MAX:
             raise self._invalid(what, ValueError(f"it takes {len(data)} bytes, and a setting holds less than 1 MiB"))
         return _Text(data, secrets)
@@ -565,7 +591,9 @@ class LiveSetting[T](AsyncOnly):
         await self.sync()
         if self._is_unreadable:
             raise NoAuthError(self.path)
-        return _Basis(self._mirror.get(self.path), self._mirror.zxid, self._successor)
+        znode = self._mirror.get(self.path)
+        self._refuse_listing(znode)  # Without its listing, the next push would not know which files are its own.
+        return _Basis(znode, self._mirror.zxid, self._successor)
 
     async def _compare_and_set(self, basis: _Basis, data: bytes) -> bool | None:
         """Write `data` if the znode is unchanged since `basis`. Returns whether it did, or None if that is unknown."""

@@ -17,11 +17,16 @@ def is_misspelling(key: str, field: str) -> bool:
 
     A measure of overall likeness would not do: `min_connections` is very like `max_connections`.
     """
-    written, meant = (_SEPARATORS.sub("", name).casefold() for name in (key, field))
+    written, meant = letters_of(key), letters_of(field)
     if max(len(written), len(meant)) < _NAME_LETTERS_MIN or _NUMBER.findall(key) != _NUMBER.findall(field):
         return written == meant
     is_in_long_word = any(word not in written for word in _LONG_WORD.findall(field))
     return _is_within(written, meant, typos=2 if is_in_long_word else 1)
+
+
+def letters_of(name: str) -> str:
+    """Return a name in lower case, and without separators."""
+    return _SEPARATORS.sub("", name).casefold()
 
 
 def _is_within(written: str, meant: str, *, typos: int) -> bool:
