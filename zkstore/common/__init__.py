@@ -17,6 +17,7 @@ ipv6_zones   IPv6 addresses that name an interface
 log_throttle a limit on repeated log lines
 packing      msgpack on the write path
 peer_failures the kinds of failure to reach another server
+pinned_modules imports that still work after an upgrade has replaced the files
 progress     progress reports with their figures
 sizes        numbers of bytes with units, as text
 slicing      long work in short steps, between which other threads run

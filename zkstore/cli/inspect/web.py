@@ -21,6 +21,7 @@ from zkstore.net.http.server import HttpServer
 from zkstore.net.listeners import listen
 from zkstore.offline.apache.source import ApacheSource
 from zkstore.server.access import owner_token
+from zkstore.server.runtime import late_imports
 from zkstore.web import factory
 
 _HOST: Final = "127.0.0.1"
@@ -36,6 +37,7 @@ def run(context: Context) -> int:
     """Serve the web UI until Ctrl-C."""
     source, options, screen = context.source, context.options, context.screen
     place = "" if options.at is None else f"#/overview?at={source.resolve(options.at):#x}"
+    late_imports.pin_release()  # The page's files, too, must outlast an upgrade.
     opened = factory.for_files(source.info.path, options.log_directory, context.reopen)
     if isinstance(source, ApacheSource):  # Some findings in Apache's files appear only once a tree is built.
         source.view()

@@ -1,7 +1,7 @@
 """Explains a TLS failure to the user: which certificate is at fault, and how to fix it."""
 
-import ssl
 from typing import Final
+lazy import ssl
 
 # These are OpenSSL's X509_V_ERR_* codes, which the ssl module has no names for.
 _EXPIRED: Final = 10

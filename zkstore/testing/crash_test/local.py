@@ -17,6 +17,7 @@ from typing import Final
 
 import trio
 
+import zkstore
 from zkstore.client import connect
 from zkstore.client.retrying import TRANSIENT_ERRORS
 from zkstore.common import child_python
@@ -209,8 +210,22 @@ def disk_trouble(server: ChildServer) -> str:
         return disk.reason_of(error)
 
 
+def _installation() -> tuple[int, int] | None:
+    """Return something that changes when the installed package is replaced."""
+    try:
+        status = Path(zkstore.__file__).stat()
+    except OSError:
+        return None
+    return status.st_ino, status.st_ctime_ns
+
+
+_INSTALLATION_AT_START: Final = _installation()
+
+
 async def blame(findings: Findings, server: ChildServer, problem: str) -> None:
     """Record a problem. Blame the disk if it shows signs of trouble, and otherwise the server. Raises OSError."""
+    if _installation() != _INSTALLATION_AT_START:  # Each server is a new process, which imports zkstore from the disk.
+        findings.disk_problem = "zkstore was upgraded or removed while the test ran; run the test again"
     findings.disk_problem = findings.disk_problem or disk_trouble(server) or await disk.probe(server.log_path.parent)
     if findings.disk_problem:
         return

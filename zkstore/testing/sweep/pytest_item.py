@@ -30,8 +30,8 @@ from typing import Any, Final
 import pytest
 from _pytest.runner import runtestprotocol
 
-import zkstore.testing.servers  # noqa: F401 - Otherwise every run would import the server again.
 from zkstore.errors import ConfigError
+from zkstore.testing import servers  # noqa: F401 - Otherwise every run would import the server again.
 from zkstore.testing.proxy import Proxy
 from zkstore.testing.requests import PROGRAM_FAULTS
 from zkstore.testing.sweep import report
