@@ -9,7 +9,7 @@ from pathlib import Path
 
 import zkstore
 from zkstore import native
-from zkstore.client.threads import green
+from zkstore.client.background import green
 from zkstore.common import system
 
 _SERVER_PREFIXES = ("ZKSTORE_", "ZOO_", "NOTIFY_", "KAFKA_", "EXTRA_ARGS")

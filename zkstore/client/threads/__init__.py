@@ -5,7 +5,5 @@
 
 The async client runs in its own thread (`loop`). `client`, `transaction`, `history` and `recipes/` declare a blocking
 wrapper for each of its classes, with the helpers in `wrappers`. `feeds` delivers events, `callbacks` runs the user's
-functions, and `waiting` has the primitives on which callers block. `green` and `private_loop` keep all this working
-under gevent and eventlet. `wording` adapts the async docstrings for threads, and `exit_hooks` closes open clients when
-the process exits.
+functions, and `waiting` has the primitives on which callers block. `wording` adapts the async docstrings for threads.
 """

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from threading import Thread
 from typing import NamedTuple
 
-from zkstore.client.threads import green
+from zkstore.client.background import green
 from zkstore.client.threads.waiting import Mutex, ThreadNotifier, in_thread, seconds_until
 from zkstore.common.system import clock_s
 

@@ -16,11 +16,11 @@ from typing import Any, Final, Protocol
 
 import anyio
 
+from zkstore.client.background import exit_hooks, green
+from zkstore.client.background.private_loop import PrivateLoop
 from zkstore.client.client import Client
 from zkstore.client.session.frames import CLOSE_S_MAX
-from zkstore.client.threads import exit_hooks, green
 from zkstore.client.threads.callbacks import CallbackQueue
-from zkstore.client.threads.private_loop import PrivateLoop
 from zkstore.client.threads.waiting import ThreadLatch, deadline_in, seconds_until
 from zkstore.client.threads.wording import error_for_threads
 from zkstore.client.watch_table import EventReceiver

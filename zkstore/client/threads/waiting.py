@@ -7,8 +7,8 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Final
 
-from zkstore.client.threads import green
-from zkstore.client.threads.private_loop import hub_of_running_loop
+from zkstore.client.background import green
+from zkstore.client.background.private_loop import hub_of_running_loop
 from zkstore.common.system import clock_s
 from zkstore.errors import ConfigError
 

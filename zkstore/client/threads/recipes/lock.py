@@ -13,10 +13,10 @@ from typing import (
 )
 
 from zkstore.client import loops
+from zkstore.client.background import green
 from zkstore.client.recipes import asyncio_body  # noqa: F401 - The client's thread must not import it during a fork.
 from zkstore.client.recipes.held import Held
 from zkstore.client.recipes.lock import Election, Lock
-from zkstore.client.threads import green
 from zkstore.client.threads.callbacks import call_back, check_callback
 from zkstore.client.threads.loop import LoopThread, OpenBlock, ParentsLockError
 from zkstore.client.threads.transaction import BlockingTransaction

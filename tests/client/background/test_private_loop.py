@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from zkstore.client.threads import private_loop
+from zkstore.client.background import private_loop
 
 
 def test_a_busy_loop_polls_its_sockets_at_intervals_and_not_in_each_turn(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from zkstore.client.threads import green
+from zkstore.client.background import green
 from zkstore.common.system import clock_s
 
 _BUSY_POLL_INTERVAL_S: Final = 0.0005

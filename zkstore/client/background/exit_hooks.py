@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from functools import cache, partial
 
-from zkstore.client.threads import green
+from zkstore.client.background import green
 
 
 def call_at_exit(function: Callable[[], None]) -> None:
