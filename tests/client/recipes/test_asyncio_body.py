@@ -12,6 +12,8 @@ import pytest
 from tests.client.recipes.bodies import WRAPS, Loop, Work, gathered
 from tests.waiting import DEADLINE_S
 from zkstore.client.recipes.body import new_body
+from zkstore.client.recipes.jobs import asyncio_hooks
+from zkstore.client.recipes.jobs.counting import Jobs
 
 in_any_task = pytest.mark.parametrize("wrap", [*WRAPS, pytest.param(lambda work: work, id="directly")])
 
@@ -79,6 +81,8 @@ def stop(work: Work, *, is_handover: bool = False, lost_s: float | None = None) 
 
     async def main() -> float:
         outer, inner = new_body(grace_s=4, is_handover=True), new_body(grace_s=2)
+        asyncio_hooks.install()
+        Jobs("/lock").enter(inner)
         loop = asyncio.get_running_loop()
         loop.call_later(1, outer.cancel if is_handover else lambda: (inner.cancel(), outer.cancel()))
         if lost_s is not None:

@@ -15,6 +15,8 @@ from tests.client.recipes.running import port  # noqa: F401
 from tests.waiting import DEADLINE_S, until
 from zkstore.client import Client, Held, LockLostError
 from zkstore.client.recipes import asyncio_tasks, body, partitioner
+from zkstore.client.recipes.jobs import asyncio_hooks
+from zkstore.client.recipes.jobs.counting import Jobs
 
 
 async def stubborn(work: Work, held: Held | None = None) -> None:
@@ -203,6 +205,8 @@ def time_to_stop(work: Work, *, is_handover: bool = False) -> float:
     """Cancel a body after 1 s, and return when its lock could be released."""
 
     async def main() -> float:
+        asyncio_hooks.install()
+        Jobs("/lock").enter(work)
         with (block := body.new_body(grace_s=2, is_handover=is_handover)):
             asyncio.get_running_loop().call_later(1, block.cancel)
             await work()
@@ -292,6 +296,7 @@ def test_an_anyio_that_hides_its_shields_is_named_and_costs_no_clean_up(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(asyncio_tasks, "sys", SimpleNamespace(modules={}))
+    monkeypatch.setattr(asyncio_tasks, "are_scopes_visible", asyncio_tasks.are_scopes_visible.__wrapped__)
     assert time_to_stop(lambda: cleans_up(lambda: shielded(9, []))) == 10
     assert "cannot see the shields of this release of anyio" in caplog.text
 

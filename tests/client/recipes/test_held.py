@@ -217,14 +217,26 @@ async def test_a_lock_is_acquired_and_released_by_calls(harness: Harness) -> Non
     with pytest.raises(RuntimeError, match="was not acquired"):
         await other.release()
     held.transaction().create("/unfinished")
-    with Log() as log:
+    with pytest.RaisesGroup(pytest.RaisesExc(RuntimeError, match=r"under /lock were dropped: call commit\(\)")):
         async with anyio.create_task_group() as group:
             group.start_soon(lock.release)
-    assert log == ["WARNING writes under /lock were dropped: call commit() before release()"]
     await harness.until_contenders(0)
     assert await harness.admin.exists("/unfinished") is None
     assert await other.acquire(blocking=False)
     await other.release()
+
+
+@both_loops
+async def test_dropped_writes_do_not_hide_an_error_that_is_under_way(harness: Harness) -> None:
+    lock = harness.admin.lock("/lock")
+    with Log() as log, pytest.raises(OSError, match="the work"):
+        held = await lock.acquire()
+        try:
+            held.transaction().create("/unfinished")
+            raise OSError("the work has failed")
+        finally:
+            await lock.release()
+    assert log == ["WARNING writes under /lock were dropped: call commit() before release()"]
 
 
 @both_loops
@@ -258,7 +270,13 @@ def test_threads_acquire_release_and_decorate_too(port: int) -> None:  # noqa: F
         assert pool.submit(lock.acquire, blocking=False).result() is None
         assert isinstance(pool.submit(lock.acquire, timeout_ms=1).exception(), LockTimeoutError)
         held.transaction().create("/unfinished")
-        pool.submit(lock.release).result()
+        assert "were dropped" in str(pool.submit(lock.release).exception())
+        with pytest.raises(OSError, match="the work"):
+            try:
+                lock.acquire().transaction().create("/unfinished")
+                raise OSError("the work has failed")
+            finally:
+                lock.release()
         assert client.exists("/unfinished") is None
         with pytest.raises(RuntimeError, match="was not acquired"):
             lock.release()

@@ -60,7 +60,7 @@ def test_close_gives_up_on_a_call_that_ignores_it_and_warns(
     with member(address, lambda *_: may_end.wait(DEADLINE_S)) as client:
         client.close()
         may_end.set()
-    assert caplog.text.count("partitions [0, 1] of /p still run, so only `held.fence` protects") == 1
+    assert caplog.text.count("partitions [0, 1] of /p still run, so the next member waits") == 1
 
 
 def test_a_call_that_closes_the_client_waits_only_for_the_others(

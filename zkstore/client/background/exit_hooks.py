@@ -1,15 +1,65 @@
-"""Runs a function when the process exits normally, even in worker processes that skip the `atexit` handlers."""
+"""Closes the sessions of the client's threads when the process exits, so that others need not wait for them to expire.
+
+That also works in worker processes that skip the `atexit` handlers.
+"""
 
 import atexit
+import os
 import sys
 import threading
 from collections.abc import Callable
 from functools import cache, partial
+from typing import Final, Protocol
 
 from zkstore.client.background import green
+from zkstore.client.session.frames import CLOSE_S_MAX
+from zkstore.common.system import clock_s
+
+CLEAN_UP_S_MAX: Final = CLOSE_S_MAX + 1
+"""How long a thread that gives up, or a program that exits, waits for a client's thread to clean up."""
 
 
-def call_at_exit(function: Callable[[], None]) -> None:
+class SessionThread(Protocol):
+    """A thread that keeps a session alive."""
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a forked child, and the thread stayed in the parent."""
+
+    def close_at_exit(self) -> None:
+        """Begin to close the session. Keep no claim: only daemon threads are left, which end with the process."""
+
+    def join(self, deadline_s: float) -> None:
+        """Wait for the thread to end, at most until that `clock_s` time."""
+
+
+_running: Final[set[SessionThread]] = set()
+"""A forked child keeps its parent's threads in this set forever.
+
+If their tasks were garbage-collected, the tasks' clean-up code would act on the parent's socket.
+"""
+
+
+def add(thread: SessionThread) -> None:
+    """Close the thread's session when this process exits."""
+    _call_at_exit_of_worker(_close_all, os.getpid())
+    _running.add(thread)
+
+
+def discard(thread: SessionThread) -> None:
+    _running.discard(thread)
+
+
+def _close_all() -> None:
+    deadline_s = clock_s() + CLEAN_UP_S_MAX
+    threads = [thread for thread in _running.copy() if not thread.is_inherited]
+    for thread in threads:
+        thread.close_at_exit()
+    for thread in threads:
+        thread.join(deadline_s)
+
+
+def _call_at_exit(function: Callable[[], None]) -> None:
     """Call `function` at exit, after the program's threads and after any exit handlers that are registered later."""
     atexit.register(function)
     if not green.may_start_daemons():  # Python would wait for the client's thread before it runs `atexit`.
@@ -17,8 +67,8 @@ def call_at_exit(function: Callable[[], None]) -> None:
 
 
 @cache
-def call_at_exit_of_worker(function: Callable[[], None], _pid: int) -> None:
-    """Like `call_at_exit`, for a worker of Celery's prefork pool or of multiprocessing. Call it in the worker.
+def _call_at_exit_of_worker(function: Callable[[], None], _pid: int) -> None:
+    """Like `_call_at_exit`, for a worker of Celery's prefork pool or of multiprocessing. Call it in the worker.
 
     `_pid` is only a key for the cache, so that each process registers once.
     """
@@ -59,3 +109,6 @@ def _after_other_threads(function: Callable[[], None]) -> None:
         threading.Thread(target=call_last, name="zkstore exit").start()
     else:
         function()
+
+
+_call_at_exit(_close_all)

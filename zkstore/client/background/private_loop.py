@@ -1,4 +1,4 @@
-"""The asyncio loop of a blocking client. It is safe across a fork, and uses nothing that is monkey-patched."""
+"""The asyncio loop of a thread of the client. It is safe across a fork, and uses nothing that is monkey-patched."""
 
 import _socket
 import asyncio
@@ -7,7 +7,7 @@ import logging
 import math
 import selectors
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -67,7 +67,7 @@ class _PollSelector(selectors.SelectSelector):
 
 
 class PrivateLoop(asyncio.SelectorEventLoop):
-    """The event loop of a blocking client.
+    """The event loop of a blocking client, or of a session that has outlived its client.
 
     Attributes:
         hub: gevent's or eventlet's scheduler, which runs callbacks and log handlers if threads are greenlets.
@@ -81,6 +81,19 @@ class PrivateLoop(asyncio.SelectorEventLoop):
         except AttributeError:  # Windows has no poll.
             selector = selectors.SelectSelector()
         super().__init__(selector)
+
+    @classmethod
+    def runner(cls) -> Callable[[Callable[[], Awaitable[None]]], None]:
+        """Return a function that runs an async function in a new such loop. That loop logs as the caller's does."""
+        former = asyncio.get_running_loop()
+
+        def run(function: Callable[[], Awaitable[None]]) -> None:
+            loop = cls()
+            if isinstance(former, PrivateLoop):
+                loop.hub = former.hub
+            asyncio.run(function(), loop_factory=lambda: loop)
+
+        return run
 
     def time(self) -> float:
         """Read a clock that freezegun does not patch, so that the client still pings in a test that freezes time."""

@@ -126,6 +126,9 @@ class Claim:
                 except Exception as error:  # noqa: BLE001 - the user's task raises it
                     self._fail(error)
                 self.decided.set()
+                while self._is_wanted and self.held is not None:  # A lost holder withdraws when its work has ended.
+                    self._woken = anyio.Event()
+                    await self._woken.wait()
                 await self._leave()
             if self.held is not None:
                 self.held._lose_with_session()

@@ -1,13 +1,17 @@
 """The handle that a lock's holder gets: its fencing token, its remaining time, and guarded transactions."""
 
 import logging
+from collections.abc import Awaitable, Callable
+from functools import partial
 
 import anyio
 
 from zkstore.client.recipes.base import seconds_of
-from zkstore.client.recipes.body import Body, new_body
+from zkstore.client.recipes.body import new_body
 from zkstore.client.recipes.contenders import Contender, read_contenders
 from zkstore.client.recipes.guarded_commit import GuardedCommits
+from zkstore.client.recipes.jobs.counting import Jobs
+from zkstore.client.recipes.jobs.session_jobs import SessionJobs
 from zkstore.client.recipes.protected import why_gone
 from zkstore.client.reply_errors import error_for
 from zkstore.client.session_lease import SessionLease
@@ -41,17 +45,19 @@ class Held:
         self.fence = fence
         self._lease = term
         self._body = new_body(f"the former holder of {path}")  # the user's block, which a loss of the lock cancels
-        self._handover: Body | None = None  # a block around the lock, whose cancellation passes the lock on
+        self._jobs = Jobs(znode)
+        self._session_jobs = SessionJobs.of(term)
         self._over = anyio.Event()
         self._loss = ""  # why the lock was lost; empty until then
         self._is_loss_known = False  # Whether the loop has handled the loss. Any thread may set `_loss`.
         self._is_released = False
+        self._is_outlived = False  # whether a job in a thread has outlived the block
         self._uncommitted: dict[GuardedTransaction, None] = {}  # an ordered set
         self._commits = GuardedCommits(term.client, path, znode, acl)
         self._commits_in_doubt = 0  # how many transactions were sent without a known outcome
 
     def __repr__(self) -> str:
-        if self.is_lost:
+        if self._was_lost:
             state = "lost"
         elif self._is_released:
             state = "released"
@@ -61,7 +67,14 @@ class Held:
 
     @property
     def is_lost(self) -> bool:
-        """Whether the lock was lost before you released it. It reads the clock, so it is correct even after a pause."""
+        """Whether the lock was lost before you released it. It reads the clock, so it is correct even after a pause.
+
+        It is also true once the block has ended while one of its jobs still runs in a thread, which should then return.
+        """
+        return self._was_lost or self._is_outlived
+
+    @property
+    def _was_lost(self) -> bool:
         if not self._loss and not self._is_released and self._lease.is_over:
             self._loss = why_gone(self._lease)  # Any thread may get here, so only the event loop cancels the body.
         return bool(self._loss)
@@ -80,7 +93,7 @@ class Held:
 
         Call it during long work that has no `await`, where a cancellation cannot reach you.
         """
-        if self.is_lost:
+        if self._was_lost:
             self._body.note_error()
             raise self._error()
         if self._is_released:
@@ -142,13 +155,42 @@ class Held:
             self._lose(why_gone(self._lease))
 
     def _lose_with_znode(self) -> None:
+        self._jobs.give_up()
         self._lose(f"its znode {self.znode} was deleted")
 
-    def _release(self) -> None:
+    def _begin(self, *, has_block: bool) -> None:
+        """Count the jobs that the caller gives to threads, until `_end`."""
+        self._jobs.has_block = has_block
+        self._jobs.enter(self)
+        self._session_jobs.claims.add(self._jobs)
+
+    async def _end(self, withdraw: Callable[[], Awaitable[object]]) -> None:
+        """End the block, and call `withdraw`: now, or in the background once the block's jobs have returned."""
         if self._lease.is_over:
             self._lose_with_session()
         self._is_released = True
+        self._jobs.is_interrupted |= self._was_lost
+        self._jobs.leave(self)
+        self._is_outlived = self._jobs.are_running
         self._over.set()
+        if not self._jobs.need_claim:
+            self._session_jobs.claims.discard(self._jobs)
+            await withdraw()
+        elif not self._lease.is_over:
+            self._lease._session.spawn(partial(self._after_jobs, withdraw), is_vital=False)
+
+    async def _after_jobs(self, withdraw: Callable[[], Awaitable[object]]) -> None:
+        with anyio.CancelScope() as waiting:
+            undo = self._lease.on_end(waiting.cancel)
+            try:
+                await self._jobs.wait()
+            finally:
+                undo()
+                if self._lease.is_over and not self._lease._is_closed:
+                    self._jobs.warn_of_lost_session()
+        if not self._jobs.need_claim:
+            self._session_jobs.claims.discard(self._jobs)
+            await withdraw()
 
     def _error(self) -> LockLostError:
         error = LockLostError(f"lost the lock {self.path} (fence {self.fence}): {self._loss}")

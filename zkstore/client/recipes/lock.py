@@ -144,7 +144,8 @@ class Lock(AsyncOnly, RecipeBase):
     async def release(self) -> None:
         """Release the lock that `acquire` took, from any task. Raises LockLostError if it was lost meanwhile.
 
-        It cannot know whether your work succeeded, so it does not commit pending writes of `held.transaction()`.
+        It cannot know whether your work succeeded, so it does not commit pending writes of `held.transaction()`. If
+        there are any, it raises RuntimeError after the release, unless another exception is under way.
         """
         await self._pop_turn(self._acquired).__aexit__(None, None, None)
 
@@ -224,6 +225,7 @@ class Lock(AsyncOnly, RecipeBase):
         key = (self._client, self.path, owner)
         claim, held = await self._acquire(_holdings.get(key, []), timeout_ms)
         _holdings.setdefault(key, []).append(self)
+        held._begin(has_block=commits)
         try:
             if _losses.get(self._client, {}).pop(self.path, False):
                 _log.info("got the lock %s again (fence %d)", self.path, held.fence)
@@ -239,19 +241,27 @@ class Lock(AsyncOnly, RecipeBase):
                 raise
             raise held._error() from error
         finally:
-            held._release()
             _holdings[key].remove(self)
             if not _holdings[key]:
                 del _holdings[key]
             if held.is_lost:
                 self._note_loss()
-            await self._withdraw_after_threads(claim, held)
-        if held.is_lost:
+            await held._end(partial(self._withdraw, claim))
+        if held._was_lost:
             raise held._error()
         if held._uncommitted:
-            _log.warning("writes under %s were dropped: call commit() before release()", self.path)
+            self._report_dropped_writes(held, has_block=commits)
         if claim.error is not None:
             raise claim.error
+
+    def _report_dropped_writes(self, held: Held, *, has_block: bool) -> None:
+        if has_block:  # Another thread has added them after the block's commit.
+            _log.warning("writes under %s were dropped: add them inside its block", self.path)
+            return
+        text = f"writes under {self.path} were dropped: call commit() before release()"
+        if not held._jobs.is_interrupted:
+            raise RuntimeError(text)
+        _log.warning("%s", text)  # An error would hide the one that is under way.
 
     def _note_loss(self) -> None:
         paths = _losses.setdefault(self._client, {})
@@ -307,22 +317,6 @@ class Lock(AsyncOnly, RecipeBase):
             f"you hold {self.path} already, and would wait for yourself; "
             "locks are not reentrant, so pass `held` to the code that needs it"
         )
-
-    async def _withdraw_after_threads(self, claim: Claim, held: Held) -> None:
-        """Release the lock, but not before the threads that a handover has left running."""
-        threads = None if held._handover is None else held._handover.abandoned
-        if threads is None or not threads.are_running:
-            await self._withdraw(claim)
-            return
-
-        async def withdraw() -> None:
-            try:
-                await threads.wait(claim.finished)
-            finally:
-                claim.withdraw()
-
-        # A thread may never return, and must not keep a program that was told to stop from closing its client.
-        self._client.in_background(withdraw)
 
     async def _withdraw(self, claim: Claim) -> None:
         claim.withdraw()
@@ -410,7 +404,7 @@ class Election(Lock):
                 async with self as held:
                     return await function(held)
             except LockLostError:
-                if held is None or not held.is_lost:
+                if held is None or not held._was_lost:
                     raise  # The error comes from another lock.
 
 

@@ -117,7 +117,7 @@ class Partitioner(RecipeBase):
             await client.partitioner("/shards", ["eu", "us", "asia"]).run(consume)
 
         Each call runs in its own task. It is cancelled when its partition is reassigned, and the next member gets the
-        partition once the call has ended, and any thread that it awaited has returned. It is also cancelled when the
+        partition once the call has ended, and its jobs in threads have returned. It is also cancelled when the
         session is lost; then you join again, and only `held.fence` protects the next member. If a call returns, you
         keep its partition. If one raises, the others are cancelled and `run` raises that error.
         """
@@ -163,12 +163,12 @@ class Partitioner(RecipeBase):
         async def work(held: Held) -> None:
             nonlocal latest
             latest = held
-            held._handover = body
             await function(partition, held)
             held.check()  # The function may have caught its cancellation, and returned.
             if not body.cancel_called:
                 await held._commit_the_rest()
                 await anyio.sleep_forever()
+            held._jobs.is_interrupted = True
 
         async def hold() -> None:
             try:

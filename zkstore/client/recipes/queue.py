@@ -143,7 +143,7 @@ class QueueItem(Held):
         """
         if delay_ms is not None:
             _check_delay("delay_ms", delay_ms)
-        if self._is_released and not self.is_lost:
+        if self._is_released and not self._was_lost:
             raise RuntimeError(f"the block of {self.id} has ended; call requeue() inside it")
         self._is_requeued = True
         self._requeue_ms = delay_ms
@@ -253,6 +253,7 @@ class Queue(QueueBase):
     async def _take(self, limit_s: float) -> AsyncIterator[QueueItem]:
         attempt, item = await self._wait_for_item(limit_s)
         undo = attempt.lease.on_end(item._lose_with_session)
+        item._begin(has_block=True)
         try:
             self._client.in_background(partial(attempt.guard, item))
             with attempt.lease.relied_on():
@@ -270,9 +271,8 @@ class Queue(QueueBase):
             raise item._error() from error
         finally:
             undo()
-            item._release()
-            await attempt.end()
-        if not attempt.is_finished and (item.is_lost or not item._is_requeued):
+            await item._end(attempt.end)
+        if not attempt.is_finished and (item._was_lost or not item._is_requeued):
             raise item._error()
         if attempt.is_finished and item._uncommitted:
             _log.warning("writes for %s of the queue %s were dropped: add them inside its block", item.id, self.path)
@@ -460,6 +460,7 @@ class _TakeAttempt:
             item._lose(f"{error.path} was deleted or changed")
             return
         self.is_finished = True
+        item._jobs.give_up()  # A finished item has no next holder.
         if kept_with is not None:
             self._queue._client.in_background(partial(delete_if_exists, self._ops, item.znode))
 

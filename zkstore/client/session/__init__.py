@@ -5,6 +5,7 @@ connector      keeps a session connected: dials, does the handshake, and tries a
 exchange       sends a session's requests on one connection, and handles the replies
 timers         a session's pings, no-op writes and timeouts
 interfaces     what a session needs from its connector and its timers
+claims         what a session asks its locks and queue items before it closes
 state_channels tells the user of each new state
 deadline       the time until which no server can have expired the session
 ping_thread    keeps the session alive while the event loop is blocked

@@ -13,6 +13,7 @@ import anyio
 
 from zkstore.client.connect_string import Address
 from zkstore.client.session import sasl_login
+from zkstore.client.session.claims import SessionClaims, is_left_to
 from zkstore.client.session.connection import (
     CLOSED_BY_SERVER,
     Connection,
@@ -75,6 +76,7 @@ class Connector:
         self._was_behind = False  # whether `_end_if_behind` has seen a refusal since the last connection
         # the handshake for an abandoned session that a server may still have
         self._abandoned: ConnectRequest | None = None
+        self._abandoned_claims: SessionClaims | None = None
 
     def start(self) -> None:
         """Start the task that connects."""
@@ -89,8 +91,16 @@ class Connector:
     def forget_session(self, *, may_live: bool) -> None:
         """Ask for a new session from now on. If the old one `may_live` on the servers, it is closed first."""
         if may_live and self._seen_writable:
-            self._abandoned = self._connect_request()
+            self._abandoned = self.connect_request()
+            self._abandoned_claims = self._session.claims
         self._seen_writable = False
+
+    def resume(self, handshake: ConnectRequest) -> None:
+        """Before the start: continue the session of another connector, whose next handshake would be this one."""
+        self._session.session_id = handshake.session_id
+        self._session.last_zxid = handshake.last_zxid_seen
+        self._password = handshake.password or b""
+        self._seen_writable = True
 
     def disconnect(self, why: str) -> None:
         """Disconnect from the server. Nothing more is sent to it or accepted from it."""
@@ -115,7 +125,8 @@ class Connector:
                     session.outage_log.not_connected(session.failure)
                 await anyio.sleep(self._pause_s(failures))
         except anyio.get_cancelled_exc_class():
-            session.end_closed()  # The loop may be cancelling all its tasks. Nobody must be left waiting for this one.
+            # The loop may be cancelling all its tasks. Nobody must be left waiting for this one.
+            await session.end_with_loop()
             raise
 
     def _pause_s(self, failures: int) -> float:
@@ -162,7 +173,7 @@ class Connector:
                 connection = ServerConnection(stream)
                 sent_s = session.loop.now()
                 try:
-                    response, rest = await shake_hands(connection, self._connect_request())
+                    response, rest = await shake_hands(connection, self.connect_request())
                 except ConnectionLossError:
                     await self._end_if_behind(dial, address)
                     raise
@@ -208,7 +219,7 @@ class Connector:
         if life is None or life.failure is not None or life.time_left_s or not seen_zxid or not self._seen_writable:
             return
         async with aclosing(ServerConnection(await dial(address))) as connection:
-            response, _ = await shake_hands(connection, self._connect_request(seen_zxid=0))
+            response, _ = await shake_hands(connection, self.connect_request(seen_zxid=0))
         # A single refusal may be a coincidence: the server may have started serving between the two handshakes.
         was_behind = self._was_behind
         self._was_behind = True
@@ -219,14 +230,15 @@ class Connector:
 
     async def _close_abandoned(self, dial: StreamDialler, address: Address) -> None:
         """Close the abandoned session on the server, so that others need not wait for its ephemerals to expire."""
-        if self._abandoned is None:
+        handshake, claims = self._abandoned, self._abandoned_claims
+        if handshake is None:
             return
         connection = ServerConnection(await dial(address))
         try:
-            response, _ = await shake_hands(connection, self._abandoned)
+            response, _ = await shake_hands(connection, handshake)
             # Try only once, because each handshake restarts the session's timeout.
-            self._abandoned = None
-            if response.timeout_ms > 0:
+            self._abandoned = self._abandoned_claims = None
+            if response.timeout_ms > 0 and not await is_left_to(claims, handshake):
                 await sasl_login.log_in_first(connection, self._session.identities, address.host)
                 await connection.close_session()
         except ConnectionLossError:
@@ -236,7 +248,7 @@ class Connector:
         finally:
             await connection.aclose()
 
-    def _connect_request(self, seen_zxid: int | None = None) -> ConnectRequest:
+    def connect_request(self, seen_zxid: int | None = None) -> ConnectRequest:
         # A session that only read-only servers know cannot be resumed.
         known = self._session.session_id if self._seen_writable else 0
         password = self._password if self._seen_writable else bytes(PASSWORD_BYTES)
@@ -270,8 +282,7 @@ class Connector:
         except anyio.get_cancelled_exc_class():
             # The loop is shutting down and cancels all its tasks, so no other task can close the session.
             is_loop_ending = session.server is not None and not session.has_ended
-            if is_loop_ending and not stream.is_within_frame:
-                session.end_closed()
+            if is_loop_ending and await session.end_with_loop() and not stream.is_within_frame:
                 with anyio.move_on_after(CLOSE_S_MAX, shield=True), suppress(ProtocolError):
                     await stream.close_session()
             raise

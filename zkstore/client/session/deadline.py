@@ -24,6 +24,7 @@ from threading import Lock
 from typing import Final, NamedTuple
 lazy import logging
 
+from zkstore.client.session.claims import SessionClaims
 from zkstore.errors import NoAuthError, SessionExpiredError, SessionMovedError
 from zkstore.model.integers import hex_text
 from zkstore.protocol import jute
@@ -147,6 +148,7 @@ class SessionLifetime:
         self.now = now
         self.failure: Callable[[], Exception] | None = None
         self.callbacks: dict[object, Callable[[], object]] = {}
+        self.claims: SessionClaims | None = None  # from its first lock or queue item on
 
     @property
     def time_left_s(self) -> float:

@@ -4,6 +4,7 @@ from typing import Protocol
 
 from zkstore.client.connect_string import Address
 from zkstore.client.session.connection import Call, Connection
+from zkstore.protocol.records import ConnectRequest
 
 
 class SessionConnector(Protocol):
@@ -16,6 +17,8 @@ class SessionConnector(Protocol):
     def failure_summary(self) -> str: ...
     def forget_session(self, *, may_live: bool) -> None: ...
     def disconnect(self, why: str) -> None: ...
+    def connect_request(self) -> ConnectRequest: ...
+    def resume(self, handshake: ConnectRequest) -> None: ...
 
 
 class SessionTimers(Protocol):

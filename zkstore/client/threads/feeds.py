@@ -9,9 +9,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, Self
 
+from zkstore.client.background.exit_hooks import CLEAN_UP_S_MAX
 from zkstore.client.loops import Mailbox
 from zkstore.client.threads.callbacks import CallbackQueue, call_back, check_callback
-from zkstore.client.threads.loop import CLEAN_UP_S_MAX, KeepAlive, LoopJob, LoopThread
+from zkstore.client.threads.loop import KeepAlive, LoopJob, LoopThread
 from zkstore.client.threads.waiting import Mutex, ThreadNotifier, deadline_in, time_limit
 from zkstore.client.watch_table import WatchEvent
 from zkstore.errors import ClientError, SessionLostError, WatchOverflowError

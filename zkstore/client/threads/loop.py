@@ -17,9 +17,9 @@ from typing import Any, Final, Protocol
 import anyio
 
 from zkstore.client.background import exit_hooks, green
+from zkstore.client.background.exit_hooks import CLEAN_UP_S_MAX
 from zkstore.client.background.private_loop import PrivateLoop
 from zkstore.client.client import Client
-from zkstore.client.session.frames import CLOSE_S_MAX
 from zkstore.client.threads.callbacks import CallbackQueue
 from zkstore.client.threads.waiting import ThreadLatch, deadline_in, seconds_until
 from zkstore.client.threads.wording import error_for_threads
@@ -27,9 +27,6 @@ from zkstore.client.watch_table import EventReceiver
 from zkstore.common.system import clock_s
 from zkstore.errors import LockLostError, SessionLostError
 from zkstore.model.integers import hex_text
-
-CLEAN_UP_S_MAX: Final = CLOSE_S_MAX + 1
-"""How long a thread that gives up, or a program that exits, waits for the loop to clean up."""
 
 _LOCAL_CALL_S_MIN: Final = 1.0
 """The minimum time that the loop gets for a call that needs no server, even if the caller's time limit has passed."""
@@ -41,13 +38,6 @@ _CLOSED: Final = "the client is closed"
 
 
 log = logging.getLogger("zkstore.client")
-
-_running: set[LoopThread] = set()
-"""The loops whose threads are running. They are closed when the process exits.
-
-A forked child keeps its parent's loops in this set forever. If their tasks were garbage-collected, the tasks' clean-up
-code would act on the parent's socket.
-"""
 
 
 def _clean_up_deadline() -> float:
@@ -177,8 +167,7 @@ class LoopThread:
         self._loop = PrivateLoop()
         self._pid = os.getpid()
         self.opened_at_s = clock_s()
-        exit_hooks.call_at_exit_of_worker(_close_all, self._pid)
-        _running.add(self)
+        exit_hooks.add(self)
         try:
             self._thread = green.start_native_thread(self._run, "zkstore client")
         except RuntimeError:
@@ -189,7 +178,7 @@ class LoopThread:
             self._root.enter(deadline)
         except BaseException:
             self._root.ask_to_leave(is_failed=True)
-            self._join(_clean_up_deadline())
+            self.join(_clean_up_deadline())
             raise
 
     def close(self) -> None:
@@ -206,13 +195,18 @@ class LoopThread:
         finally:
             self._root.ask_to_leave(is_failed=not self._root.is_entered)
         if may_wait:
-            self._join(clock_s() + CLEAN_UP_S_MAX)
+            self.join(clock_s() + CLEAN_UP_S_MAX)
 
-    def _join(self, deadline: float) -> None:
-        if self._gone.wait(deadline) and self._thread is not None and not green.is_patched("_thread"):
-            self._thread.join(seconds_until(deadline))
-            self.callbacks.join_if_idle(deadline)
-            self.state_callbacks.join_if_idle(deadline)
+    def close_at_exit(self) -> None:
+        assert self._root is not None
+        self.client._session.give_up_claims()
+        self._root.ask_to_leave(is_failed=True)
+
+    def join(self, deadline_s: float) -> None:
+        if self._gone.wait(deadline_s) and self._thread is not None and not green.is_patched("_thread"):
+            self._thread.join(seconds_until(deadline_s))
+            self.callbacks.join_if_idle(deadline_s)
+            self.state_callbacks.join_if_idle(deadline_s)
 
     def _close_dropped(self) -> None:
         if self._root is not None and not self._root.is_leaving:
@@ -247,7 +241,7 @@ class LoopThread:
         self.begin_jobs()
         self.callbacks.close()
         self.state_callbacks.close()
-        _running.discard(self)
+        exit_hooks.discard(self)
         self._gone.set()
 
     async def _serve(self, root: OpenBlock[Any]) -> None:
@@ -385,6 +379,7 @@ class OpenBlock[T]:
         body_over: set once the block's body has ended, also if the manager cancelled it, as a lost lock does.
         unattended: the name under which a failure to enter the block is logged. It is empty while a thread waits to
             enter, because that thread gets the error instead.
+        on_leave: called in the thread that leaves the block or gives it up, perhaps more than once.
     """
 
     def __init__(self, loop: LoopThread, manager: AbstractAsyncContextManager[T], *, keeps_client: bool = True) -> None:
@@ -393,6 +388,7 @@ class OpenBlock[T]:
         self.is_entered = False
         self.is_leaving = False
         self.unattended = ""
+        self.on_leave: Callable[[], None] = lambda: None
         self.settled = ThreadLatch()
         self.body_over = ThreadLatch()
         self.ended = asyncio.Event()
@@ -459,6 +455,7 @@ class OpenBlock[T]:
                 self._scope.cancel()
 
         self.is_leaving = True
+        self.on_leave()
         self.loop.soon(in_loop)
 
     async def _hold(self) -> None:
@@ -487,17 +484,3 @@ class OpenBlock[T]:
     def _settle(self) -> None:
         self._settled.set()
         self.settled.set()
-
-
-def _close_all() -> None:
-    """Close the sessions that are still open, so that others need not wait for them to expire."""
-    deadline = clock_s() + CLEAN_UP_S_MAX
-    loops = [loop for loop in list(_running) if not loop.is_inherited]
-    for loop in loops:
-        assert loop._root is not None
-        loop._root.ask_to_leave(is_failed=True)
-    for loop in loops:
-        loop._join(deadline)
-
-
-exit_hooks.call_at_exit(_close_all)

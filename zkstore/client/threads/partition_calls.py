@@ -67,8 +67,8 @@ class PartitionCalls:
         """After `stop`, wait for the calls. Warn of those that still run when their time is up."""
         if late := [call.partition for call in self._calls.copy() if not call.settled.wait(self._deadline)]:
             log.warning(
-                "closing the client while the calls for the partitions %r of %s still run, so only `held.fence`"
-                " protects the next member; let each call return once `held.is_lost` is true",
+                "closing the client while the calls for the partitions %r of %s still run, so the next member"
+                " waits for them, or for this process to end; let each call return once `held.is_lost` is true",
                 sorted(late, key=str),
                 self._partitioner.path,
             )
@@ -105,14 +105,17 @@ class PartitionCalls:
                 raise
             finally:
                 self._calls.discard(call)
+                held._jobs.leave(call)
                 call.settled.set()
                 self._loop.soon(ended.set)
 
         self._calls.add(call)
+        held._jobs.enter(call)
         try:
             in_thread(run_call)
         except RuntimeError:  # No thread could be started.
             self._calls.discard(call)
+            held._jobs.leave(call)
             raise
         try:
             await ended.wait()

@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
+from zkstore.client.background.exit_hooks import CLEAN_UP_S_MAX
 from zkstore.client.recipes.barrier import Barrier, DoubleBarrier
-from zkstore.client.threads.loop import CLEAN_UP_S_MAX
 from zkstore.client.threads.wrappers import (
     BlockingWrapper,
     Forwarded,

@@ -4,8 +4,9 @@ import inspect
 import threading
 from collections.abc import Callable
 from contextvars import ContextVar
-from functools import wraps
+from functools import partial, wraps
 from typing import (
+    Any,
     Final,
     Literal,
     NoReturn,
@@ -71,6 +72,10 @@ class BlockingHeld(BlockingWrapper[Held]):
         return self._loop_thread.is_inherited or self._object.is_lost
 
     @property
+    def _was_lost(self) -> bool:
+        return self._loop_thread.is_inherited or self._object._was_lost
+
+    @property
     def time_left_s(self) -> float:
         """How long the lock stays yours if no server answers again; 0 once it is lost or released."""
         return 0.0 if self._loop_thread.is_inherited else self._object.time_left_s
@@ -128,6 +133,7 @@ class BlockingLock(ContextWrapper[Lock]):
         return self._enter(self._inner.held_by(_current_owner()), self._held)
 
     def _held(self, held: Held, block: OpenBlock[Held]) -> BlockingHeld:
+        keep_for_this_thread(held, block)
         return BlockingHeld(self._loop, held, block.body_over)
 
     @overload
@@ -178,6 +184,14 @@ class BlockingLock(ContextWrapper[Lock]):
         return locked
 
 
+def keep_for_this_thread(held: Held, block: OpenBlock[Any]) -> None:
+    """Keep the claim until this thread has left `block`, even if the client is closed meanwhile."""
+    block.on_leave = partial(held._jobs.leave, block)
+    held._jobs.enter(block)
+    if held._lease._is_closed:  # `close` may have looked before this thread had entered.
+        raise SessionLostError("the client is closed")
+
+
 def _current_owner() -> object:
     """Return the identity that is used to detect a caller that takes its own lock again.
 
@@ -220,5 +234,5 @@ class BlockingElection(BlockingLock):
                 with self as held:
                     return function(held)
             except LockLostError, SessionLostError, ConnectionLossError:
-                if held is None or not held.is_lost:
+                if held is None or not held._was_lost:
                     raise

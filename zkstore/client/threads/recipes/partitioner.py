@@ -30,8 +30,8 @@ class BlockingPartitioner(BlockingWrapper[Partitioner]):
         When a partition is reassigned, `held` counts as lost. `function` must then end, for example after
         `held.check()` or `held.wait_lost()`, and the next member waits for that. `run` ends only by an error, Ctrl-C, a
         time limit or the client's `close()`. After Ctrl-C, `sys.exit()` in a signal handler, or a time limit, `run`
-        waits up to 10 s for the calls to end, and so does `close()`. A call that still runs when the client closes is
-        like a paused holder: only `held.fence` protects the next member.
+        waits for the calls to end, as `close()` does. A call that runs longer keeps its partition
+        until it returns, or the process ends.
         """
         check_callback(function)
         loop = self._loop

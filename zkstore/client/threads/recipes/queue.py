@@ -3,7 +3,8 @@
 from contextlib import AbstractAsyncContextManager
 
 from zkstore.client.recipes.queue import Queue, QueueItem
-from zkstore.client.threads.recipes.lock import BlockingHeld
+from zkstore.client.threads.loop import OpenBlock
+from zkstore.client.threads.recipes.lock import BlockingHeld, keep_for_this_thread
 from zkstore.client.threads.wrappers import (
     BlockingWrapper,
     ContextWrapper,
@@ -25,7 +26,11 @@ class BlockingQueueItem(BlockingHeld):
 
 class _BlockingTake(ContextWrapper[AbstractAsyncContextManager[QueueItem]]):
     def __enter__(self) -> BlockingQueueItem:
-        return self._enter(self._inner, lambda item, block: BlockingQueueItem(self._loop, item, block.body_over))
+        return self._enter(self._inner, self._item)
+
+    def _item(self, item: QueueItem, block: OpenBlock[QueueItem]) -> BlockingQueueItem:
+        keep_for_this_thread(item, block)
+        return BlockingQueueItem(self._loop, item, block.body_over)
 
     def _note_failure(self, value: QueueItem, error: BaseException) -> None:
         value._fail(error)

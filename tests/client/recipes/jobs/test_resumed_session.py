@@ -1,0 +1,261 @@
+"""A session outlives its client for the claims under which something still works."""
+
+import asyncio
+import subprocess
+import sys
+import textwrap
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import anyio
+import anyio.to_thread
+import pytest
+
+from tests.authority import Authority
+from tests.client.recipes.harness import cut
+from tests.client.recipes.jobs.claims import Job, any_claim, job, lock  # noqa: F401
+from tests.waiting import DEADLINE_MS, DEADLINE_S, until, wait_until
+from zkstore.client import Client, Held, connect, connect_blocking, dial_tls
+from zkstore.client.recipes import partitioner
+from zkstore.errors import LockLostError, SessionLostError
+from zkstore.testing.ports import HeldPort
+from zkstore.testing.proxy import Proxy
+from zkstore.testing.servers import Ensemble, Server
+
+# ruff: noqa: F811
+
+
+@pytest.fixture(scope="module")
+def shared_server() -> Iterator[Server]:
+    with Server(tick_ms=100, session_timeout_ms_max=4 * DEADLINE_MS) as server:
+        yield server
+
+
+@pytest.fixture
+def server(shared_server: Server, job: Job) -> Iterator[Server]:
+    """No session may be left at the end, and none has had the time to expire."""
+    yield shared_server
+    job.may_return.set()
+    wait_until(lambda: not shared_server.sessions)
+    with connect_blocking(shared_server.address) as client:
+        if client.exists("/claim"):
+            client.delete("/claim", recursive=True)
+
+
+def lasting(address: str, **options: object) -> Client:
+    return connect(address, timeout_ms=4 * DEADLINE_MS, **options)
+
+
+async def close_during(job: Job, client: Client, claim: Callable = lock) -> None:
+    """Close the client while the job runs under a claim."""
+
+    async def hold() -> None:
+        with suppress(LockLostError, SessionLostError):
+            await claim(client, partial(anyio.to_thread.run_sync, job, abandon_on_cancel=True))
+
+    async with client, anyio.create_task_group() as tasks:
+        await client.create("/announced", ephemeral=True)
+        tasks.start_soon(hold)
+        await job.has_begun()
+        await client.close()
+        tasks.cancel_scope.cancel()
+
+
+@any_claim
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+def test_close_returns_and_deletes_all_but_the_claim_which_outlives_the_loop(
+    server: Server, job: Job, claim: Callable, backend: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(partitioner, "HANDOVER_S", 0.05)
+
+    async def check() -> None:
+        async with lasting(server.address) as other:
+            await until(partial(is_gone, other, "/announced"))
+            assert job.held.is_lost
+            assert await job.keeps_claim(other)
+            await job.return_and_lose_claim(other)
+
+    anyio.run(close_during, job, lasting(server.address), claim, backend=backend)
+    anyio.run(check)
+
+
+async def is_gone(client: Client, path: str) -> bool:
+    return await client.exists(path) is None
+
+
+def test_a_loop_that_ends_with_an_open_client_keeps_the_claim(server: Server, job: Job) -> None:
+    async def leave_it_running() -> None:
+        client = await lasting(server.address).open()
+        work = partial(asyncio.get_running_loop().run_in_executor, pool, job)
+        tasks.append(asyncio.create_task(lock(client, work)))
+        await job.has_begun()
+
+    async def check() -> None:
+        async with lasting(server.address) as other:
+            assert await job.keeps_claim(other)
+            await job.return_and_lose_claim(other)
+
+    tasks = []
+    with ThreadPoolExecutor() as pool:
+        asyncio.run(leave_it_running())
+        asyncio.run(check())
+
+
+def test_without_a_job_close_opens_no_other_connection(server: Server) -> None:
+    async def main() -> None:
+        holds = asyncio.Event()
+
+        async def work(_: Held) -> None:
+            holds.set()
+            await anyio.sleep_forever()
+
+        async with lasting(server.address) as client:
+            holder = asyncio.create_task(lock(client, work))
+            await holds.wait()
+        assert not server.sessions
+        assert "zkstore claims" not in {thread.name for thread in set(threading.enumerate()) - before}
+        with pytest.raises(LockLostError):
+            await holder
+
+    before = set(threading.enumerate())
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_queue", [False, True])
+def test_a_blocking_close_keeps_the_claim_of_a_thread_in_its_block(server: Server, job: Job, is_queue: bool) -> None:
+    def hold() -> None:
+        with client.queue("/claim").take() if is_queue else client.lock("/claim") as held:
+            job(held)
+
+    async def check() -> None:
+        async with lasting(server.address) as other:
+            assert await job.keeps_claim(other)
+            await job.return_and_lose_claim(other)
+
+    with ThreadPoolExecutor() as pool:
+        with connect_blocking(server.address, timeout_ms=4 * DEADLINE_MS) as client:
+            if is_queue:
+                client.queue("/claim").put(b"")
+            holder = pool.submit(hold)
+            wait_until(lambda: job.held)
+        asyncio.run(check())
+    assert isinstance(holder.exception(), LockLostError)
+
+
+def test_close_releases_an_acquired_lock_without_a_job(server: Server) -> None:
+    with connect_blocking(server.address, timeout_ms=4 * DEADLINE_MS) as client:
+        client.lock("/claim").acquire()
+    assert not server.sessions
+
+
+@pytest.mark.parametrize("ending", ["pass", "client.close()", "atexit.register(client.close)"])
+@pytest.mark.parametrize("patch", ["pass", "from gevent import monkey; monkey.patch_all()"])
+def test_a_daemon_thread_in_its_block_keeps_nothing_after_the_exit(server: Server, ending: str, patch: str) -> None:
+    program = f"""
+        {patch}
+        import atexit, threading
+        from zkstore.client import connect_blocking
+
+        client = connect_blocking({server.address!r}, timeout_ms={4 * DEADLINE_MS}).open()
+        holds = threading.Event()
+
+        def hold():
+            with client.lock("/claim"):
+                holds.set()
+                threading.Event().wait()
+
+        threading.Thread(target=hold, daemon=True).start()
+        holds.wait()
+        {ending}
+    """
+    ended = subprocess.run([sys.executable, "-c", textwrap.dedent(program)], capture_output=True, timeout=DEADLINE_S)
+    assert (ended.returncode, ended.stderr) == (0, b"")
+    wait_until(lambda: not server.sessions)
+
+
+def test_a_session_that_was_given_up_is_kept_for_its_job_if_the_servers_still_have_it(job: Job, tmp_path: Path) -> None:
+    async def main() -> None:
+        async with connect(server.address, timeout_ms=DEADLINE_MS) as client, lasting(server.address) as other:
+            holder = asyncio.create_task(lock(client, partial(asyncio.to_thread, job)))
+            await job.has_begun()
+            former = client.session_id
+            client._session.expire("was given up", may_live=True)
+            with pytest.raises(LockLostError):
+                await holder
+            await until(lambda: client.state.is_connected)
+            assert client.session_id != former
+            assert await job.keeps_claim(other)
+            await job.return_and_lose_claim(other)
+
+    with Server(tmp_path, session_timeout_ms_max=4 * DEADLINE_MS) as server:
+        asyncio.run(main())
+        wait_until(lambda: not server.sessions)
+
+
+def test_a_close_without_a_connection_keeps_the_claim_once_there_is_one(server: Server, job: Job) -> None:
+    async def main() -> None:
+        async with lasting(server.address) as other:
+            async with lasting(proxy.address) as client:
+                await client.create("/announced", ephemeral=True)
+                holder = asyncio.create_task(lock(client, partial(asyncio.to_thread, job)))
+                await job.has_begun()
+                cut(proxy)
+                await until(lambda: not client.state.is_connected)
+            await asyncio.gather(holder, return_exceptions=True)
+            proxy.is_down = False
+            await until(partial(is_gone, other, "/announced"))
+            assert await job.keeps_claim(other)
+            await job.return_and_lose_claim(other)
+
+    with Proxy(server.address) as proxy:
+        asyncio.run(main())
+        wait_until(lambda: not server.sessions)
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+@pytest.mark.parametrize("ping_thread", [False, True])
+def test_the_session_is_resumed_with_its_certificate_and_its_login(
+    job: Job, tmp_path: Path, backend: str, ping_thread: bool
+) -> None:
+    authority, port = Authority(tmp_path), HeldPort()
+    (tmp_path / "users").write_text("bob = builder\n")
+    settings = {"tls_certificate_file": authority.server_file, "tls_ca_file": authority.ca_file}
+    secure = {"secure_client_host": "127.0.0.1", "secure_client_port": port.number}
+    dial = dial_tls(authority.client_context(authority.client("bob")))
+    new_client = partial(lasting, f"localhost:{port.number}", dial=dial, auth=[("sasl", b"bob:builder")])
+
+    async def main() -> None:
+        async with new_client() as other:
+            await other.set_acl("/", [(31, "sasl", "bob")])
+            await close_during(job, new_client(ping_thread=ping_thread))
+            await until(partial(is_gone, other, "/announced"))
+            assert await job.keeps_claim(other)
+            await job.return_and_lose_claim(other)
+
+    with Server(tmp_path / "data", sasl_users_file=tmp_path / "users", **settings, **secure) as server:
+        anyio.run(main, backend=backend)
+        wait_until(lambda: not server.sessions)
+
+
+@pytest.mark.heavy
+def test_the_claim_outlasts_a_change_of_leader_and_two_timeouts(job: Job) -> None:
+    async def main() -> None:
+        await close_during(job, connect(ensemble.address, timeout_ms=4000))
+        leader = await anyio.to_thread.run_sync(ensemble.leader)
+        await anyio.to_thread.run_sync(leader.crash)
+        async with connect(ensemble.address, timeout_ms=DEADLINE_MS) as other:
+            for _ in range(2):  # A session that nobody keeps measures the timeout.
+                with Proxy(str(other.server)) as proxy:
+                    async with connect(proxy.address, timeout_ms=4000) as witness:
+                        await witness.create("/witness", ephemeral=True)
+                        cut(proxy)
+                        await until(partial(is_gone, other, "/witness"))
+            assert await job.keeps_claim(other)
+            await job.return_and_lose_claim(other)
+
+    with Ensemble(3) as ensemble:
+        asyncio.run(main())

@@ -1,0 +1,89 @@
+"""Counts each job that asyncio or anyio gives to a thread, and tells which task waits for one.
+
+Neither library has a hook for that, so `install` wraps one function of each. Outside a claim, the wrappers only pass
+the call on. Their public functions cannot be wrapped instead: uvloop, Starlette and others import those by name, often
+before the first claim.
+"""
+
+import asyncio
+import asyncio.futures
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import cache, wraps
+from typing import Any, Final
+from weakref import WeakSet
+
+import anyio.lowlevel
+
+from zkstore.client.recipes.asyncio_tasks import Task, futures_awaited_by, scopes_of
+from zkstore.client.recipes.jobs.counting import CountedCall, count, open_claims
+
+_executor_futures: Final[WeakSet[asyncio.Future[Any]]] = WeakSet()
+_thread_calls: Final[dict[Task, ThreadCall]] = {}
+
+
+class ThreadCall(CountedCall):
+    """A task's call of `anyio.to_thread.run_sync`.
+
+    Attributes:
+        scopes: the task's cancel scopes around the call.
+        on_end: functions that get the thread's error, or None, when the call ends.
+    """
+
+    def __init__(self, task: Task, function: Callable[..., object]) -> None:
+        self.scopes = scopes = scopes_of(task)
+        self.on_end: set[Callable[[Exception | None], None]] = set()
+        super().__init__(function, lambda: task.cancelling() > 0 or any(scope.cancel_called for scope in scopes))
+
+
+@cache
+def install() -> None:
+    """Wrap the two functions. Call this under asyncio."""
+    futures: Any = asyncio.futures
+    backend: Any = anyio.lowlevel.current_token().backend_class
+    chain_future = futures._chain_future
+    run_sync = backend.run_sync_in_worker_thread
+
+    @wraps(chain_future)
+    def chain_and_count(source: Any, destination: Any) -> None:
+        # `to_thread`, `run_in_executor` and `wrap_future` all get here, also under uvloop.
+        if isinstance(source, Future) and open_claims():
+            _executor_futures.add(destination)
+            count(source, destination.cancelled)  # first, so that the job is off the count when its result arrives
+        chain_future(source, destination)
+
+    @wraps(run_sync)
+    async def run_sync_and_count(func: Callable[..., object], *args: Any, **options: Any) -> Any:
+        if not open_claims() or (task := asyncio.current_task()) is None:
+            return await run_sync(func, *args, **options)
+        call = _thread_calls[task] = ThreadCall(task, func)
+        try:
+            with call:
+                return await run_sync(call.function, *args, **options)
+        finally:
+            del _thread_calls[task]
+            for callback in call.on_end:
+                callback(call.error)
+
+    futures._chain_future = chain_and_count
+    backend.run_sync_in_worker_thread = staticmethod(run_sync_and_count)
+
+
+def awaits_executor(task: Task) -> bool:
+    """Return whether the task waits for a claim's job in `asyncio.to_thread` or `run_in_executor`."""
+    return any(future in _executor_futures for future in futures_awaited_by(task))
+
+
+def thread_of(task: Task) -> ThreadCall | None:
+    """Return the call of `anyio.to_thread.run_sync` in which the task waits for a claim's job, or None.
+
+    The task's innermost scope is then anyio's own shield. A call has none while it waits for a free thread, or with
+    `abandon_on_cancel`, and does not count then.
+    """
+    call = _thread_calls.get(task)
+    if call is None:
+        return None
+    scopes = scopes_of(task)
+    if len(scopes) > len(call.scopes) and scopes[0].shield:
+        return call
+    return None

@@ -1,0 +1,180 @@
+"""Counts what works under one claim: its open blocks, and the jobs that they have given to threads.
+
+A job is counted when it is submitted, by the claims in whose context that happens. So it does not matter how, or in
+which task, it is awaited.
+"""
+
+import logging
+import sys
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from contextvars import ContextVar
+from functools import partial, update_wrapper
+from typing import Any, Final
+
+import anyio
+import anyio.lowlevel
+
+from zkstore.client import loops
+
+WARN_EVERY_S = 10.0
+
+_entered: Final[ContextVar[tuple[Jobs, ...]]] = ContextVar("entered", default=())
+"""The claims of this context. One that has ended stays until the next begins, because any task may end it."""
+
+_log = logging.getLogger(__name__)
+
+
+class Jobs:
+    """The blocks and jobs of the claim whose znode is `znode`. Any thread may use it.
+
+    A claim of the blocking client has two blocks: one in the client's loop, and one in the program's thread.
+
+    Attributes:
+        is_interrupted: whether a block has ended by an exception, a cancellation or the loss of the claim.
+        has_block: False for `acquire()`, after which a program may close its client without a `release()`.
+    """
+
+    def __init__(self, znode: str) -> None:
+        self.znode = znode
+        self.is_interrupted = False
+        self.has_block = True
+        self._is_wanted = True
+        self._blocks: dict[object, BaseException | None] = {}  # each with the exception that was handled at its start
+        self._jobs: dict[Future[Any], Callable[[], bool]] = {}  # each with a test of whether its wait was cancelled
+        self._wakers: set[Callable[[], None]] = set()
+
+    @property
+    def are_running(self) -> bool:
+        """Whether a job or a block has not ended yet."""
+        return bool(self._jobs) or (self.has_block and bool(self._blocks))
+
+    @property
+    def need_claim(self) -> bool:
+        return self._is_wanted and self.are_running
+
+    def enter(self, block: object) -> None:
+        """Count the jobs of this context, and of the tasks that it starts, until `leave`. `block` is only a key."""
+        self._blocks[block] = sys.exception()
+        _entered.set((*open_claims(), self))
+
+    def leave(self, block: object) -> None:
+        """End a block, unless it has ended already. Call this while its exception, if any, is being handled."""
+        error = sys.exception()
+        if self._blocks.pop(block, error) is not error:
+            self.is_interrupted = True
+        if not self._blocks and not self.is_interrupted:
+            self._drop_uncancelled()
+        self._wake_if_done()
+
+    def give_up(self) -> None:
+        """Wait for nothing any more, because the znode is gone or the process exits."""
+        self._is_wanted = False
+        self._wake_if_done()
+
+    async def wait(self) -> None:
+        """Wait until the claim may go, and warn meanwhile."""
+        while self.need_claim:
+            done = ThreadSafeLatch()
+            self._wakers.add(done.set)
+            try:
+                if self.need_claim:  # The last job may have returned before it could wake us.
+                    await done.wait(WARN_EVERY_S)
+            finally:
+                self._wakers.discard(done.set)
+            if self.need_claim:
+                _log.warning(
+                    "%s stays, and the next holder waits, because its block or a job in a thread still runs. Let the"
+                    " thread return once `held.is_lost` is true, and give its waits a timeout. Start a task that is"
+                    " not part of the work outside the block",
+                    self.znode,
+                )
+
+    def warn_of_lost_session(self) -> None:
+        if self.need_claim:
+            _log.warning(
+                "%s is lost with its session, but a thread still works under it; only `held.fence` protects the next"
+                " holder now",
+                self.znode,
+            )
+
+    def _drop_uncancelled(self) -> None:
+        """After a normal end, a job that some task still awaits was left in the background on purpose."""
+        for job, is_cancelled in self._jobs.copy().items():
+            if not is_cancelled():
+                self._jobs.pop(job, None)
+
+    def _add(self, job: Future[Any], is_cancelled: Callable[[], bool]) -> None:
+        self._jobs[job] = is_cancelled
+        job.add_done_callback(self._remove)
+
+    def _remove(self, job: Future[Any]) -> None:
+        self._jobs.pop(job, None)
+        self._wake_if_done()
+
+    def _wake_if_done(self) -> None:
+        if self._wakers and not self.need_claim:
+            for wake in self._wakers.copy():
+                wake()
+
+
+def open_claims() -> list[Jobs]:
+    """Return the claims that count a job which this context submits now."""
+    return [jobs for jobs in _entered.get() if jobs._blocks]
+
+
+def count(job: Future[Any], is_cancelled: Callable[[], bool]) -> None:
+    """Make this context's claims wait for `job`. `is_cancelled` tells whether the wait for it was cancelled."""
+    for jobs in open_claims():
+        jobs._add(job, is_cancelled)
+
+
+class CountedCall:
+    """Counts one `run_sync` of trio or anyio, which shows no future. Use it as a `with` block around that call.
+
+    Attributes:
+        function: what the thread must run in place of the user's function.
+        error: what the user's function has raised, if anything.
+    """
+
+    def __init__(self, function: Callable[..., object], is_cancelling: Callable[[], bool]) -> None:
+        self.function = update_wrapper(partial(self._run, function), function, updated=())  # trio names its thread so.
+        self.error: Exception | None = None
+        self._is_cancelling = is_cancelling
+        self._is_awaited = True
+        self._job = Future[None]()
+
+    def __enter__(self) -> None:
+        count(self._job, lambda: not self._is_awaited or self._is_cancelling())
+
+    def __exit__(self, *_: object) -> None:
+        self._is_awaited = False
+        self._job.cancel()  # This succeeds only if no thread has begun it, and then none will.
+
+    def _run(self, function: Callable[..., object], /, *args: object) -> object:
+        if not self._job.set_running_or_notify_cancel():
+            return None
+        try:
+            return function(*args)
+        except Exception as error:
+            self.error = error
+            raise
+        finally:
+            self._job.set_result(None)
+
+
+class ThreadSafeLatch:
+    """A signal for one task of the current loop, which any thread may set."""
+
+    def __init__(self) -> None:
+        self._loop = loops.current()
+        self._latch = self._loop.latch()
+        self._token = anyio.lowlevel.current_token()
+
+    def set(self) -> None:
+        with suppress(anyio.RunFinishedError):
+            self._token.try_run_sync_soon(loops.release, self._latch)
+
+    async def wait(self, timeout_s: float) -> None:
+        await self._loop.wait(self._latch, timeout_s)
