@@ -348,15 +348,13 @@ def check_that_ctrl_c_stops_after_the_present_host(operator: Operator, zk1: Mach
 
 
 @pytest.mark.heavy
-def test_a_service_rolls_from_the_last_release_on_the_systems_python_and_back(
-    machines: dict[str, Machine], tmp_path: Path
-) -> None:
+def test_a_service_rolls_from_the_last_release_and_back(machines: dict[str, Machine], tmp_path: Path) -> None:
     operator, zk1 = Operator(machines["laptop"]), machines["zk1"]
     install_last_release(operator, tmp_path)
     operator.follow("Start the ensemble")
     operator.follow("Connect a client")
     former = zk1.run(RUNNING)
-    assert "/opt/python/" not in former
+    assert not former.startswith(f"zkstore {VERSION}\n")
 
     with load(operator):
         operator.run("rm -r .venv; /usr/local/bin/python3.15 -m venv --without-pip .venv")
@@ -376,17 +374,17 @@ def test_a_service_rolls_from_the_last_release_on_the_systems_python_and_back(
 
 
 def install_last_release(operator: Operator, scratch: Path) -> None:
-    """Install it into .venv with the system's Python. pip runs outside, because the machines reach no index."""
+    """Install it into .venv, with its own libraries. pip runs outside, because the machines reach no index."""
     archive = subprocess.check_output(
         ["git", "archive", RELEASES[-1], "pyproject.toml", "README.md", "zkstore"], cwd=ROOT
     )
     (source := scratch / "release").mkdir()
     subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-    pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "install", "-qq", "--target", "libraries", "."]
+    pip = [sys.executable, "-m", "pip", "install", "-qq", "--target", "libraries", "."]
     subprocess.run([*pip, "kazoo"], cwd=source, env=os.environ | {"ZKSTORE_COMPILED": "false"}, check=True)
     shutil.copytree(source / "libraries", operator.machine.home / "libraries")
     link = LINK_INSTEAD_OF_PIP.replace("/srv /srv/libraries", "$PWD/libraries")
-    operator.run(f"/usr/bin/python3 -m venv --without-pip .venv{link}\n. .venv/bin/activate\n")
+    operator.run(f"/usr/local/bin/python3.15 -m venv --without-pip .venv{link}\n. .venv/bin/activate\n")
 
 
 @pytest.mark.long

@@ -28,6 +28,7 @@ RELEASES: Final = (
     "d5bcaa95",
     "034d9c09",
     "3ff02fdb",
+    "62caa91b",
 )
 """The released commits, oldest first."""
 _EXTENSION_PACKAGES: Final = ("native", "quick")
