@@ -93,7 +93,7 @@ def load(name: str | os.PathLike[str]) -> Profile:
     if "ca" in fields or "cert" in fields:
         fields.setdefault("tls", True)
         if not fields["tls"]:
-            raise ConfigError(f"{path}: tls = false contradicts ca and cert; remove one or the other")
+            raise ConfigError(f"{path}: tls = false contradicts ca and cert; to use them, remove tls = false")
     return Profile(path, **fields)
 
 
