@@ -124,7 +124,7 @@ def _with_auth(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Ac
     """
     hidden = [entry for entry in acl if acls.is_hidden(entry)]
     visible = tuple(entry for entry in acl if not acls.is_hidden(entry))
-    logins = [identity for identity in identities if identity.scheme != "ip"]
+    logins = [identity for identity in identities if identity.scheme not in ("ip", acls.ROLE)]
     if len(hidden) != 1 or logins != [Identity("digest", hidden[0].id.removesuffix(":x"))]:
         return None
     if visible and acls.allows(visible, acls.CREATE, identities):

@@ -25,8 +25,8 @@ from typing import Final, cast, final
 
 from zkstore.common.slicing import let_threads_run
 from zkstore.errors import InvariantError, SessionMovedError
-from zkstore.model import apply
-from zkstore.model.acl import OPEN_ACL, Acl
+from zkstore.model import apply, roles
+from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.paths import CONFIG, parent_of
 from zkstore.model.record import image_end, is_stored_only, stat_bytes_of, ttl_ms_of
 from zkstore.model.sessions import closing_session_id
@@ -52,7 +52,7 @@ from zkstore.protocol.multi import TERMINATOR, result_header
 from zkstore.protocol.opcodes import CONDITIONAL_WRITES, KEEPER_WRITES, Opcode
 from zkstore.protocol.responses import event_frame
 from zkstore.protocol.segment import Segment
-from zkstore.replica.clients.events import may_receive, withhold
+from zkstore.replica.clients.events import may_receive, release_withheld, withhold
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import admit
 from zkstore.replica.connection import ClientConnection
@@ -187,6 +187,8 @@ class Committer:
         replica = self._replica
         mirrors = replica.mirrors
         syncs = replica.syncs.waiting
+        changes_roles: bool = roles.ROLES in segment.data
+        regrouped: list[ClientConnection] = self._regroup(proposals) if changes_roles else []
         # Mirrors are clients' live copies of subtrees. They get the segment now, unless they need it txn by txn.
         publishes_each: bool = bool(mirrors.streams) and mirrors.publish_segment(segment, proposals)
         is_observed: bool = publishes_each or replica.apply_hook is not None
@@ -213,6 +215,8 @@ class Committer:
                 replica.send_early()  # The earlier replies should not wait while this long write is applied.
             if syncs:
                 self._complete_syncs(proposal, zxid)
+            if regrouped and roles.acls_set_by(proposal.txn):
+                self._fan_out.flush()  # A held event is checked when it is sent, so it must not meet the new roles.
             if is_observed:
                 self._commit_observed(proposal, zxid, publishes_each)
             else:
@@ -228,7 +232,22 @@ class Committer:
         self._fan_out.flush()
         if publishes_each:
             mirrors.finish_segment()
+        for connection in regrouped:
+            release_withheld(replica, connection)
         replica.turns.charge(charged)
+
+    def _regroup(self, proposals: list[Proposal]) -> list[ClientConnection]:
+        """Return the connections that join or leave a role in these proposals, and end their mirror streams."""
+        logins: set[Identity] = set()
+        for proposal in proposals:
+            for path, acl in roles.acls_set_by(proposal.txn):
+                logins.update(self._tree.roles.affected_by(path, acl))
+        if not logins:
+            return []
+        regrouped = [each for each in self._replica.connections if not logins.isdisjoint(each.identities)]
+        for connection in regrouped:
+            self._replica.mirrors.restart(connection)
+        return regrouped
 
     def _claim(self, held_writes: HeldWrites, unclaimed: Proposal, zxid: int) -> Proposal:
         """Return the held write that has produced this proposal's txn, or else the proposal itself."""

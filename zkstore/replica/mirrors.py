@@ -73,8 +73,8 @@ class MirrorHost(Protocol):
     applied_crc: int
     now_ms: int
 
-    def allows(self, acl: tuple[Acl, ...], permission: int, identities: tuple[Identity, ...]) -> bool:
-        """Return whether the ACL grants one of the permissions to one of the identities."""
+    def allows_as_of(self, acl: tuple[Acl, ...], permission: int, with_roles: tuple[Identity, ...]) -> bool:
+        """Return whether the ACL grants one of the permissions to one of these identities and roles."""
 
 
 class Piece(NamedTuple):
@@ -131,8 +131,8 @@ class MirrorStream:
         self.update_identities(replica)
 
     def update_identities(self, replica: MirrorHost) -> None:
-        """Adopt the connection's current identities."""
-        self.identities = self.connection.identities
+        """Adopt the connection's current identities and roles. `Mirrors.restart` ends a stream before they change."""
+        self.identities = replica.tree.roles.added_to(self.connection.identities)
         self.viewpoint = mirror_entries.viewpoint(self.top, self.identities)
         self.may_read = partial(_may_read, replica, self.identities, {})
 
@@ -298,7 +298,7 @@ class Mirrors:
     def on_identified(self, connection: ClientConnection) -> None:
         """Resend a connection's mirrors after a login, because the client may now be allowed to read more znodes."""
         for stream in list(self._by_connection.get(connection, {}).values()):
-            if stream.identities == connection.identities:
+            if stream.identities == self._replica.tree.roles.added_to(connection.identities):
                 continue
             if stream.queue or stream.gap is not None:
                 # The queued data was filtered for the old identities, so its tickets must be computed from those
@@ -308,6 +308,11 @@ class Mirrors:
                 stream.update_identities(self._replica)
                 self._replace(stream, has_gap=False)
                 self._mark(stream)
+
+    def restart(self, connection: ClientConnection) -> None:
+        """Make a client reopen its mirrors, because its roles are about to change. Call this between two segments."""
+        for stream in list(self._by_connection.get(connection, {}).values()):
+            self._overrun(stream)
 
     def tick(self) -> None:
         """Advance idle mirrors periodically, so that they can resume from a part of the log that is still kept."""
@@ -560,7 +565,7 @@ def _may_read(
 ) -> bool:
     verdict = verdicts.get(acl)
     if verdict is None:
-        verdict = replica.allows(acl, acls.READ, identities)
+        verdict = replica.allows_as_of(acl, acls.READ, identities)
         if mirror_entries.is_short(acl):
             if len(verdicts) >= _ACL_CACHE_SIZE:
                 verdicts.clear()

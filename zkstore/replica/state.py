@@ -11,6 +11,7 @@ from zkstore import limits
 from zkstore.common.slicing import SLICE_ITEMS
 from zkstore.errors import InvariantError
 from zkstore.model import acl as acls
+from zkstore.model import roles
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
 from zkstore.model.sessions import SessionTracker, first_session_id
 from zkstore.model.tree import Tree
@@ -285,11 +286,19 @@ class ReplicaState:
 
     @compiled
     def allows(self, acl: tuple[Acl, ...], permission: i64, identities: tuple[Identity, ...]) -> bool:
-        """Return whether the ACL grants one of the permissions to one of the identities."""
+        """Return whether the ACL grants one of the permissions to one of the identities, or to a role of theirs."""
         settings = self.settings
         if acl is OPEN_ACL or settings.skip_acl:
             return True
-        return acls.allows(acl, permission, identities, settings.sasl_any_user)
+        if acls.allows(acl, permission, identities, settings.sasl_any_user):
+            return True
+        return roles.allows(acl, permission, identities, self.tree.roles)
+
+    @compiled
+    def allows_as_of(self, acl: tuple[Acl, ...], permission: i64, with_roles: tuple[Identity, ...]) -> bool:
+        """Like `allows`, for data of an earlier moment. `with_roles` is what `RoleIndex.added_to` has returned then."""
+        settings = self.settings
+        return settings.skip_acl or acls.allows(acl, permission, with_roles, settings.sasl_any_user)
 
     def set_limits(self, memory: MemoryLimits) -> None:
         """Put new limits on memory in force."""

@@ -27,9 +27,10 @@ class Pusher:
 
     def __init__(self, identities: Sequence[Identity] | None) -> None:
         self._rights = Rights(identities)
-        users = (
-            [""] * _UNKNOWN_LOGINS if identities is None else [each.id for each in identities if each.scheme != "ip"]
-        )
+        if identities is None:
+            users = [""] * _UNKNOWN_LOGINS
+        else:
+            users = [each.id for each in identities if each.scheme not in ("ip", "role")]
         self.login_bytes = sum(_LOGIN_BYTES + len(user.encode()) for user in users)
 
     @staticmethod

@@ -26,9 +26,9 @@ _LOOKUPS_PER_VISIT: Final = 25  # Visiting one parent takes as long as checking 
 _COPIED_BYTES: Final = 24  # up to three references for each copied path
 
 
-def reader_of(replica: ReplicaState, identities: tuple[Identity, ...]) -> MayRead:
-    """Return a function that says whether an ACL lets these identities read."""
-    return cache(partial(replica.allows, permission=acls.READ, identities=identities))
+def reader_of(replica: ReplicaState, with_roles: tuple[Identity, ...]) -> MayRead:
+    """Return a function that says whether an ACL lets these identities and roles read."""
+    return cache(partial(replica.allows_as_of, permission=acls.READ, with_roles=with_roles))
 
 
 # --- counting -------------------------------------------------------------------------------------
@@ -40,7 +40,7 @@ def count(replica: ReplicaState, connection: ClientConnection, path: bytes) -> b
     Return the response, or for a large subtree a read that produces the response in slices.
     """
     tree = replica.tree
-    may_read = reader_of(replica, connection.identities)
+    may_read = reader_of(replica, tree.roles.added_to(connection.identities))
     if path == ROOT and _is_plainly_open(tree, may_read):
         return pack_int32(len(tree.records) - 1)  # Every znode but the root.
     # First try to walk the subtree at once. The walk may take as long as one slice, or half as long as looking up every

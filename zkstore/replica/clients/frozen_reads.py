@@ -160,7 +160,8 @@ class FrozenRead(ABC):
         self.is_first_pass = True
         self._replica = replica
         self._connection = connection
-        self._identities = connection.identities
+        # The roles are frozen too. Otherwise the second pass could differ from the first.
+        self._identities = replica.tree.roles.added_to(connection.identities)
         self._kept_bytes = 0
 
     @property

@@ -293,9 +293,9 @@ class FrozenMultiRead(_KeeperRead):
 
 @compiled
 def may_read(replica: ReplicaState, identities: tuple[Identity, ...], record: bytes) -> bool:
-    """Return whether the ACL in a record lets these identities read it."""
+    """Return whether the ACL in a record lets these identities and roles read it."""
     # A record that ends after its data and Stat has the open ACL.
-    return image_end(record) == len(record) or replica.allows(acl_of(record), acls.READ, identities)
+    return image_end(record) == len(record) or replica.allows_as_of(acl_of(record), acls.READ, identities)
 
 
 @compiled

@@ -229,8 +229,9 @@ def get_ephemerals(replica: ReplicaState, connection: ClientConnection, body: Re
 
 
 def who_am_i(replica: ReplicaState, connection: ClientConnection, body: Reader) -> bytes:
-    """Serve whoAmI: list the identities of this connection."""
-    infos = [ClientInfo(identity.scheme, acls.user_name(identity)) for identity in connection.identities]
+    """Serve whoAmI: list the identities of this connection, and then its roles."""
+    identities = replica.tree.roles.added_to(connection.identities)
+    infos = [ClientInfo(identity.scheme, acls.user_name(identity)) for identity in identities]
     return WhoAmIResponse(tuple(infos)).encode()
 
 

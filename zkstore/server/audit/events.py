@@ -196,7 +196,7 @@ def _without_password(scheme: str | None, name: str) -> str:
     People often write user:password by mistake, where the scheme expects a hash, only a user, or nothing.
     """
     user, colon, rest = name.partition(":")
-    if scheme in ("world", "ip", "x509") or (scheme == "sasl" and not colon):
+    if scheme in ("world", "ip", "x509") or (scheme in ("sasl", "role") and not colon):
         return name
     if scheme == "digest" and is_hash(rest):
         return shown_id(scheme, name)
