@@ -44,8 +44,12 @@ setattr(import_module(sys.argv[1]), sys.argv[2], resolve_all)
 sys.exit(main.main(sys.argv[3:]))
 """
 
-IN_THE_SHELL = {"shell": ["--server", "127.0.0.1:1"], "watch": ["--server", "127.0.0.1:1", "/"]}
-"""Their arguments. The shell pins its modules just before it starts its event loop."""
+PINNED_LATER = {
+    "shell": ["trio", "run", "shell", "--server", "127.0.0.1:1"],
+    "watch": ["trio", "run", "watch", "--server", "127.0.0.1:1", "/"],
+    "status": ["zkstore.cli.status", "_check_members", "status", "127.0.0.1:1", "--members", "1", "--wait", "1s"],
+}
+"""For the commands that pin their modules only if they may wait: the function that would wait, and their arguments."""
 
 NOT_PINNED = {"manual", "digest", "failpoints", "get", "put", "ls", "tree", "serve", "observe"}
 """These end at once, but for the servers, which `server/runtime/test_late_imports.py` tests."""
@@ -71,8 +75,7 @@ def environ_for(site: Path) -> dict[str, str]:
 
 @pytest.mark.parametrize("name", sorted(COMMANDS.keys() - NOT_PINNED))
 def test_every_lazy_import_that_a_command_can_reach_works_without_the_package(site: Path, name: str) -> None:
-    replaced = ["trio", "run"] if name in IN_THE_SHELL else [COMMANDS[name][0], "main"]
-    command = [sys.executable, "-c", RESOLVE_ALL, *replaced, name, *IN_THE_SHELL.get(name, [])]
+    command = [sys.executable, "-c", RESOLVE_ALL, *PINNED_LATER.get(name, [COMMANDS[name][0], "main", name])]
     done = subprocess.run(command, cwd=site, env=environ_for(site), capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert (site / "gone").exists()
