@@ -26,14 +26,14 @@ IMPORTED_BY = {
     "the loop's module, or the program": {"asyncio", "logging", "socket", "ssl", "trio"},
     "the first connection": {"asyncio_loop", "trio_loop", "ping_thread"},
     "the first login": {"anyio.to_thread", "digest_md5", "gssapi", "loops", "secrets"},
-    "the start of a block": {"abandoned_threads", "asyncio_body"},
+    "recipes/early_imports.py": {"asyncio_body", "asyncio_hooks", "private_loop", "trio_hooks"},
     "the call that creates a setting": {"cache", "report"},
     "the first call that needs it": {"history", "record", "recursive_delete"},
     "the client itself": {"operations"},
 }
 """What imports each module that another file leaves for later. An outage, a change or an error must not be first."""
 
-PROGRAM = """
+BEGINNING = """
 import logging, signal, sys
 from contextlib import suppress
 from dataclasses import dataclass
@@ -57,6 +57,11 @@ class LateImports:
         if name not in sys.builtin_module_names:
             print("imports", name, flush=True)
 
+signal.signal(signal.SIGINT, signal.default_int_handler)
+logging.basicConfig(level=logging.DEBUG)
+"""
+
+POLLER = """
 async def poll(client):
     while True:
         with suppress(ZkStoreError):
@@ -71,9 +76,15 @@ async def main():
                 sys.meta_path.insert(0, LateImports)
                 await poll(client)
         await poll(client)
+"""
 
-signal.signal(signal.SIGINT, signal.default_int_handler)
-logging.basicConfig(level=logging.DEBUG)
+CONTENDER = """
+async def main():
+    async with connect(address, **options) as client:
+        lock = client.lock("/lock")
+        sys.meta_path.insert(0, LateImports)
+        async with lock:
+            pass
 """
 
 ENDS = {
@@ -107,14 +118,14 @@ def test_each_lazy_import_of_the_client_is_known_to_happen_before_it_has_to_go_o
     known = set().union(*IMPORTED_BY.values())
     unknown = []
     for file in set(root.rglob("*.py")) - {root / name for name in ENTRY_POINTS}:
-        for origin, name in re.findall(r"(?m)^lazy (?:from \S+\.(\w+) )?import (\S+)", file.read_text()):
+        for origin, name in re.findall(r"(?m)^lazy (?:from \S+\.(\w+) )?import ([\w.]+)", file.read_text()):
             if known.isdisjoint((origin, name)):
                 unknown.append((str(file.relative_to(root)), name))
     assert unknown == []
 
 
-def program_for(loop: str, recipe: str) -> str:
-    text = PROGRAM.replace("RECIPE", RECIPES[recipe]) + ENDS[loop]
+def program_for(loop: str, main: str) -> str:
+    text = BEGINNING + main + ENDS[loop]
     if loop == "threads":
         return re.sub("async |await ", "", text).replace("connect(", "connect_blocking(")
     text = text.replace("**options", "ping_thread=bool(files), **options")
@@ -152,7 +163,7 @@ def test_changes_errors_an_outage_a_lost_session_and_ctrl_c_import_nothing(
         writer.create("/step")
         writer.create("/app")
         writer.create("/app/limits")
-    command = [sys.executable, "-c", program_for(loop, recipe), *arguments]
+    command = [sys.executable, "-c", program_for(loop, POLLER.replace("RECIPE", RECIPES[recipe])), *arguments]
     with output.open("w") as file, subprocess.Popen(command, cwd=tmp_path, stdout=file, stderr=file) as program:
         try:
             wait_until(lambda: "sees" in output.read_text(), output.read_text)
@@ -166,3 +177,13 @@ def test_changes_errors_an_outage_a_lost_session_and_ctrl_c_import_nothing(
         finally:
             program.kill()
     assert re.findall("imports (.*)", output.read_text()) == []
+
+
+@pytest.mark.parametrize("loop", ENDS)
+def test_a_contender_that_has_waited_imports_nothing_when_it_wins(zk_server: Server, loop: str) -> None:
+    text = program_for(loop, CONTENDER)
+    with connect_blocking(zk_server.address) as client:
+        with client.lock("/lock"):
+            program = subprocess.Popen([sys.executable, "-c", text, zk_server.address], stdout=subprocess.PIPE)
+            wait_until(lambda: len(client.children("/lock")) == 2)
+        assert (program.communicate(timeout=DEADLINE_S)[0], program.returncode) == (b"", 0)

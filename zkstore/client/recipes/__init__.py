@@ -3,7 +3,7 @@
 `lock` has the locks, the semaphore and the election, and `held` has the handle that their holder gets. `contenders`
 defines the wait queue of a lock, and `claim` is one entry in it. `jobs/` keeps a lock or a queue item while a thread
 works under it. `protected` has the helpers with which every recipe survives a lost connection. `detection` recognises
-locks and services by their znodes, for the web UI and the shell.
+locks and services by their znodes, for the web UI and the shell. `early_imports` loads what a contender needs to win.
 
 `mirror` is a live copy of a subtree. `mirror_copy` holds its znodes, and `mirror_sources` keeps them up to date.
 The folder `setting` builds one typed value on top of a mirror.

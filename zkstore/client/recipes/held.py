@@ -6,6 +6,7 @@ from functools import partial
 
 import anyio
 
+from zkstore.client.recipes import early_imports  # noqa: F401
 from zkstore.client.recipes.base import seconds_of
 from zkstore.client.recipes.body import new_body
 from zkstore.client.recipes.contenders import Contender, read_contenders
