@@ -7,7 +7,8 @@ server-HOST/     the files for one server; on Kubernetes, kubernetes/ has the fi
 deploy.sh        installs the servers' folders on their hosts
 client-NAME/     the files for one client
 prometheus/      the files for Prometheus and Grafana
-browser.pem      the authority for browsers, which vouches only for the servers' names
+browser.pem      the authority for browsers and HTTP clients, which vouches only for the servers' names; each
+                 client's folder has a copy
 """
 
 import fcntl
@@ -266,10 +267,11 @@ class Folder:
         self._servers.put()
         if not inventory.namespace:
             self._put_prometheus()
-        self._put_clients()
         with files.parsing(BROWSER, "Move it away, and run this again to get a new one"):
             names = inventory.certificate_names(list(inventory.servers))
-            files.put(BROWSER, self._keys.authority.for_browsers(names, files.read(BROWSER)))
+            for_browsers = self._keys.authority.for_browsers(names, files.read(BROWSER))
+        files.put(BROWSER, for_browsers)
+        self._put_clients(for_browsers)
         self._keys.save()
         if not inventory.namespace:
             change_log.record_run(files, list(map(server_folder, inventory.servers)))
@@ -288,7 +290,7 @@ class Folder:
 
     # --- clients ----------------------------------------------------------------------------------
 
-    def _put_clients(self) -> None:
+    def _put_clients(self, for_browsers: bytes) -> None:
         files = self._files
         servers = self.inventory.connect_string
         login = f"digest:{self._keys.credential}"
@@ -302,6 +304,7 @@ class Folder:
                     text = client_files.with_login(text, login)
                 files.put(f"{folder}/{name}", text)
             self._keys.put_trusted(folder)
+            files.put(f"{folder}/{BROWSER}", for_browsers)
             self._keys.certify(f"{folder}/client.pem", client, hosts=())
 
     def _put_prometheus(self) -> None:
