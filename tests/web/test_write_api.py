@@ -393,7 +393,7 @@ async def test_programs_use_znodes_as_in_keepers_api(tmp_path: Path) -> None:
 
 
 async def test_a_long_list_of_the_storage_api_is_streamed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("zkstore.web.storage_api._BUFFERED_NAMES_MAX", 1)
+    monkeypatch.setattr("zkstore.web.storage_api.reads._BUFFERED_NAMES_MAX", 1)
     async with live_web_ui(tmp_path / "data") as live:
         content = (await live.browser().send("GET", "/api/v1/storage/zookeeper", {"children": "true"}, b"")).content
         assert isinstance(content, Iterator)

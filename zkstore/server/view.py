@@ -65,6 +65,7 @@ class ServerView:
         recovery_ms, recovered_txns: how long recovery took, and how many txns it replayed.
         transfers: HTTP snapshots and restores that were rejected or failed, by metric name.
         restore_ms: how long each successful restore took.
+        http_waiters, refused_http_waiters: how many HTTP requests wait for a change, and how many found no place.
         warnings: what will fail later, unless the operator acts.
         events: the server's last recovery, elections and catch-ups.
         queries: asks the other members for reports. It is None if this server is not in a zkstore ensemble.
@@ -109,6 +110,8 @@ class ServerView:
         self.recovered_txns = Summary()
         self.transfers: Counter[str] = Counter()
         self.restore_ms = Summary()
+        self.http_waiters = 0
+        self.refused_http_waiters = 0
 
         self.warnings = Warnings(replica, self.config)
         self.own_facts = OwnFacts(member, self.config, self.warnings)

@@ -16,6 +16,7 @@ from tools.harness.load import LoadError
 from tools.harness.load_requests import Nodes
 from tools.harness.servers import under_test
 from tools.harness.servers.under_test import RunningServer, four_letter_word
+from zkstore.testing.ports import free_ports
 
 
 @pytest.fixture(scope="module")
@@ -37,6 +38,15 @@ def test_every_watcher_is_waited_for(server: RunningServer) -> None:
     assert (result.conns, result.rounds) == (7, 2)
     assert 0 < result.first_ms <= result.last_ms
     assert "conns=7" in result.line()
+
+
+def test_every_http_waiter_is_waited_for(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    with RunningServer(under_test.zkstore(), tmp_path, settings={"admin.serverPort": str(port)}) as server:
+        server.wait_until_serving()
+        result = fanout.run_over_http(server.address, port, 7, 2)
+    assert 0 < result.first_ms <= result.last_ms
+    assert re.fullmatch(r"conns=7 .* rounds=2 slowest_read_ms=[\d.]+", result.line())
 
 
 def test_a_watcher_that_is_not_notified_fails_the_measurement(

@@ -36,14 +36,19 @@ class _Address:
 @compiled
 @final
 class Admission:
-    """Counts one port's connections by address. `drop` closes a connection and logs the given reason."""
+    """Counts one port's connections by address. `drop` closes a connection and logs the given reason.
 
-    __slots__ = ("_by_host", "_count", "_drop", "_probed", "_settings")
+    Attributes:
+        lent_descriptors: how many of the clients' descriptors the HTTP port's waiters hold.
+    """
+
+    __slots__ = ("_by_host", "_count", "_drop", "_probed", "_settings", "lent_descriptors")
 
     def __init__(self, settings: PortSettings, drop: Callable[[ClientSocket, str], None]) -> None:
         self._settings = settings
         self._drop = drop
         self._count = 0
+        self.lent_descriptors = 0
         self._by_host: dict[str, _Address] = {}
         # For each probed client: when the probing ends, and how many requests it had sent when the probing began.
         self._probed: dict[ClientSocket, tuple[int, int]] = {}
@@ -94,10 +99,16 @@ class Admission:
         limit = settings.connections_max
         if limit and count >= limit:
             return f"there are already {limit} connections in all (maxCnxns)"
-        limit = settings.descriptors_max
-        if limit and count >= limit:
+        if not self.has_spare_descriptor():
+            limit = settings.descriptors_max
             return f"there are already {limit} connections in all; raise the limit on open files (ulimit -n)"
         return None
+
+    @compiled
+    def has_spare_descriptor(self) -> bool:
+        """Return whether the limit on open files allows another client or waiter."""
+        limit = self._settings.descriptors_max
+        return not limit or self._count + self.lent_descriptors < limit
 
     def _find_dead(self, address: _Address, now_ms: int) -> ClientSocket | None:
         """Return the dead connection that has been idle the longest.

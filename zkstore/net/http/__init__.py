@@ -7,6 +7,8 @@ This package handles connections, limits, request validation and sending respons
     routes              maps a method and a path to a handler
     guard               defends against cross-site requests and DNS rebinding
     owner_link          authenticates the server's owner by a token
+    preconditions       parses If-Match and If-None-Match
     slots, memory       the limits on connections and memory
+    waiter_pool         the limits on requests that wait for a change
     connection, server  serve one connection, and accept connections
 """

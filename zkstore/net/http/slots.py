@@ -6,15 +6,18 @@ Remote callers cannot keep every slot busy, because they are limited to:
 
     a quarter of the slots   for requests in progress; further requests wait for a turn
     another quarter          for streams; further streams are refused
+
+A request that waits for a change gives up its turn and its slot, and takes a place in the `waiter_pool`.
 """
 
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection, Hashable
 from typing import Final
 
 import trio
 
 from zkstore.net.http.messages import HttpError
+from zkstore.net.http.waiter_pool import WaiterPool
 
 _GRACE_S: Final = 0.02
 """A connection idle for less than this is not evicted, because its request may have arrived but not been read yet."""
@@ -27,28 +30,31 @@ class Slots:
         waiting: the idle slots and when each became idle, oldest first.
         streaming: the slots that are sending an endless response.
         turns: limits how many requests of remote callers are in progress.
+        waiters: the connections in `taken` that do not count against `count_max`, and are never evicted.
     """
 
-    def __init__(self, count_max: int) -> None:
+    def __init__(self, count_max: int, waiters_max: int = 0) -> None:
         self._count_max = count_max
         self.quarter = max(1, count_max // 4)
         self.taken: set[Slot] = set()
         self.waiting: dict[Slot, float] = {}
         self.streaming: set[Slot] = set()
         self.turns = trio.Semaphore(self.quarter)
+        self.waiters = WaiterPool(waiters_max)
 
     async def take(self, address: str) -> Slot:
         """Return a slot for a connection from `address`, evicting an idle connection if necessary."""
-        while len(self.taken) >= self._count_max and not self.evict_one():
+        while len(self.taken) - len(self.waiters) >= self._count_max and not self.evict_one():
             await trio.sleep(_GRACE_S)
         return Slot(self, address)
 
     def evict_one(self) -> bool:
         """Evict the oldest idle connection of the address that has the most. Return False if none can be evicted."""
-        if not self.waiting:
+        idle = [slot for slot in self.waiting if slot not in self.waiters]
+        if not idle:
             return False
-        [(address, _)] = Counter(slot.address for slot in self.waiting).most_common(1)
-        oldest = next(slot for slot in self.waiting if slot.address == address)
+        [(address, _)] = Counter(slot.address for slot in idle).most_common(1)
+        oldest = next(slot for slot in idle if slot.address == address)
         if trio.current_time() - self.waiting[oldest] < _GRACE_S:
             return False
         oldest.close()
@@ -70,6 +76,7 @@ class Slot:
     def close(self) -> None:
         """End the connection, and free the slot."""
         self._slots.taken.discard(self)
+        self._slots.waiters.remove(self)
         self.mark_idle()  # The slot is no longer taken, so this only releases what it holds.
         self.scope.cancel()
 
@@ -97,6 +104,15 @@ class Slot:
         await self._slots.turns.acquire()
         self.mark_busy()
         self._has_turn = True
+
+    def begin_wait(self, logins: Collection[Hashable]) -> None:
+        """Count the connection as a waiter of these logins until `end_wait`, and release its turn. Raises HttpError."""
+        self._slots.waiters.begin_wait(self, logins)
+        self.mark_busy()
+
+    def end_wait(self) -> None:
+        """Note that the connection's request waits no longer, if it has waited."""
+        self._slots.waiters.end_wait(self)
 
     def begin_stream(self, *, is_local: bool) -> None:
         """Count the connection as a stream. Local callers get an extra quarter of the slots. Raises HttpError."""

@@ -14,6 +14,7 @@ _RESERVED: Final = 64
 
 _HTTP_CONNECTIONS_MIN: Final = 8
 _HTTP_CONNECTIONS_MAX: Final = 256
+_HTTP_WAITERS_MAX: Final = 1024
 
 _UNLIMITED: Final = 1 << 20
 """The limit to assume if the system sets none."""
@@ -50,6 +51,11 @@ def connections_bound() -> int:
     http = _http_bounds(limit)
     for_http = http.admin_connections + http.metrics_connections + 2 * http.sessions
     return max(limit - _RESERVED - for_http, limit // 2)  # Even under a tiny limit, clients get half of it.
+
+
+def waiters_bound() -> int:
+    """Return how many HTTP requests may wait for a change. While they do, they take descriptors from the clients."""
+    return min(_limit() // 16, _HTTP_WAITERS_MAX)
 
 
 def _http_bounds(limit: int) -> HttpBounds:

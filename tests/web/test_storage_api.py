@@ -1,0 +1,429 @@
+"""ETags, preconditions and waits in the storage API, over real connections."""
+
+import json
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+import pytest
+
+from tests.waiting import DEADLINE_S, wait_until
+from zkstore.client import BlockingClient, connect_blocking
+from zkstore.history.trees import TreeInMemory
+from zkstore.model.acl import ADMIN, ALL, READ, WRITE, Acl, digest_id
+from zkstore.server.runtime import descriptors
+from zkstore.testing.servers import Ensemble, Server
+from zkstore.web.storage_api import reads
+
+STORAGE = "/api/v1/storage"
+EVERYBODY = Acl(ALL, "world", "anyone")
+MANAGED = Acl(ADMIN, "world", "anyone")
+
+
+class Reply(NamedTuple):
+    status: int
+    content: bytes
+    headers: Any
+
+    @property
+    def tag(self) -> str:
+        return self.headers["ETag"]
+
+
+def port_of(server: Server) -> int:
+    return urlsplit((server.data_dir / "owner-link").read_text()).port
+
+
+class Program:
+    """One HTTP connection. Each keyword of a request is a header."""
+
+    def __init__(self, server: Server, user: str) -> None:
+        self.server = server
+        self.link = HTTPConnection("127.0.0.1", port_of(server), timeout=DEADLINE_S)
+        self._login = f"digest {user}:pw"
+
+    def send(self, method: str, target: str, body: bytes | None = None, **headers: str) -> None:
+        named = {name.replace("_", "-"): text for name, text in headers.items()}
+        self.link.request(method, STORAGE + target, body, {"Authorization": self._login, **named})
+
+    def reply(self) -> Reply:
+        with self.link.getresponse() as response:
+            return Reply(response.status, response.read(), response.headers)
+
+    def ask(self, method: str, target: str, body: bytes | None = None, **headers: str) -> Reply:
+        self.send(method, target, body, **headers)
+        return self.reply()
+
+    def begin_wait(self, target: str, **headers: str) -> None:
+        """Read, ask for the next change, and return once the server counts this request."""
+        tag = self.ask("GET", target, **headers).tag
+        before = waiters(self.server)
+        self.send("GET", f"{target}{'&' if '?' in target else '?'}wait=50", if_none_match=tag, **headers)
+        wait_until(lambda: waiters(self.server) == before + 1)
+
+
+def waiters(server: Server) -> int:
+    return server.run(lambda service: service.view.http_waiters)
+
+
+def entry(perms: int, user: str) -> Acl:
+    return Acl(perms, "digest", digest_id(f"{user}:pw".encode()))
+
+
+Connect = Callable[..., Program]
+
+
+@pytest.fixture
+def connect() -> Iterator[Connect]:
+    with ExitStack() as stack:
+
+        def opened(server: Server, user: str = "ann") -> Program:
+            program = Program(server, user)
+            stack.enter_context(closing(program.link))
+            return program
+
+        yield opened
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    with Server(admin_port=0) as running:
+        yield running
+
+
+@pytest.fixture
+def client(server: Server) -> Iterator[BlockingClient]:
+    with connect_blocking(server.address) as connected:
+        connected.create("/shop", b"first")
+        yield connected
+
+
+@pytest.fixture
+def web(connect: Connect, server: Server, client: BlockingClient) -> Program:
+    return connect(server)
+
+
+# --- tags and preconditions -----------------------------------------------------------------------
+
+
+def test_each_write_returns_the_tag_of_the_next_read(web: Program) -> None:
+    tags = []
+    for method, body in (("POST", b"a"), ("PUT", b"a"), ("DELETE", None), ("POST", b"a"), ("DELETE", None)):
+        tags.append(web.ask(method, "/new", body).tag)
+        assert web.ask("GET", "/new").tag == web.ask("HEAD", "/new").tag == tags[-1]
+    assert len(set(tags)) == len(tags)
+
+
+def test_reads_and_writes_obey_each_precondition(web: Program, client: BlockingClient) -> None:
+    missing = web.ask("GET", "/none").tag
+    cases = [
+        ("GET /shop", "if_none_match", ["TAG", "W/TAG", '"x", TAG', "*"], 304),
+        ("HEAD /shop", "if_none_match", ["TAG"], 304),
+        ("GET /shop", "if_none_match", ['"x"', "", missing, '"7fffffff00000001-1"', '"ffffffffffffffff-1"'], 200),
+        ("GET /shop", "if_match", ["TAG", "*"], 200),
+        ("GET /shop", "if_match", ['"x"'], 412),
+        ("GET /shop?children=true", "if_none_match", ["TAG"], 200),
+        ("GET /none", "if_none_match", ["TAG", "*", missing], 404),
+        ("PUT /shop", "if_match", ["TAG", "W/TAG", '"x", TAG', "*"], 200),
+        ("PUT /shop", "if_match", ['"x"', "", missing, '"7fffffff00000001-1"'], 412),
+        ("PUT /shop", "if_match", ["7"], 400),
+        ("PUT /shop?version=99", "if_match", ["TAG", "*"], 409),
+        ("PUT /shop", "if_none_match", ["TAG", "*"], 412),
+        ("PUT /shop", "if_none_match", ['"x"', missing], 200),
+        ("PUT /none", "if_match", ["TAG", "*", missing], 404),
+        ("POST /shop", "if_none_match", ["*"], 409),
+        ("POST /shop", "if_match", ["TAG", missing], 409),
+        ("POST /none", "if_match", ["TAG", "*"], 412),
+        ("POST /none", "if_none_match", [missing], 412),
+        ("POST /none/child", "if_match", ["*"], 404),
+        ("POST /one", "if_none_match", ["*"], 201),
+        ("POST /two", "if_match", [missing], 201),
+        ("DELETE /", "if_match", ["*"], 400),
+        ("DELETE /shop", "if_match", ['"x"'], 412),
+        ("DELETE /shop", "if_none_match", ["TAG", "*"], 412),
+        ("DELETE /shop", "if_match", ["TAG"], 204),
+    ]
+    for line, header, texts, status in cases:
+        method, target = line.split()
+        for text in texts:
+            tag = web.ask("GET", "/shop").tag
+            before = client.exists("/shop"), client.children("/")
+            body = b"next" if method in ("PUT", "POST") else None
+            assert web.ask(method, target, body, **{header: text.replace("TAG", tag)}).status == status, (line, text)
+            has_written = (client.exists("/shop"), client.children("/")) != before
+            assert has_written == (method not in ("GET", "HEAD") and status < 300), (line, text)
+
+
+def test_a_304_has_the_tag_but_describes_no_content(web: Program) -> None:
+    tag = web.ask("GET", "/shop").tag
+    headers = web.ask("GET", "/shop?wait=10ms", if_none_match=tag).headers
+    assert (headers["ETag"], headers["Cache-Control"]) == (tag, "no-store")
+    assert not {"Content-Length", "Content-Type", "Transfer-Encoding"} & set(headers)
+
+
+def test_a_recreated_znode_has_another_tag(web: Program, client: BlockingClient) -> None:
+    tag = web.ask("GET", "/shop").tag
+    client.delete("/shop")
+    client.create("/shop", b"first")
+    assert [web.ask(method, "/shop", if_match=tag).status for method in ("PUT", "DELETE")] == [412, 412]
+
+
+def test_of_racing_writes_with_one_tag_only_one_succeeds(connect: Connect, server: Server, web: Program) -> None:
+    tag = web.ask("GET", "/shop").tag
+    racers = [connect(server, f"racer{number}") for number in range(4)]
+    for racer in racers:
+        assert racer.ask("POST", "/shop").status == 409  # This opens its session.
+    with server.disk_slow(200):  # So all pass the check against the tree, and only the leader can tell.
+        for racer in racers:
+            racer.send("PUT", "/shop", b"mine", if_match=tag)
+        assert sorted(racer.reply().status for racer in racers) == [200, 412, 412, 412]
+
+
+def test_a_caller_who_may_not_read_learns_nothing_from_a_tag(web: Program, client: BlockingClient) -> None:
+    tag = web.ask("GET", "/shop").tag
+    client.set_acl("/shop", [entry(WRITE, "ann"), MANAGED])
+    for line in ("GET /shop", "GET /shop?children=true", "HEAD /shop", "PUT /shop", "DELETE /shop"):
+        for header in ("if_match", "if_none_match"):
+            for text in (tag, '"1-1"', "*"):
+                reply = web.ask(*line.split(), **{header: text})
+                assert (reply.status, reply.tag) == (403, None), (line, header, text)
+    written = web.ask("PUT", "/shop", b"blind")
+    assert (written.status, written.tag) == (200, None)
+
+
+def test_a_reader_who_may_not_write_hears_that_and_not_of_a_conflict(web: Program, client: BlockingClient) -> None:
+    client.set_acl("/shop", [entry(READ, "ann")])
+    assert web.ask("PUT", "/shop", if_match='"old"').status == 403
+    assert web.ask("POST", "/shop/child", if_match='"old"').status == 403
+
+
+def test_a_server_that_cannot_check_refuses_to_write(connect: Connect) -> None:
+    with Server(admin_port=0, keeper_features_off="check_stat") as server:
+        web = connect(server)
+        tag = web.ask("POST", "/shop", b"first").tag
+        assert [web.ask(method, "/shop", if_match=tag).status for method in ("PUT", "DELETE")] == [501, 501]
+        assert web.ask("GET", "/shop", if_none_match=tag).status == 304
+
+
+@pytest.mark.parametrize(("change", "status"), [("create", 200), ("close", 403), ("delete", 404)])
+def test_a_change_during_a_listing_gives_no_wrong_tag_and_no_closed_names(
+    web: Program, client: BlockingClient, monkeypatch: pytest.MonkeyPatch, change: str, status: int
+) -> None:
+    names = TreeInMemory.names
+    tag = web.ask("GET", "/shop?children=true").tag
+
+    def after_a_change(tree: TreeInMemory, path: bytes) -> Any:
+        if change == "delete":
+            client.delete("/shop")
+        else:
+            client.create("/shop/late")
+        if change == "close":
+            client.set_acl("/shop", [MANAGED])
+        return names(tree, path)
+
+    monkeypatch.setattr(TreeInMemory, "names", after_a_change)
+    reply = web.ask("GET", "/shop?children=true")
+    assert reply.status == status
+    assert reply.tag != tag
+
+
+# --- waiting --------------------------------------------------------------------------------------
+
+
+def test_one_connection_follows_a_znode_through_its_life(web: Program, client: BlockingClient) -> None:
+    for change, status, content in (
+        (lambda: client.set("/shop", b"second"), 200, b"second"),
+        (lambda: client.delete("/shop"), 404, b"there is no /shop"),
+        (lambda: client.create("/shop", b"again"), 200, b"again"),
+    ):
+        web.begin_wait("/shop")
+        sock = web.link.sock
+        change()
+        reply = web.reply()
+        assert reply.status == status and content in reply.content
+        assert web.link.sock is sock
+
+
+def test_a_wait_for_a_value_outlasts_changes_of_children_and_acl(web: Program, client: BlockingClient) -> None:
+    web.begin_wait("/shop")
+    client.create("/shop/child")
+    client.set_acl("/shop", [EVERYBODY, entry(READ, "bob")])
+    client.set("/shop", b"second")
+    assert web.reply()[:2] == (200, b"second")
+
+
+def test_a_wait_for_children_ends_with_a_new_or_deleted_child(web: Program, client: BlockingClient) -> None:
+    for change, names in ((client.create, ["child"]), (client.delete, [])):
+        web.begin_wait("/shop?children=true")
+        change("/shop/child")
+        assert json.loads(web.reply().content)["child_node_names"] == names
+
+
+def test_a_value_that_changes_without_its_stat_ends_a_wait_too(web: Program, client: BlockingClient) -> None:
+    client.create("/zookeeper/quota/shop")
+    client.create("/zookeeper/quota/shop/zookeeper_limits", b"count=9,bytes=-1")
+    client.create("/zookeeper/quota/shop/zookeeper_stats", b"count=0,bytes=0")
+    web.begin_wait("/zookeeper/quota/shop/zookeeper_stats")
+    client.create("/shop/child")
+    assert b"count=2" in web.reply().content
+
+
+def test_a_missing_znode_is_still_404_after_a_wait(web: Program) -> None:
+    assert web.ask("GET", "/none?wait=0.01", if_none_match=web.ask("GET", "/none").tag).status == 404
+
+
+def test_a_waiter_whose_right_is_taken_away_gets_nothing_newer(web: Program, client: BlockingClient) -> None:
+    web.begin_wait("/shop")
+    client.set_acl("/shop", [Acl(WRITE, "world", "anyone")])
+    client.set("/shop", b"secret")
+    reply = web.reply()
+    assert (reply.status, reply.tag) == (403, None)
+
+
+@pytest.mark.parametrize(("left", "status"), [(["/b"], 200), ([], 403)])
+def test_a_remote_waiter_is_served_only_while_some_acl_names_it(
+    web: Program, client: BlockingClient, left: list[str], status: int
+) -> None:
+    for path in ("/a", *left):
+        client.create(path, acl=[entry(READ, "ann")])
+    web.begin_wait("/shop", x_forwarded_for="192.0.2.7")
+    client.delete("/a")
+    client.set("/shop", b"second")
+    assert web.reply().status == status
+
+
+@pytest.mark.parametrize(
+    ("line", "tag", "words"),
+    [
+        ("GET /shop?wait=90", '"x"', "at most 50s"),
+        ("GET /shop?wait=1m", '"x"', "at most 50s"),
+        *((f"GET /shop?wait={text}", '"x"', "such as 30s") for text in ("", "-1", "soon", "nan", "1.2.3", "9" * 999)),
+        ("GET /shop?wait=30s", None, "needs the header If-None-Match"),
+        ("GET /shop?wait=30s", "", "needs the header If-None-Match"),
+        ("GET /shop?wait=30s", "1-a", "with its double quotes"),
+        ("DELETE /shop?wait=30s", '"x"', "a DELETE cannot wait"),
+    ],
+    ids=lambda text: str(text)[:24],
+)
+def test_a_wrong_wait_is_refused(web: Program, line: str, tag: str | None, words: str) -> None:
+    headers = {} if tag is None else {"if_none_match": tag}
+    reply = web.ask(*line.split(), **headers)
+    assert reply.status == 400 and words in json.loads(reply.content)["error"]
+    assert web.ask("GET", "/shop").content == b"first"
+
+
+@pytest.mark.parametrize("versions", [["1.0"], ["1.1", "1.0"]])
+def test_http_1_0_and_pipelined_requests_can_wait(
+    server: Server, web: Program, client: BlockingClient, versions: list[str]
+) -> None:
+    head = f"Host: localhost\r\nAuthorization: digest ann:pw\r\nIf-None-Match: {web.ask('GET', '/shop').tag}"
+    client.create("/anns", acl=[entry(READ, "ann")])  # HTTP/1.0 is the sign of a proxy, and so needs a login.
+    with socket.create_connection(("127.0.0.1", port_of(server)), DEADLINE_S) as sock, sock.makefile("rb") as replies:
+        for version in versions:
+            sock.sendall(f"GET {STORAGE}/shop?wait=50 HTTP/{version}\r\n{head}\r\n\r\n".encode())
+        wait_until(lambda: waiters(server))
+        client.set("/shop", b"second")
+        assert replies.read().count(b"\r\n\r\nsecond") == len(versions)
+
+
+# --- limits ---------------------------------------------------------------------------------------
+
+
+def held(server: Server) -> tuple[int, int]:
+    return server.run(lambda service: (service.replica.memory.lent_bytes, service.port.admission.lent_descriptors))
+
+
+def test_a_full_pool_refuses_waits_until_a_waiter_hangs_up(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(descriptors, "waiters_bound", lambda: 2)
+    with Server(admin_port=0) as server:
+        ann, bob, ann_again, cat = (connect(server, user) for user in ("ann", "bob", "ann", "cat"))
+        tag = cat.ask("POST", "/shop").tag
+        for waiter, refused, words in ((ann, ann_again, b"for one login"), (bob, cat, b"2 requests are waiting")):
+            waiter.begin_wait("/shop")
+            reply = refused.ask("GET", "/shop?wait=50", if_none_match=tag)
+            assert (reply.status, reply.headers["Retry-After"]) == (503, "5") and words in reply.content
+        assert cat.ask("GET", "/shop?wait=50", if_none_match='"old"').status == 200
+        assert server.run(lambda service: service.view.refused_http_waiters) == 2
+        assert min(held(server)) == 2
+
+        ann.link.close()
+        wait_until(lambda: waiters(server) == 1)
+        cat.begin_wait("/shop")
+        bob.link.close()
+        cat.link.close()
+        wait_until(lambda: held(server) == (0, 0))
+        wait_until(lambda: server.run(lambda service: not service.replica.tree.on_seal))
+
+
+def test_waiters_and_clients_share_the_descriptors(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(descriptors, "connections_bound", lambda: 2)
+    with Server(admin_port=0) as server, connect_blocking(server.address):
+        ann, bob = connect(server), connect(server, "bob")
+        assert server.run(lambda service: service.port.admission.refusal_of_all()) is None
+        ann.begin_wait("/none")
+        assert "ulimit -n" in server.run(lambda service: service.port.admission.refusal_of_all())
+        assert b"no descriptor" in bob.ask("GET", "/none?wait=50", if_none_match='"0-none"').content
+
+
+def test_a_wait_is_refused_if_memory_is_short(server: Server, web: Program) -> None:
+    tag = web.ask("GET", "/shop").tag
+    wait_until(lambda: server.run(lambda service: service.replica.memory.bytes_max))
+    server.run(lambda service: service.replica.memory.release_for_http(-1 << 50))
+    reply = web.ask("GET", "/shop?wait=50", if_none_match=tag)
+    assert reply.status == 503 and b"memoryBytesMax" in reply.content
+
+
+def test_a_server_stops_without_waiting_for_its_waiters(server: Server, connect: Connect) -> None:
+    web = connect(server)
+    web.begin_wait("/none")
+    server.stop()
+    with pytest.raises(ConnectionError):
+        web.reply()
+
+
+# --- ensembles ------------------------------------------------------------------------------------
+
+
+@pytest.mark.heavy
+def test_a_server_that_lags_never_goes_behind_a_callers_tag(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reads, "_SYNC_S", 0.3)
+    monkeypatch.setattr("zkstore.web.factory.ServerView.expects_leader", lambda _: False)
+    with Ensemble(3, admin_port=0) as ensemble:
+        lagging, other = ensemble.followers()
+        near, far = connect(ensemble.leader()), connect(lagging)
+        tags = {path: near.ask("POST", path, b"old").tag for path in ("/set", "/deleted")}
+        wait_until(lambda: far.ask("GET", "/deleted").status == 200)
+
+        # This server cannot tell yet that it is cut off.
+        monkeypatch.setattr("zkstore.web.factory.ServerView.is_serving", lambda _: True)
+        monkeypatch.setattr("zkstore.web.factory.ServerView.has_quorum", lambda _: True)
+        ensemble.partition([ensemble.leader(), other])
+        tags["/set"] = near.ask("PUT", "/set", b"new").tag
+        tags["/deleted"] = near.ask("DELETE", "/deleted").tag
+        tags["/created"] = near.ask("POST", "/created", b"new").tag
+        assert far.ask("GET", "/set").content == b"old"
+        assert [far.ask("GET", path, if_none_match=tag).status for path, tag in tags.items()] == [503] * 3
+
+        ensemble.heal()
+        ensemble.wait_until_serving()
+        monkeypatch.undo()
+        assert [far.ask("GET", path, if_none_match=tag).status for path, tag in tags.items()] == [304, 404, 304]
+
+
+@pytest.mark.heavy
+def test_a_wait_outlasts_a_new_leader_but_not_the_quorum(connect: Connect) -> None:
+    with Ensemble(3, admin_port=0, keep_connections=True) as ensemble:
+        follower, next_leader = ensemble.followers()
+        web = connect(follower)
+        web.begin_wait("/shop")
+        ensemble.lead(next_leader)
+        with connect_blocking(next_leader.address) as client:
+            client.create("/shop", b"first")
+        assert web.reply()[:2] == (200, b"first")
+
+        web.begin_wait("/shop")
+        ensemble.partition()
+        assert web.reply().status == 503

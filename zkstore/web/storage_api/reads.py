@@ -1,0 +1,177 @@
+"""GET and HEAD in the storage API. A caller that sends its last ETag never gets an older state."""
+
+import re
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+import trio
+
+from zkstore.common import durations
+from zkstore.errors import ClientError, NoNodeError
+from zkstore.model import record as records
+from zkstore.model.escaping import quoted
+from zkstore.model.stat import Stat
+from zkstore.net.http import json_text, preconditions
+from zkstore.net.http.messages import HttpError, Request, Response
+from zkstore.net.http.preconditions import Preconditions, TagList
+from zkstore.net.http.routes import Route
+from zkstore.web import parameters, values
+from zkstore.web.app import LiveServer, NotServingError, PreconditionFailedError, WebApp, error_response, json_handler
+from zkstore.web.reading import UserView
+from zkstore.web.storage_api import ROUTE_PATH, etags
+from zkstore.web.storage_api.etags import ETag
+from zkstore.web.storage_api.waiters import Waiters
+from zkstore.web.users import WebUser
+
+_BUFFERED_NAMES_MAX: Final = 1000
+_WAIT_S_MAX: Final = 50  # Many proxies give up after 60 s.
+_SYNC_S: Final = 5.0
+_LEADER_POLL_S: Final = 0.1
+_SYNCING_PEER: Final = ("127.0.0.1", 1)
+
+
+class _Query(NamedTuple):
+    """What a request asks for. `end_s` is when its wait ends, or None if it does not wait."""
+
+    path: bytes
+    of_children: bool
+    conditions: Preconditions
+    end_s: float | None
+
+
+class StorageReads:
+    """Serves reads from the `WebApp` of a running server."""
+
+    def __init__(self, app: WebApp, live: LiveServer, waiters: Waiters) -> None:
+        self._app = app
+        self._live = live
+        self._waiters = waiters
+        self._syncing_user = WebUser("")  # All callers share its session, which does nothing but sync.
+
+    def routes(self) -> list[Route]:
+        """Return the route of GET, which also covers HEAD."""
+        return [Route("GET", ROUTE_PATH, json_handler(self._get))]
+
+    async def _get(self, request: Request) -> Response:
+        view = self._live.view
+        reader = self._app.reader(request)
+        query = _query_of(request)
+        seen_zxid = etags.newest_zxid(query.conditions)
+        if seen_zxid is not None and seen_zxid > self._live.replica.tree.zxid:
+            await self._catch_up()
+            reader = await self._reader_now(request)
+
+        # Nothing is awaited between the check of the rights, the read, and the start of a wait.
+        while True:
+            if (seen_zxid is not None or query.end_s is not None) and not view.has_quorum():
+                raise NotServingError("this server has no quorum, so its znodes may be old; ask another")
+            record = self._live.replica.tree.records.get(query.path)
+            reader.access.check_readable(query.path, record)
+            tag = self._tag_of(query, record)
+            if record is not None and not tag.passes_if_match(query.conditions):
+                raise PreconditionFailedError(query.path)
+
+            is_new = tag.passes_if_none_match(query.conditions)
+            if is_new or query.end_s is None or trio.current_time() >= query.end_s:
+                break
+            del record  # A waiter must not keep a long value in memory.
+            await self._wait(request, query.path, query.end_s, of_children=query.of_children)
+            reader = await self._reader_now(request)
+
+        if record is None:
+            return replace(error_response(NoNodeError(query.path)), headers=tag.headers)
+        if not is_new:
+            return Response(status=304, headers=tag.headers)
+        if query.of_children:
+            return await self._children(request, reader, query.path, records.stat_of(record))
+        data = records.data_of(record) or b""
+        return Response(content=data, content_type="application/octet-stream", headers=tag.headers)
+
+    def _tag_of(self, query: _Query, record: bytes | None) -> ETag:
+        if record is None:
+            return etags.of_missing(self._live.replica.tree.zxid)
+        if query.of_children:
+            return etags.of_children(records.stat_of(record))
+        return etags.of_record(query.path, record)
+
+    async def _reader_now(self, request: Request) -> UserView:
+        """Return a reader with the rights that the caller has after a pause. Raises like `WebApp.reader`."""
+        while self._live.view.expects_leader():
+            await trio.sleep(_LEADER_POLL_S)
+        await self._app.rights(request).look_up_user()
+        return self._app.reader(request)
+
+    async def _catch_up(self) -> None:
+        """Apply all that is committed. If the caller is still ahead then, its tag is from an ensemble that is gone."""
+        with trio.move_on_after(_SYNC_S), suppress(ClientError):
+            self._syncing_user.seen_s = trio.current_time()
+            client = await self._live.sessions.client(self._syncing_user, _SYNCING_PEER, "")
+            await client.sync()
+            return
+        raise NotServingError("this server is behind your ETag, and cannot reach its leader; ask another")
+
+    async def _wait(self, request: Request, path: bytes, end_s: float, *, of_children: bool) -> None:
+        """Wait until the answer may be different. Raises HttpError if too many requests are waiting."""
+        assert request.park is not None, "the request has come over a connection"
+        logins = self._app.rights(request).authenticated or (request.address,)
+        try:
+            with self._waiters.until_change(path, end_s, of_children=of_children):
+                await request.park(logins)
+        except HttpError:
+            self._live.view.refused_http_waiters += 1
+            raise
+
+    async def _children(self, request: Request, reader: UserView, path: bytes, stat: Stat) -> Response:
+        tree = reader.trees.current()
+        names = await self._app.read(reader, lambda: tree.names(path), is_past=False)
+
+        # The tree may have changed while the thread listed the names. So may the caller's right to see the new ones.
+        reader = await self._reader_now(request)
+        tree = reader.trees.current()
+        record = tree.get(path)
+        reader.access.check_readable(path, record)
+        if record is None:
+            return replace(error_response(NoNodeError(path)), headers=etags.of_missing(tree.zxid).headers)
+        tag = etags.of_children(stat) if records.stat_of(record) == stat else etags.of_unknown(tree.zxid)
+
+        texts = map(values.text, names)
+        stat_value = _stat_value(stat)
+        if len(names) > _BUFFERED_NAMES_MAX:
+            return json_text.streamed_response({"child_node_names": texts, "stat": stat_value}, 200, tag.headers)
+        return replace(json_text.response({"child_node_names": list(texts), "stat": stat_value}), headers=tag.headers)
+
+
+def _query_of(request: Request) -> _Query:
+    """Parse a request. Raises ValueError."""
+    path = parameters.valid_path(request.rest or "/")
+    conditions = preconditions.parse(request.headers)
+    end_s = None
+    if "wait" in request.query:
+        end_s = trio.current_time() + _wait_s(request.query["wait"])
+        if conditions.if_none_match in (None, TagList()):
+            raise ValueError("wait needs the header If-None-Match; read without wait first, and send the ETag of that")
+    return _Query(path, request.query.get("children") == "true", conditions, end_s)
+
+
+def _wait_s(text: str) -> float:
+    """Parse the parameter `wait`, in which a bare number is seconds. Raises ValueError."""
+    try:
+        wait_s = durations.parse(f"{text}s" if re.fullmatch(r"[0-9.]+", text) else text, "s")
+    except ValueError:
+        raise ValueError(f"wait is {quoted(text)}; it has to be a duration such as 30s or 500ms") from None
+    if wait_s > _WAIT_S_MAX:
+        raise ValueError(f"wait is {quoted(text)}; it may be at most {_WAIT_S_MAX}s, so ask again after each 304")
+    return wait_s
+
+
+def _stat_value(stat: Stat) -> dict[str, int]:
+    """Rename a Stat's fields to the names in ZooKeeper's own records."""
+    names = {
+        "ctime_ms": "ctime",
+        "mtime_ms": "mtime",
+        "ephemeral_owner": "ephemeralOwner",
+        "data_length": "dataLength",
+        "num_children": "numChildren",
+    }
+    return {names.get(name, name): value for name, value in stat._asdict().items()}
