@@ -6,6 +6,7 @@
 - A comment line that begins with `# stop the server` stops the running server that was started last. A `zkstore serve`
   first stops the server that has its data directory (by `--data-dir`, by `dataDir` in its file, or the default).
 - A `python` block is run, by pytest if it has tests. If its first line is `# NAME.py`, it is saved so and not run.
+- A `js` block begins with `// NAME.mjs`, and is saved so.
 - A `text` block right after an `sh` or `python` block is the output of that block, stdout and stderr together, and is
   compared with it. The amount of white space does not count, nor do the values of `_VARYING`, such as times.
   The output of a server is its first line on stdout.
@@ -113,7 +114,7 @@ def _run_script(text: str, directory: Path, environ: Mapping[str, str]) -> dict[
     if subprocess.run([*_OWN_NETWORK, "true"], capture_output=True, check=False).returncode:
         pytest.skip("needs a network of its own, which the system does not grant (unshare)")
     script = directory / "page.sh"
-    require(*set(re.findall(r"\b(curl|git|nc|nginx|openssl|rclone) ", text)))
+    require(*set(re.findall(r"\b(curl|git|nc|nginx|node|openssl|rclone) ", text)))
     script.write_text(text)
     empty = directory / "empty"
     empty.mkdir()
@@ -209,6 +210,8 @@ def _script(markdown: str, wrapper: str = "") -> tuple[str, dict[int, tuple[str,
             commands = [_command(line, f"{number}-{each}") + rest for each, (line, rest) in enumerate(_commands(lines))]
         elif language == "python":
             commands = _program(lines, f"test_{number}.py", wrapper)
+        elif language == "js":
+            commands = [f"cat > {lines[0].removeprefix('// ')} <<'END_OF_BLOCK'", *lines, "END_OF_BLOCK"]
         else:
             continue
         parts += ["{ :", *commands, f'}} > "$_kept/{number}.shown" 2>&1']

@@ -359,6 +359,7 @@ def test_the_browsers_authority_vouches_for_the_servers_and_for_no_other_site(in
     init("zk1 dev 10.0.0.3")
     init("--add zk4.example.org --alias lb.example.org")
     assert all(is_accepted(each.absolute(), authority="browser.pem") for each in ENSEMBLE.glob("*/server.pem"))
+    assert files()["client-super/browser.pem"] == files()["browser.pem"]
     authority = certificates.Authority(files()["private/authority.pem"], timedelta(days=1))
     for site in ("example.org", "bank.example", "bank.dev", "10.0.0.4", "::2"):
         (ENSEMBLE / "site.pem").write_bytes(authority.issue(site, [site], None))
@@ -405,7 +406,7 @@ def test_wheels_that_no_host_could_run_are_refused(init: Init) -> None:
 
 def test_a_folder_of_the_last_release_goes_on(init: Init) -> None:
     init("--program /opt/zkstore/bin/zkstore zk1 zk2 zk3 --client shop")
-    for pattern in ("*/*crl.pem", "private/issued.json", "deploy.sh", "browser.pem", "prometheus/*"):
+    for pattern in ("*/*crl.pem", "private/issued.json", "deploy.sh", "**/browser.pem", "prometheus/*"):
         for file in ENSEMBLE.glob(pattern):
             file.unlink()
     for file in ENSEMBLE.glob("*/zoo.cfg"):

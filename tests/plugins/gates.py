@@ -72,6 +72,7 @@ PARTS: Final = {
             "client/test_types.py",
             "interop/test_client_examples.py",
             "interop/test_followers_on_hosts.py",
+            "interop/test_http_page.py",
             "testing/servers/test_ordinary_tests.py",
             "tools/crash/test_churn.py",
             "tools/bench/test_distance.py",

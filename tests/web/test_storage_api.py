@@ -1,6 +1,7 @@
 """ETags, preconditions and waits in the storage API, over real connections."""
 
 import json
+import select
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
@@ -13,6 +14,7 @@ import pytest
 from tests.waiting import DEADLINE_S, wait_until
 from zkstore.client import BlockingClient, connect_blocking
 from zkstore.history.trees import TreeInMemory
+from zkstore.model import roles
 from zkstore.model.acl import ADMIN, ALL, READ, WRITE, Acl, digest_id
 from zkstore.server.runtime import descriptors
 from zkstore.testing.servers import Ensemble, Server
@@ -281,6 +283,24 @@ def test_a_waiter_whose_right_is_taken_away_gets_nothing_newer(web: Program, cli
     client.set("/shop", b"secret")
     reply = web.reply()
     assert (reply.status, reply.tag) == (403, None)
+
+
+def test_a_waiter_that_is_removed_from_its_role_hears_so_at_once(connect: Connect) -> None:
+    with (
+        Server(admin_port=0, super_digest=digest_id(b"super:pw")) as server,
+        connect_blocking(server.address) as root,
+    ):
+        root.add_auth("digest", b"super:pw")
+        root.create(roles.ROLES.decode(), acl=roles.ROLES_ACL)
+        role = root.create(roles.path_of("shop").decode(), acl=[entry(READ, "ann"), entry(READ, "bob")])
+        root.create("/shop", acl=[Acl(READ, "role", "shop")])
+        ann, bob = connect(server), connect(server, "bob")
+        ann.begin_wait("/shop")
+        bob.begin_wait("/shop")
+        root.set_acl(role, [entry(READ, "bob")])
+        wait_until(lambda: select.select([ann.link.sock], [], [], 0)[0])
+        root.set("/shop", b"newer")
+        assert (ann.reply().status, bob.reply().content) == (403, b"newer")
 
 
 @pytest.mark.parametrize(("left", "status"), [(["/b"], 200), ([], 403)])

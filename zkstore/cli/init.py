@@ -199,6 +199,9 @@ def _client_steps(folder: Folder, changed: Sequence[str], new_clients: Sequence[
             f"Give {folder.path / client_folder(name)} to that client. For a znode of its own, run", f"{shell} {create}"
         )
 
+    if new_clients:
+        yield f"Over HTTPS, a client needs port 8080, and trusts the {BROWSER} in its folder (`zkstore manual http`)."
+
     others = [client_folder(name) for name in inventory.clients if name not in (SUPER, *new_clients)]
     if stale := [name for name in others if name in changed]:
         yield f"Give these folders to their clients again: {', '.join(stale)}."

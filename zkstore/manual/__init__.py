@@ -17,6 +17,7 @@ PARTS: Final = {
         "guarantees": "what you can rely on for writes, reads and locks, and where that ends",
         "folders": "deploy config files from git to nginx or any other program; roll back; promote from staging",
         "sharing": "share settings between programs; keep a live copy of a subtree; discover services",
+        "http": "read, change and follow a value over HTTP, with curl or Node.js",
         "recipes": "use locks, elections and queues; run a cron job under a lock",
         "service": "run a secured ensemble under systemd; add clients; add, remove or replace a server",
         "monitoring": "check status, set up probes and Prometheus, read the log, free a full disk",
@@ -35,6 +36,7 @@ PARTS: Final = {
         "keep-copies-current": "unknown keys in settings, reloads of mirrors, formats of services",
         "coordinate-workers": "barriers and partitioners; cancellation; the limits of queues",
         "tune-tests": "the arguments and servers of a sweep; tests that fork or patch",
+        "http-api": "the requests, statuses and limits of the HTTP API; ETags and waiting",
         "reference": "the Python API of the client and the test servers",
     },
     "Reference: setting up": {
@@ -57,7 +59,7 @@ PARTS: Final = {
         "metrics": "Prometheus metrics",
         "load": "find busy clients, busy paths and slow requests with `zkstore top`",
         "limits": "limit a client's rate, block its address or end its session; set a quota",
-        "web-ui": "browse and edit the tree in a browser; use the HTTP API",
+        "web-ui": "browse and edit the tree in a browser",
         "admin-commands": "a server's HTTP admin commands and four-letter words",
     },
     "Reference: data": {
@@ -104,6 +106,8 @@ KEYWORDS: Final = {
     "sharing": "mirror discovery",
     "frameworks": "django fastapi celery gunicorn gevent",
     "test-servers": "testing test pytest fixture failpoint",
+    "http": "curl node javascript language",
+    "http-api": "rest etag",
     "web-ui": "page web ui browser link",
     "history": "undo forget blame",
     "inspect": "snapshot diff",

@@ -10,12 +10,12 @@ from typing import Final
 
 import trio
 
+from zkstore.model import roles
 from zkstore.model.paths import is_reserved
 from zkstore.model.record import stat_of
 from zkstore.model.tree import Tree
 from zkstore.server.view import ServerView
 
-_ROLES_PREFIX: Final = b"/zookeeper/roles/"
 _CHECK_S: Final = 0.25
 _WOKEN_AT_ONCE: Final = 16
 """One write may concern a thousand requests. This many go on in each round of trio's scheduler, between which the
@@ -87,7 +87,7 @@ class Waiters:
         """Find the requests that a segment concerns. `previous` has the former records of the changed znodes."""
         assert self._tree is not None, "only a tree that is listened to calls this"
         for path, before in previous.items():
-            if path.startswith(_ROLES_PREFIX):
+            if path.startswith(roles.PREFIX):
                 self._wake_all()
                 return
             if path in self._for_children:
