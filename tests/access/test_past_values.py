@@ -23,7 +23,8 @@ from zkstore import web
 from zkstore.admin import http_routes
 from zkstore.client import Acl, Client, connect
 from zkstore.client.session.connection import dial_tcp, dial_tls
-from zkstore.model.acl import ALL, OPEN_ACL, OWNER_SCHEME, READ_ACL, digest_id
+from zkstore.model.acl import ALL, OPEN_ACL, OWNER_SCHEME, READ, READ_ACL, digest_id
+from zkstore.model.roles import ROLES_ACL
 from zkstore.net.http.messages import HttpError, Request
 from zkstore.net.http.routes import Route
 from zkstore.net.locality import Locality
@@ -55,6 +56,7 @@ CALLERS: Final = {
     "nobody": Caller(Sees.NOTHING),
     "a made-up password": Caller(Sees.NOTHING, ("digest", "guest:pw")),
     "a password that an ACL names": Caller(Sees.PRESENT, ("digest", "web:pw")),
+    "a password that a role names": Caller(Sees.PRESENT, ("digest", "app:pw")),
     "a certificate": Caller(Sees.PAST, has_certificate=True),
     "a SASL user": Caller(Sees.PAST, ("sasl", "bob:pw")),
     "a local caller": Caller(Sees.PAST, locality=Locality.LOCAL),
@@ -206,6 +208,8 @@ async def reply_of(route: Route, request: Request) -> tuple[int, bytes]:
 
 async def make_history(root: Client) -> int:
     await root.create("/web", acl=only_for("web"))
+    await root.create("/zookeeper/roles", acl=ROLES_ACL)
+    await root.create("/zookeeper/roles/apps", acl=[Acl(READ, "digest", digest_id(b"app:pw"))])
     await root.create("/shop")
     for path, value in OLD_VALUES.items():
         await root.create(path, value, acl=only_for("other") if path == OPENED else OPEN_ACL)

@@ -163,6 +163,11 @@ DIFFERENCES: Final = {
         "The superuser may set an ACL with the scheme `super`. Apache's server refuses that with -114.",
         "Nobody else can set such an ACL, so it proves that a limit, or a request to forget, is the superuser's.",
     ),
+    "roles": KnownDifference(
+        "An ACL may name a [role](access.md#roles), and whoAmI lists a client's roles. Apache's server refuses a new "
+        "ACL with that scheme, and admits nobody by a stored one.",
+        "A team can then admit and remove its members without the superuser, and without rewriting its znodes' ACLs.",
+    ),
     "long ACLs": KnownDifference(
         "An ACL of more than 1,024 entries gets InvalidACL. Apache's server has no limit.",
         "Each znode stores its own copy of its ACL, which is rewritten whenever the znode changes.",

@@ -37,11 +37,16 @@ class Visibility(Enum):
 
 
 class HistoryAccess(NamedTuple):
-    """One caller's rights to history. `skips_acls` and `any_sasl_user` are server settings (`model.acl`)."""
+    """One caller's rights to history. `skips_acls` and `any_sasl_user` are server settings (`model.acl`).
+
+    `identities` include the caller's roles at the time of its request, and these apply to past ACLs too. Whoever reads
+    data that may be newer than the request must set `still_allows`, which checks an ACL with the roles of this moment.
+    """
 
     identities: tuple[Identity, ...]
     skips_acls: bool = False
     any_sasl_user: str | None = None
+    still_allows: Callable[[int, tuple[Acl, ...]], bool] | None = None
 
     @property
     def is_super(self) -> bool:
@@ -50,9 +55,12 @@ class HistoryAccess(NamedTuple):
 
     def has_permission(self, permission: int, *acls_: tuple[Acl, ...]) -> bool:
         """Return whether every one of these ACLs grants the permission."""
-        return self.skips_acls or all(
-            acls.allows(acl, permission, self.identities, self.any_sasl_user) for acl in acls_
-        )
+        return self.skips_acls or all(self._allows(permission, acl) for acl in acls_)
+
+    def _allows(self, permission: int, acl: tuple[Acl, ...]) -> bool:
+        if not acls.allows(acl, permission, self.identities, self.any_sasl_user):
+            return False
+        return self.still_allows is None or self.still_allows(permission, acl)
 
     def check_readable(self, path: bytes, current: bytes | None) -> None:
         """Raise NoAuthError if the znode exists now and the caller may not read it."""

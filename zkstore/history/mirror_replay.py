@@ -23,6 +23,7 @@ from zkstore.history.files import HistoryFiles
 from zkstore.history.partial_tree import base_zxid_for
 from zkstore.history.tree_at import RecordOf
 from zkstore.model import acl as acls
+from zkstore.model import roles
 from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.forgetting import placeholder
 from zkstore.model.path_trie import PathTrie
@@ -64,6 +65,7 @@ def next_piece(
         if last is None:
             _check_ticket(gap, segment)
         last = segment
+        _check_roles(gap, segment)
         if found := _steps(segment, gap.top):
             steps += found
             size += len(segment.data)
@@ -112,6 +114,20 @@ def _check_ticket(gap: Gap, first: Segment) -> None:
     # If the log starts without a CRC, anybody could compute the ticket.
     if not first.prev_crc or first.prev_zxid != gap.after_zxid or not compare_digest(gap.ticket, right):
         raise StorageError("its copy is of another history, or was made with other identities")
+
+
+def _check_roles(gap: Gap, segment: Segment) -> None:
+    """Raise StorageError if the client has left one of its roles in this segment. It has joined that again since.
+
+    Had it stayed connected, it would not have received the changes in between, such as a secret that was deleted again.
+    """
+    if roles.ROLES not in segment.data:
+        return
+    own_paths = {roles.path_of(each.id) for each in gap.identities if each.scheme == acls.ROLE}
+    for txn in segments_.txns(segment):
+        for path, acl in roles.acls_set_by(txn):
+            if path in own_paths and roles.members_of(acl).isdisjoint(gap.identities):
+                raise StorageError("the client has left one of its roles since")
 
 
 def _steps(segment: Segment, top: bytes) -> list[Step]:

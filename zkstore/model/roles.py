@@ -89,6 +89,11 @@ def managers_of(acl: Iterable[Acl]) -> frozenset[Identity]:
     )
 
 
+def without_public(acl: tuple[Acl, ...]) -> tuple[Acl, ...]:
+    """Return what counts of a role's ACL. An older leader accepts `world` and `ip` there, but they manage nothing."""
+    return (Acl(ALL, SUPER.scheme, SUPER.id), *(entry for entry in acl if entry.scheme in (*USER_SCHEMES, ROLE)))
+
+
 def invalid_reason(acl: Iterable[Acl]) -> str:
     """Return why a role cannot have this ACL, or "" if it can."""
     for perms, scheme, _ in acl:
@@ -221,9 +226,13 @@ class RoleIndex:
         """Return whether there is such a role."""
         return self.are_in_force and name in self._acls
 
-    def of(self, identities: Iterable[Identity]) -> tuple[Identity, ...]:
+    def has_any(self, identities: Iterable[Identity]) -> bool:
+        """Return whether one of the identities is a member of some role."""
+        return self.are_in_force and not self._names_by_login.keys().isdisjoint(identities)
+
+    def of(self, identities: Collection[Identity]) -> tuple[Identity, ...]:
         """Return the roles that these identities have now, sorted by name."""
-        if not self.are_in_force:
+        if not self.has_any(identities):
             return ()
         names = {name for identity in identities for name in self._names_by_login.get(identity, ())}
         return tuple(Identity(ROLE, name) for name in sorted(names))

@@ -14,7 +14,7 @@ Read the modules in this order:
     outstanding   the tree as it will be once all proposals are applied
     role          the interface of the roles: `leading/` turns requests into txns, `learning` forwards them
     failover/     keeps connections and their writes through a change of leader
-    commit        applies txns, fires watches and replies
+    commit        applies txns, fires watches and replies; `role_members` adds what `model.roles` needs there
     replica       ties these together
     member        joins a replica to its consensus peer (`consensus`); `tick_schedule` says when it ticks
     batching      decides when a leader proposes its writes

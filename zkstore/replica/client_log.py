@@ -14,8 +14,8 @@ from typing import Final, Protocol
 
 from zkstore import errors, limits
 from zkstore.common.log_throttle import LogThrottle
-from zkstore.model import client_limits, origins
-from zkstore.model.acl import Identity
+from zkstore.model import client_limits, origins, roles
+from zkstore.model.acl import Acl, Identity
 from zkstore.model.escaping import shorten
 from zkstore.model.identity_names import has_bare_password, identity_text
 from zkstore.model.integers import hex_text, parse_long
@@ -30,7 +30,8 @@ from zkstore.replica.settings import ReplicaSettings
 
 CAUSES: Final[dict[int, str]] = {
     errors.NoAuthError.code: "NoAuth: the ACL of the znode or of its parent does not allow that to this client",
-    errors.InvalidAclError.code: "InvalidACL: the ACL is empty, has an unknown scheme or a bad id, or needs a login",
+    errors.InvalidAclError.code: "InvalidACL: the ACL is empty, has an unknown scheme or a bad id, needs a login,"
+    " names a missing role, or breaks a rule for roles (`zkstore manual access`)",
     errors.QuotaExceededError.code: "QuotaExceeded: a hard quota is reached (`listquota` in the shell, enforceQuota)",
     errors.UnimplementedError.code: "Unimplemented: it is unknown or switched off (a TTL needs extendedTypesEnabled)",
     errors.BadArgumentsError.code: "BadArguments: a path, flag, TTL or member is invalid, or the znode is reserved",
@@ -115,19 +116,27 @@ class ClientLog:
         identities = connection.identities[1 : _LOGINS_MAX + 1]  # The first identity is the client's IP address.
         logins = ", ".join(map(identity_text, identities))
         as_whom = f"as {shorten(logins)}" if logins else "without a login"
-        hints = self._wrong_passwords(identities, closed_path.encode(errors="replace")) if closed_path else []
+        hints = []
+        if closed_path:
+            deciding = self._deciding_acls(closed_path.encode(errors="replace"))
+            hints = [*_wrong_passwords(identities, deciding), *self._missing_roles(deciding)]
         self._lines.append("; ".join([f"{what} from {name_of(connection)} {as_whom} gets {cause}", *hints]))
 
-    def _wrong_passwords(self, identities: Collection[Identity], path: bytes) -> list[str]:
-        """Return a hint for each identity that the znode's or its parent's ACL names with another password.
-
-        A digest login accepts any password, so a wrong password shows only at an ACL that names the user.
-        """
+    def _deciding_acls(self, path: bytes) -> list[tuple[Acl, ...]]:
+        """Return the ACLs that may have refused a request: the znode's, its parent's, and those of their roles."""
         tree = self._replica.tree
         parent = path.rpartition(b"/")[0] or ROOT  # The path is as the client has sent it, so it may be invalid.
-        known_ids = login_failures.digest_ids([tree.acl(path), tree.acl(parent)], None)
-        mistyped = [each for each in identities if login_failures.has_wrong_password(each, known_ids)]
-        return [login_failures.wrong_password(each).cause for each in mistyped]
+        own = [tree.acl(path), tree.acl(parent)]
+        named = {name for acl in own for name in roles.named_in(acl) if tree.roles.exists(name)}
+        return own + [tree.acl(roles.path_of(name)) for name in sorted(named)]
+
+    def _missing_roles(self, deciding: list[tuple[Acl, ...]]) -> list[str]:
+        """Return a hint if these ACLs name roles that do not exist."""
+        named = {name for acl in deciding for name in roles.named_in(acl)}
+        missing = [f"role:{name}" for name in sorted(named) if not self._replica.tree.roles.exists(name)]
+        if not missing:
+            return []
+        return [f"a role that does not exist admits nobody: {shorten(', '.join(missing))}"]
 
     def on_failed(self, connection: ClientConnection, opcode: int, code: int, path: str | None = None) -> None:
         """Note a request that has failed for one of the `CAUSES`."""
@@ -230,6 +239,16 @@ class ClientLog:
                 if limit.action is client_limits.Action.END and parse_long(limit.target.text) == session_id:
                     return True
         return False
+
+
+def _wrong_passwords(identities: Collection[Identity], deciding: list[tuple[Acl, ...]]) -> list[str]:
+    """Return a hint for each identity that one of these ACLs names with another password.
+
+    A digest login accepts any password, so a wrong password shows only at an ACL that names the user.
+    """
+    known_ids = login_failures.digest_ids(deciding, None)
+    mistyped = [each for each in identities if login_failures.has_wrong_password(each, known_ids)]
+    return [login_failures.wrong_password(each).cause for each in mistyped]
 
 
 def name_of(connection: ClientConnection) -> str:

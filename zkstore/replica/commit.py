@@ -26,7 +26,7 @@ from typing import Final, cast, final
 from zkstore.common.slicing import let_threads_run
 from zkstore.errors import InvariantError, SessionMovedError
 from zkstore.model import apply, roles
-from zkstore.model.acl import OPEN_ACL, Acl, Identity
+from zkstore.model.acl import OPEN_ACL, Acl
 from zkstore.model.paths import CONFIG, parent_of
 from zkstore.model.record import image_end, is_stored_only, stat_bytes_of, ttl_ms_of
 from zkstore.model.sessions import closing_session_id
@@ -52,7 +52,7 @@ from zkstore.protocol.multi import TERMINATOR, result_header
 from zkstore.protocol.opcodes import CONDITIONAL_WRITES, KEEPER_WRITES, Opcode
 from zkstore.protocol.responses import event_frame
 from zkstore.protocol.segment import Segment
-from zkstore.replica.clients.events import may_receive, release_withheld, withhold
+from zkstore.replica.clients.events import may_receive, withhold
 from zkstore.replica.clients.replies import reply_to_syncs, reply_to_write
 from zkstore.replica.clients.sessions import admit
 from zkstore.replica.connection import ClientConnection
@@ -63,6 +63,7 @@ from zkstore.replica.leading.leader import LeaderRole
 from zkstore.replica.outcomes import only_response
 from zkstore.replica.outstanding import Outstanding
 from zkstore.replica.proposal import LONG_WRITE_BYTES, Proposal, Requester
+from zkstore.replica.role_members import MemberChanges
 from zkstore.replica.state import ReplicaState
 from zkstore.replica.waiting import ConnectionState
 
@@ -96,6 +97,7 @@ class Committer:
         "_digests",
         "_events_ns",
         "_fan_out",
+        "_member_changes",
         "_outstanding",
         "_replica",
         "_tree",
@@ -111,6 +113,7 @@ class Committer:
         self._fan_out: FanOut = FanOut(replica)
         self._digests: deque[tuple[int, int]] = deque([(replica.tree.zxid, replica.tree.digest)], maxlen=_DIGESTS_KEPT)
         self.held_writes: HeldWrites | None = None
+        self._member_changes: MemberChanges | None = None  # Set during a segment that may change roles.
         self._change_count: i64 = 0
         self._events_ns: i64 = 0  # The estimated work of sending the current txn's events, except to crowds.
 
@@ -187,8 +190,8 @@ class Committer:
         replica = self._replica
         mirrors = replica.mirrors
         syncs = replica.syncs.waiting
-        changes_roles: bool = roles.ROLES in segment.data
-        regrouped: list[ClientConnection] = self._regroup(proposals) if changes_roles else []
+        if roles.ROLES in segment.data:
+            self._member_changes = MemberChanges(replica, self._fan_out, proposals)
         # Mirrors are clients' live copies of subtrees. They get the segment now, unless they need it txn by txn.
         publishes_each: bool = bool(mirrors.streams) and mirrors.publish_segment(segment, proposals)
         is_observed: bool = publishes_each or replica.apply_hook is not None
@@ -215,8 +218,8 @@ class Committer:
                 replica.send_early()  # The earlier replies should not wait while this long write is applied.
             if syncs:
                 self._complete_syncs(proposal, zxid)
-            if regrouped and roles.acls_set_by(proposal.txn):
-                self._fan_out.flush()  # A held event is checked when it is sent, so it must not meet the new roles.
+            if self._member_changes is not None:
+                self._member_changes.before(proposal.txn)
             if is_observed:
                 self._commit_observed(proposal, zxid, publishes_each)
             else:
@@ -232,22 +235,8 @@ class Committer:
         self._fan_out.flush()
         if publishes_each:
             mirrors.finish_segment()
-        for connection in regrouped:
-            release_withheld(replica, connection)
+        self._member_changes = None
         replica.turns.charge(charged)
-
-    def _regroup(self, proposals: list[Proposal]) -> list[ClientConnection]:
-        """Return the connections that join or leave a role in these proposals, and end their mirror streams."""
-        logins: set[Identity] = set()
-        for proposal in proposals:
-            for path, acl in roles.acls_set_by(proposal.txn):
-                logins.update(self._tree.roles.affected_by(path, acl))
-        if not logins:
-            return []
-        regrouped = [each for each in self._replica.connections if not logins.isdisjoint(each.identities)]
-        for connection in regrouped:
-            self._replica.mirrors.restart(connection)
-        return regrouped
 
     def _claim(self, held_writes: HeldWrites, unclaimed: Proposal, zxid: int) -> Proposal:
         """Return the held write that has produced this proposal's txn, or else the proposal itself."""
@@ -316,6 +305,9 @@ class Committer:
             elif type(txn) is ErrorTxn and not txn.code and self._replica.allows_leases:  # Code 0 means a no-op.
                 self._move_session(txn.session_id, zxid)
             return
+
+        if self._member_changes is not None:
+            self._member_changes.after()
 
         # One of ClickHouse Keeper's writes, outside a multi: the leader has worked out its response (`outcomes`).
         if is_awaited and proposal.outcomes and not proposal.operations:

@@ -189,6 +189,7 @@ class Mirrors:
         self._stalled: dict[ClientConnection, dict[MirrorStream, None]] = {}
         self._replica = replica
         self._by_connection: dict[ClientConnection, dict[int, MirrorStream]] = {}
+        self._roles_zxid: dict[ClientConnection, int] = {}  # A copy up to this zxid was made with other roles.
         self._mark_due_ms = self._sends_left = 0
         self._lists: ChildLists = WeakValueDictionary()
         self._jobs: dict[ClientConnection | None, OrderedDict[MirrorStream, None]] = {}  # Each job's streams, by owner.
@@ -240,7 +241,9 @@ class Mirrors:
             self._by_connection.setdefault(connection, {})[stream.number] = stream
             self.streams.setdefault(stream.top, {})[stream] = None
             self._tops.add(stream.top)
-            if ticket and request.zxid < tree.zxid and self.read_gap is not None:
+            # The log would refuse a copy that was made with other roles, but only after a pause for each mirror.
+            may_resume = self._roles_zxid.get(connection, -1) < request.zxid < tree.zxid
+            if ticket and may_resume and self.read_gap is not None:
                 is_trusted = self.key is None or compare_digest(
                     ticket, mirror_entries.signed_ticket(self.key, stream.viewpoint, request.zxid, half)
                 )
@@ -267,6 +270,7 @@ class Mirrors:
     def drop(self, connection: ClientConnection) -> None:
         """Close the streams of a connection that has ended."""
         self._stalled.pop(connection, None)
+        self._roles_zxid.pop(connection, None)
         for stream in list(self._by_connection.get(connection, {}).values()):
             self._close(stream)
 
@@ -311,6 +315,7 @@ class Mirrors:
 
     def restart(self, connection: ClientConnection) -> None:
         """Make a client reopen its mirrors, because its roles are about to change. Call this between two segments."""
+        self._roles_zxid[connection] = self._replica.tree.zxid
         for stream in list(self._by_connection.get(connection, {}).values()):
             self._overrun(stream)
 

@@ -186,6 +186,7 @@ DELIBERATE: tuple[DeliberateDifference, ...] = (
     DeliberateDifference("odd reconfigs", "not sent"),
     DeliberateDifference("IPv6 in ACLs", "not sent"),
     DeliberateDifference("super in ACLs", "not sent"),
+    DeliberateDifference("roles", "not sent"),
     DeliberateDifference("long ACLs", "not sent"),
     DeliberateDifference("long queues", "no script is that long"),
     DeliberateDifference("declined sasl", "each connection sends at most one SASL request"),

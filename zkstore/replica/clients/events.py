@@ -2,14 +2,14 @@
 
 An event is sent only to connections that may read the znode, and is withheld from the others. The one-shot watch that
 it consumed still exists for checkWatches and removeWatches; otherwise their replies would reveal when an unreadable
-znode changed. If the connection later authenticates as an identity that may read the znode, it receives the event then.
-So a client that restores its watches before it logs in loses nothing.
+znode changed. If the connection later authenticates as an identity that may read the znode, or joins such a role, it
+receives the event then. So a client that restores its watches before it logs in loses nothing.
 """
 
 from typing import Final
 
 from zkstore.model import acl as acls
-from zkstore.model.acl import Acl
+from zkstore.model.acl import Acl, Identity
 from zkstore.model.watches import WATCH_BYTES, EventType, WatchKind
 from zkstore.native import compiled, use_compiled
 from zkstore.protocol.responses import event_frame
@@ -44,10 +44,15 @@ def withhold(replica: ReplicaState, event_type: EventType, path: bytes, acl: tup
 
 
 def send_missed(
-    replica: ReplicaState, connection: ClientConnection, event_type: EventType, path: bytes, acl: tuple[Acl, ...]
+    replica: ReplicaState,
+    connection: ClientConnection,
+    with_roles: tuple[Identity, ...],
+    event_type: EventType,
+    path: bytes,
+    acl: tuple[Acl, ...],
 ) -> None:
-    """Send or withhold an event that happened while the client was disconnected."""
-    if may_receive(replica, connection, acl):
+    """Send or withhold an event that happened while the client was disconnected. It had `with_roles` on its return."""
+    if replica.allows_as_of(acl, acls.READ, with_roles):
         connection.send_event(event_frame(event_type, path, _NO_ZXID))
     else:
         # Only NodeDeleted consumes two kinds of watches. A missed NodeDeleted never gets here, because the caller
@@ -85,7 +90,7 @@ def _memory_bytes(path: bytes, acl: tuple[Acl, ...]) -> int:
 
 
 def release_withheld(replica: ReplicaState, connection: ClientConnection) -> None:
-    """Send the withheld events that the connection may receive now that it has a new identity."""
+    """Send the withheld events that the connection may receive now that it has a new identity or role."""
     withheld = connection.withheld
     due: dict[tuple[EventType, bytes], None] = {}  # One NodeDeleted event serves both a data watch and a child watch.
     for (kind, path), (event_type, acl) in list(withheld.items()):

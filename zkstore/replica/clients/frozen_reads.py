@@ -37,6 +37,7 @@ class _FirstEvent(NamedTuple):
     Attributes:
         number: orders the remembered events.
         pieces_before: how many pieces of postponed events precede this event.
+        was_allowed: whether the connection could read the znode at that txn.
         was_sent: whether the connection gets this event anyway, through another watch.
     """
 
@@ -46,6 +47,7 @@ class _FirstEvent(NamedTuple):
     path: bytes
     zxid: int
     acl: tuple[Acl, ...]
+    was_allowed: bool
     was_sent: bool
 
 
@@ -88,9 +90,10 @@ class PostponedEvents:
         event_type, path, watchers, crowds = event
         keys = [(kind, path) for kind in events.CONSUMED_WATCHES[event_type] if (kind, path) not in self._first]
         if keys and self._may_watch is not None and self._may_watch(path):
+            was_allowed = events.may_receive(self._replica, self._connection, acl)
             # A crowd is a large group of watchers of one path (`model.watches`).
             was_sent = any(self._connection in each for each in (watchers, *crowds))
-            first = _FirstEvent(len(self._first), len(self._pieces), event_type, path, zxid, acl, was_sent)
+            first = _FirstEvent(len(self._first), len(self._pieces), event_type, path, zxid, acl, was_allowed, was_sent)
             self._first |= dict.fromkeys(keys, first)
             self.remembered_bytes += _FIRST_EVENT_BYTES + len(path)
 
@@ -105,7 +108,7 @@ class PostponedEvents:
             first = self._first.get((kind, path)) if self._first else None
             if first is None:
                 watch_now(path, connection)
-            elif not events.may_receive(replica, connection, first.acl):
+            elif not first.was_allowed:
                 events.withhold_one(connection, (kind, path), first.event_type, first.acl)
             elif not first.was_sent and first.number not in self._due:
                 self._due[first.number] = first
@@ -119,6 +122,11 @@ class PostponedEvents:
 
     def send(self) -> None:
         """Send the events in the order of their changes. Call this after leaving the context and sending the reply."""
+        self._send_postponed()
+        if self._may_watch is not None and self._replica.tree.roles.has_any(self._connection.identities):
+            events.release_withheld(self._replica, self._connection)  # It may have joined a role during the read.
+
+    def _send_postponed(self) -> None:
         late: defaultdict[int, list[bytes]] = defaultdict(list)
         for _, each in sorted(self._due.items()):
             frame = event_frame(each.event_type, each.path, each.zxid)

@@ -10,7 +10,7 @@ from typing import Final
 
 from zkstore.common.slicing import SLICE_ITEMS
 from zkstore.errors import SystemFailureError
-from zkstore.model.acl import OPEN_ACL
+from zkstore.model.acl import OPEN_ACL, Identity
 from zkstore.model.frozen_tree import FrozenTree
 from zkstore.model.paths import ROOT
 from zkstore.model.record import image_end
@@ -44,7 +44,8 @@ def restore(replica: ReplicaState, connection: ClientConnection, request: SetWat
     for path in parents:
         replica.watches.watch_children(path, connection)
     # Send events last: too many events close the connection, and no watch may be set on a closed connection.
-    _send_missed(replica, connection, missed, replica.tree)
+    if missed:
+        _send_missed(replica, connection, replica.tree.roles.added_to(connection.identities), missed, replica.tree)
     return b""
 
 
@@ -89,7 +90,7 @@ class _SlicedRestore(FrozenRead):
 
         # The missed events precede the reply, so they must not be postponed like new events.
         postponed, connection.postponed_events = connection.postponed_events, None
-        _send_missed(replica, connection, missed, self.frozen)
+        _send_missed(replica, connection, self._identities, missed, self.frozen)
         connection.postponed_events = postponed
 
 
@@ -118,7 +119,13 @@ def _add_persistent(replica: ReplicaState, connection: ClientConnection, request
 
 
 @compiled
-def _send_missed(replica: ReplicaState, connection: ClientConnection, missed: _Missed, tree: Tree | FrozenTree) -> None:
+def _send_missed(
+    replica: ReplicaState,
+    connection: ClientConnection,
+    with_roles: tuple[Identity, ...],
+    missed: _Missed,
+    tree: Tree | FrozenTree,
+) -> None:
     """Send or withhold the events that happened while the client was disconnected.
 
     A deleted znode has no ACL, so every client is notified; otherwise a client waiting for a lock might never wake up.
@@ -126,7 +133,7 @@ def _send_missed(replica: ReplicaState, connection: ClientConnection, missed: _M
     """
     for event_type, path in missed:
         acl = OPEN_ACL if event_type == EventType.NODE_DELETED else tree.acl(path)
-        events.send_missed(replica, connection, event_type, path, acl)
+        events.send_missed(replica, connection, with_roles, event_type, path, acl)
 
 
 @compiled

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 from zkstore import limits
 from zkstore.errors import SystemFailureError
 from zkstore.model import acl as acls
+from zkstore.model import roles
 from zkstore.model.record import IMAGE_OVERHEAD, data_of, image_end
 from zkstore.model.txns import CloseSessionTxn, DeleteTxn, Txn, parts_of, paths_of
 from zkstore.protocol.multi import Op
@@ -169,12 +170,19 @@ class Reserve:
         record = self._replica.tree.records.get(request.path or b"")
         return record is not None and data_of(record) == request.data
 
+    def _shrinks_role(self, request: SetAclRequest, acl_bytes: int) -> bool:
+        """Return whether a setACL shortens a role. Removing a member must work however short memory is."""
+        path = request.path or b""
+        tree = self._replica.tree
+        is_role = tree.roles.are_in_force and path.startswith(roles.PREFIX) and path in tree.extras_by_path
+        return is_role and acl_bytes < acls.MEMORY_PER_BYTE * acls.expanded_bytes(tree.acl(path))
+
     def _cost(self, request: object, acl_bytes: int) -> tuple[int, int]:
         """Return the memory that an operation adds to the tree, and the length of the value that it writes."""
         if isinstance(request, CreateRequest | CreateTtlRequest):
             data_bytes = len(request.data or b"")
             return _ZNODE_BYTES + len(request.path or b"") + data_bytes + acl_bytes, data_bytes
-        if isinstance(request, SetAclRequest) and acl_bytes:
+        if isinstance(request, SetAclRequest) and acl_bytes and not self._shrinks_role(request, acl_bytes):
             return _ENTRY_BYTES + len(request.path or b"") + acl_bytes, 0
         if not isinstance(request, SetDataRequest):
             return 0, 0
