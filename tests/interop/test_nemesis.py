@@ -21,7 +21,7 @@ def run_and_check(case: NemesisCase, tmp_path: Path) -> None:
     assert sum(outcome.struck.values()) > 2
     assert outcome.txns > 100
     assert outcome.verdict is not None
-    only_simulated = {"bounds", "past"}
+    only_simulated = {"bounds", "past", "leavers"}
     with_time_limits = {"expiry at last", "timeliness"}  # These grow with the machine's load, and can outlast the run.
     assert set(outcome.verdict.unchecked_rules()) <= only_simulated | with_time_limits
 

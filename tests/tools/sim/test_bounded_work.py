@@ -26,6 +26,7 @@ def greedy_case() -> Case:
         has_operator=False,
         historians=0,
         keeper_users=0,
+        has_team=False,
         clients=3,
         greedy_clients=3,
         faults=(fx.Crash(at_ms=2_000, server=3, down_ms=100, part_permille=500, is_power=False),),

@@ -194,6 +194,7 @@ def test_a_follower_that_rejoins_its_leader_may_ask_for_a_waiting_clients_sessio
         clients=7,
         has_operator=False,
         keeper_users=0,
+        has_team=False,
     )
     outcome = simulation.run(case)
     assert outcome.violations == ()

@@ -6,6 +6,7 @@ tree has reached their zxid, and then checks them in the order in which they arr
 
 from typing import Final, cast
 
+from tools.harness.checkers import roles
 from tools.harness.checkers.expected_replies import expected_read_reply, sort_names
 from tools.harness.checkers.history import WRITES, Call, RecordedConnection, RunHistory, SeenNotification, name_of
 from tools.harness.checkers.history_reads import HistoryReadChecker
@@ -100,20 +101,27 @@ class Comparison:
         for reader in self._watching:
             reader.watcher.deleted(zxid, path, acl, parent, self._tree.acl(parent))
 
+    def roles_changed(self) -> None:
+        """Let the watches follow a change of a role's members."""
+        for reader in self._watching:
+            reader.watcher.identify(roles.with_roles(self._tree, reader.channel.identities))
+
     # --- replies and events ---------------------------------------------------------------------------
 
     def check_at(self, zxid: int) -> None:
         """Check all replies and events with this zxid. The tree must be at that zxid."""
         for reader in self._due.pop(zxid, ()):
             received = reader.channel.received
+            reader.watcher.identify(roles.with_roles(self._tree, reader.channel.identities))
             while reader.next < len(received) and received[reader.next].zxid <= zxid:
                 item = received[reader.next]
                 reader.next += 1
+                roles.check_received(self._tree, reader.channel, item, self._verdict)
                 if isinstance(item, SeenNotification):
                     self._compare_event(reader, item)
                 else:
                     self._compare_reply(reader, item)
-            if reader.next == len(received) or not reader.watcher.watches:
+            if reader.next == len(received) or reader.watcher.is_idle:
                 self._watching.pop(reader, None)
             else:
                 self._watching[reader] = None
@@ -142,6 +150,8 @@ class Comparison:
                 "watch events", call.zxid, f"{reader.channel!r} did not receive {watcher.expected[0]!r} before {call!r}"
             )
             watcher.expected.clear()
+        if watcher.released:
+            reader.restored = [each for each in reader.restored if each not in watcher.released]
         if reader.restored and call.opcode != Opcode.SET_WATCHES2 and not _overtakes_set_watches(reader, call):
             verdict.violate("restored watches", call.zxid, f"{reader.restored} came before {call!r}")
             reader.restored.clear()
@@ -225,7 +235,7 @@ class Comparison:
         """Like `_expected_read`, for one of Keeper's reads or its multiRead."""
 
         def result(op: Op) -> tuple[int, bytes]:
-            code, body = expected_result(self._tree, op, call.connection.identities)
+            code, body = expected_result(self._tree, op, roles.with_roles(self._tree, call.connection.identities))
             self._note_watch(reader.watcher, op.opcode, op.request, code)
             return code, body
 

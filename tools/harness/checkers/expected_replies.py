@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from tools.harness.checkers import reconfig
 from tools.harness.checkers.history import Call
+from tools.harness.checkers.roles import with_roles
 from zkstore.model import acl as acls
 from zkstore.model import record as records
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
@@ -111,7 +112,7 @@ class _View:
     def __init__(self, tree: Tree, call: Call, time_ms: int, overflows: bool, code: int) -> None:
         self._tree = tree
         self._changed: dict[bytes, _ExpectedZnode | None] = {}
-        self._identities = call.connection.identities
+        self._identities = with_roles(tree, call.connection.identities)
         self._session_id = call.connection.session.session_id
         self._is_local = call.connection.session.began_local and self._session_id not in tree.sessions
         self._xid = call.sent_xid
@@ -339,11 +340,11 @@ def expected_read_reply(tree: Tree, call: Call) -> tuple[int, bytes]:
         session_id, prefix = call.connection.session.session_id, path or b""
         owned = tree.ephemerals.get(session_id, ())
         return 0, jute.buffers(sorted(path for path in owned if path.startswith(prefix)))
-    return read_path(tree, opcode, path or b"/", call.connection.identities)
+    return read_path(tree, opcode, path or b"/", with_roles(tree, call.connection.identities))
 
 
 def _multi_read_result(tree: Tree, call: Call, opcode: int, path: bytes | None) -> bytes:
-    code, body = read_path(tree, opcode, path or b"/", call.connection.identities)
+    code, body = read_path(tree, opcode, path or b"/", with_roles(tree, call.connection.identities))
     return encode_error(code) if code else encode_result(opcode, body)
 
 

@@ -9,6 +9,7 @@ import re
 from typing import Final
 
 from tools.harness.checkers import reconfig as members_
+from tools.harness.checkers import roles
 from tools.harness.checkers.comparison import SYSTEM_FAILURE, Comparison
 from tools.harness.checkers.expected_replies import NO_AUTH, ON_LOCAL_SESSION, expected_write_reply, plan
 from tools.harness.checkers.history import WRITES, Call, RunHistory
@@ -214,6 +215,7 @@ class Replay:
                 (txn.code, b"") if isinstance(txn, ErrorTxn) else (0, image[: records.image_end(image)])
             )
             return
+        roles.check_write(self._tree, zxid, call, changes, verdict)
         overflows = any(change.kind == CREATE_OVERFLOWING for change in changes)
         code = txn.code if isinstance(txn, ErrorTxn) else 0
         planned = plan(self._tree, call, txn.time_ms, overflows=overflows, order=changes, code=code)
@@ -320,11 +322,16 @@ class Replay:
             record = apply.create(tree, zxid, change)
             self._note_owner(zxid, path, change.owner)
             self._comparison.created(zxid, path, parent_of(path))
+            if path == roles.ROLE:
+                self._comparison.roles_changed()
             return record
         if isinstance(change, DeleteTxn):
             self._delete(zxid, path)
             return None
-        return apply.set_acl(tree, change)
+        record = apply.set_acl(tree, change)
+        if path == roles.ROLE:
+            self._comparison.roles_changed()
+        return record
 
     def _delete(self, zxid: int, path: bytes) -> None:
         tree, parent = self._tree, parent_of(path)

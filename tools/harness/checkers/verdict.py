@@ -19,6 +19,7 @@ RULES: Final = {
     "multi": "a multi is applied atomically, at one zxid",
     "reads": "a read equals the tree at the zxid of its reply",
     "past": "history shows a client only what it may read both then and now; the super user sees everything",
+    "leavers": "once a login has left a role, it writes nothing, and learns of nothing newer, through that role",
     "monotonic reads": "the zxids that a session sees never decrease (I19)",
     "monotonic over servers": "a session's zxids do not decrease when it moves to another server (I19)",
     "sync": "a sync is ordered after everything that any client had seen when it was sent",

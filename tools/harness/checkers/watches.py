@@ -18,9 +18,15 @@ class WatchModel:
     """One connection's watches, and the events that it must receive next, as (zxid, type, path).
 
     If an ACL hides a one-shot watch's event, the watch fires no more, but checkWatches must still find it.
+
+    Attributes:
+        released: the hidden events, as (type, path), that a role has since let the connection see.
     """
 
-    __slots__ = ("_identities", "_mute_child", "_mute_data", "child", "data", "expected", "persistent", "recursive")
+    __slots__ = (
+        "_hidden", "_identities", "_mute_child", "_mute_data", "child", "data", "expected", "persistent", "recursive",
+        "released",
+    )  # fmt: skip
 
     def __init__(self, identities: tuple[Identity, ...]) -> None:
         self._identities = identities
@@ -28,6 +34,8 @@ class WatchModel:
         self.child: set[bytes] = set()
         self._mute_data: set[bytes] = set()
         self._mute_child: set[bytes] = set()
+        self._hidden: set[tuple[int, bytes, tuple[Acl, ...]]] = set()
+        self.released: set[tuple[int, bytes]] = set()
         self.persistent: set[bytes] = set()
         self.recursive: set[bytes] = set()
         self.expected: deque[tuple[int, int, bytes]] = deque()
@@ -36,6 +44,17 @@ class WatchModel:
     def watches(self) -> bool:
         """Whether the connection has any active watch."""
         return bool(self.data or self.child or self.persistent or self.recursive)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no change can concern the connection: it has neither an active watch nor a hidden event."""
+        return not (self.watches or self._hidden)
+
+    def identify(self, identities: tuple[Identity, ...]) -> None:
+        """Adopt the connection's identities with its current roles."""
+        if identities != self._identities:
+            self._identities = identities
+            self.released |= {(event_type, path) for event_type, path, acl in self._hidden if self.may_read(acl)}
 
     # --- changes ----------------------------------------------------------------------------------
 
@@ -89,6 +108,8 @@ class WatchModel:
     def _expect(self, zxid: int, event_type: int, path: bytes, acl: tuple[Acl, ...]) -> None:
         if self.may_read(acl):
             self.expected.append((zxid, event_type, path))
+        else:
+            self._hidden.add((event_type, path, acl))
 
     # --- requests -------------------------------------------------------------------------------------
 
@@ -139,6 +160,7 @@ class WatchModel:
             if event_type == EventType.NODE_DELETED or self.may_read(tree.acl(path)):
                 told.append((event_type, path))
             else:
+                self._hidden.add((event_type, path, tree.acl(path)))
                 (self._mute_child if event_type == EventType.NODE_CHILDREN_CHANGED else self._mute_data).add(path)
         return told
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from tools.harness.checkers.expected_replies import NODE_EXISTS
 from tools.harness.checkers.history import Call, RunHistory
-from tools.harness.clients import history_reads, reconfig
+from tools.harness.clients import history_reads, reconfig, team
 from tools.harness.clients.bulk import bulk
 from tools.harness.clients.client import ClientSettings, ClientState, ClientWorld, RecordingClient
 from tools.harness.clients.keeper import KEEPER_RECIPES
@@ -324,6 +324,33 @@ class KeeperUser(Actor):
         return self._random.choice(KEEPER_RECIPES)(self._random) if self._has_features else super()._choose()
 
 
+class TeamFounder(Actor):
+    """An actor of the super user that creates the team's role, and then only pings."""
+
+    _has_created_role = False
+
+    def _choose(self) -> Recipe:
+        if self._has_created_role:
+            yield Wait(_GREEDY_THINK_US)
+        else:
+            done = yield team.FOUNDING
+            self._has_created_role = {call.code for call in done} <= {0, NODE_EXISTS}
+
+
+class TeamManager(Actor):
+    """An actor that changes the members of the team's role."""
+
+    def _choose(self) -> Recipe:
+        return team.change_members(self._random)
+
+
+class TeamMember(KeeperUser):
+    """An actor that works on the team's znodes, whether or not it is a member just now."""
+
+    def _choose(self) -> Recipe:
+        return team.work(self._random, has_keeper_features=self._has_features)
+
+
 class Workload:
     """A set of actors. Each has its own random generator, so that one actor's choices do not affect another's.
 
@@ -348,6 +375,7 @@ class Workload:
         historians: int = 0,
         keeper_users: int = 0,
         greedy_clients: int = 0,
+        has_team: bool = False,
         masters: int = 0,
         is_small: bool = False,
         balancer: Callable[[Random], int] | None = None,
@@ -397,6 +425,11 @@ class Workload:
             add(KeeperUser, CREDENTIALS, think_us)
         for _ in range(greedy_clients):
             add(GreedyActor, CREDENTIALS, _GREEDY_THINK_US)
+        if has_team:
+            add(TeamFounder, (reconfig.CREDENTIAL,), think_us)
+            add(TeamManager, (team.MANAGER,), think_us)
+            for credential in team.MEMBERS * 2:
+                add(TeamMember, (credential,), think_us)
 
     def start(self) -> None:
         """Start all actors."""

@@ -48,6 +48,7 @@ class Case:
         has_operator: whether a super user's client reconfigures the ensemble from time to time.
         historians: the number of clients that only try to read history that ACLs hide from them.
         keeper_users: the number of further clients that use ClickHouse Keeper's requests.
+        has_team: whether further clients share znodes through a role, whose members change all the time.
         greedy_clients: the number of clients that only do work in bulk. With any, the servers have small limits for
             one step, so that they do that work in slices.
         checkpoint_ms: the checkpoint interval, or 0 for none. A checkpoint drops all but `checkpoint_kept` segments
@@ -97,6 +98,7 @@ class Case:
     loses_servers: bool = False
     historians: int = 0
     keeper_users: int = 0
+    has_team: bool = False
     greedy_clients: int = 0
     children_created: int = 0
     recipe: str = ""
@@ -152,7 +154,7 @@ class Case:
             f" checkpoint every {self.checkpoint_ms} ms, {self.checkpoint_kept} segments kept;"
             f"{_sessions_text(self)}{' some servers are lost for good;' * self.loses_servers}"
             f" network {self.latency_us}+{self.jitter_us} us, disk {self.disk_us} us;"
-            f" {self.clients} clients{' and an operator' * self.has_operator}"
+            f" {self.clients} clients{' and an operator' * self.has_operator}{' and a team' * self.has_team}"
             f"{f' of the recipe {self.recipe}' * bool(self.recipe)}"
             f"{f' and {self.keeper_users} users of Keeper' * bool(self.keeper_users)}"
             f"{f' and {self.greedy_clients} greedy ones' * bool(self.greedy_clients)}"

@@ -57,6 +57,7 @@ def lasting_fault(case: Case, random: Random, kind: str | None = None) -> Case:
         clients=5 if has_clients and kind != LONG_CATCH_UP else 0,  # That needs writes at a known rate.
         think_us=tick_ms * 1000,
         keeper_users=0,
+        has_team=False,
         asks=(),
         checkpoint_ms=tick_ms if kind == LONG_CATCH_UP else random.choice((0, tick_ms)),
         checkpoint_kept=0,

@@ -70,6 +70,7 @@ def erring_operator(case: Case, random: Random, kind: str | None = None) -> Case
         checkpoint_ms=0 if kind in (CUT_OFF_LINES, LOST_RETURN, SPLIT) else case.checkpoint_ms,  # Purges blur counts.
         think_us=200_000,
         keeper_users=0,
+        has_team=False,
         epoch_counter_max=EPOCH_COUNTER_MAX,
         calm_ms=back_ms + BACK_MS + 100,
         faults=tuple(sorted(planned, key=lambda fault: fault.at_ms)),

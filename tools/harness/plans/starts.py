@@ -67,6 +67,7 @@ def random_steps(case: Case, random: Random) -> Case:
         tick_ms=100,
         clients=0,
         keeper_users=0,
+        has_team=False,
         asks=(),
         far_server=0,
         checkpoint_ms=random.choice((0, 700)),

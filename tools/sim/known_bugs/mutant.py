@@ -118,6 +118,7 @@ def case_of(seed: int, bias: Bias | None, *, is_bare: bool) -> Case:
         upgrades_sessions=False,
         historians=0,
         keeper_users=0,
+        has_team=False,
         greedy_clients=0,
         idle_phases_ms=() if bias or drawn.slowness else drawn.idle_phases_ms,  # They would hide a lack of progress.
         socket_bytes=0,

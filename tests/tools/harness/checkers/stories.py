@@ -5,7 +5,8 @@ from collections.abc import Callable
 import msgpack
 
 from tests.tools.harness.story import TICK_US, TIMEOUT_US, Story, StoryClient
-from zkstore.model.acl import OPEN_ACL
+from tools.harness.checkers import roles
+from zkstore.model.acl import ALL, OPEN_ACL, Acl
 from zkstore.model.txns import (
     CLOSE_SESSION,
     CREATE,
@@ -27,7 +28,7 @@ from zkstore.protocol import jute, segment
 from zkstore.protocol.history import Kind
 from zkstore.protocol.multi import MultiRequest, Op
 from zkstore.protocol.opcodes import AddWatchMode, CreateMode, Opcode
-from zkstore.protocol.records import CreateRequest, DeleteRequest, SetDataRequest
+from zkstore.protocol.records import CreateRequest, DeleteRequest, PathWatchRequest, SetDataRequest
 
 CREATE_A = Op(Opcode.CREATE, CreateRequest(b"/a", b"", OPEN_ACL, 0))
 DELETE_A = Op(Opcode.DELETE, DeleteRequest(b"/a", -1))
@@ -501,3 +502,28 @@ def closes_with_wrong_answer(story: Story, one: StoryClient, two: StoryClient) -
     call = one.ask(Opcode.CLOSE_SESSION, None)
     zxid = story.commit(CloseSessionTxn(CLOSE_SESSION, one.session_id, call.xid, 0, ()))
     one.answer(call, zxid, -1)
+
+
+def found_team(story: Story) -> None:
+    """Create the znode of a team to which no client belongs."""
+    story.commit(CreateTxn(CREATE, 0, 0, 0, roles.TOP, roles.SECRET, (Acl(ALL, "role", roles.NAME),), 0))
+
+
+@breaks("leavers")
+def leaver_reads(story: Story, one: StoryClient, two: StoryClient) -> None:
+    found_team(story)
+    call = one.ask(Opcode.GET_DATA, PathWatchRequest(roles.TOP, False))
+    one.answer(call, story.tree.zxid, 0, jute.buffer(roles.SECRET))
+
+
+@breaks("leavers")
+def leaver_writes(story: Story, one: StoryClient, two: StoryClient) -> None:
+    found_team(story)
+    call = one.ask(Opcode.SET_DATA, SetDataRequest(roles.TOP, b"", -1))
+    story.commit(SetDataTxn(SET_DATA, one.session_id, call.xid, 0, roles.TOP, b"", 1))
+
+
+@breaks("leavers")
+def leaver_is_notified(story: Story, one: StoryClient, two: StoryClient) -> None:
+    found_team(story)
+    one.told(EventType.NODE_CREATED, roles.TOP)

@@ -2,8 +2,9 @@
 
 import pytest
 
-from tests.tools.harness.checkers.stories import CREATE_A, DELETE_A, STORIES, Tell
+from tests.tools.harness.checkers.stories import CREATE_A, DELETE_A, STORIES, Tell, found_team
 from tests.tools.harness.story import ALLOWANCES, TICK_US, TIMEOUT_US, Story
+from tools.harness.checkers import roles
 from tools.harness.checkers.verdict import RULES
 from zkstore.model.txns import CLOSE_SESSION, DELETE, ERROR, CloseSessionTxn, DeleteTxn, ErrorTxn
 from zkstore.model.watches import EventType
@@ -31,6 +32,8 @@ def test_a_correct_history_passes_and_exercises_every_rule() -> None:
     for number in range(2):
         path = b"/s-%010d" % (number + 2)
         writer.create(b"/s-", CreateMode.EPHEMERAL_SEQUENTIAL, final=path)
+    found_team(story)
+    watcher.read(Opcode.GET_DATA, roles.TOP)
     watcher.sync()
     for kind in (Kind.GET, Kind.CHILDREN, Kind.SLICE, Kind.SEGMENTS, Kind.EVENTS):
         watcher.look_back(kind, story.tree.zxid - 5, b"/x")

@@ -18,7 +18,8 @@ SEEDS = range(4)
 @pytest.fixture(scope="module")
 def runs() -> list[tuple[MiniWorld, Verdict]]:
     worlds = [
-        play(seed, for_s=20, clients=8, faults=12, think_us=40_000, historians=2, keeper_users=2) for seed in SEEDS
+        play(seed, for_s=20, clients=8, faults=12, think_us=40_000, historians=2, keeper_users=2, has_team=True)
+        for seed in SEEDS
     ]
     return [(world, check(world.history, ALLOWANCES)) for world in worlds]
 
