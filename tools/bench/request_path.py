@@ -2,12 +2,15 @@
 
     python -m tools.bench.request_path
     ZKSTORE_COMPILED=false python -m tools.bench.request_path lock insert --connections 6 --workers 16
+    python -m tools.bench.request_path secured role
     python -m tools.bench.request_path --growth
 
 A script is played once to record its requests. These bytes are then replayed on new replicas. Each batch takes the next
 requests of every connection, commits them and collects the replies. Only a batch's quickest run counts, so the result
 is usable on a busy machine. The CRC covers all replies, all segments and the tree's digest: two builds that print the
 same one have done the same.
+
+`role` is the workload `secured`, except that its ACLs name a role of 1,000 members, beside 999 other roles.
 
 With --growth, each kind of request is served at a usual size and at ten times that. It should take ten times as long.
 """
@@ -18,18 +21,21 @@ import sys
 import time
 import zlib
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from tools.bench import growth
 from tools.bench.workloads import script as scripts
 from tools.bench.workloads.script import Script, ScriptError
 from tools.bench.workloads.session import Counts, ScriptSession
 from tools.harness.load import LoadError, positive
-from tools.harness.load_requests import connect_request
+from tools.harness.load_requests import connect_request, request
 from tools.harness.turns import NO_PEERS, take_output
+from zkstore.model import roles
+from zkstore.model.acl import READ, Acl, digest_id
 from zkstore.model.tree import Tree
 from zkstore.protocol.jute import Reader
-from zkstore.protocol.records import ReplyHeader
+from zkstore.protocol.opcodes import XID_AUTH, Opcode
+from zkstore.protocol.records import AuthPacket, CreateRequest, ReplyHeader
 from zkstore.replica.connection import ClientConnection
 from zkstore.replica.flow.loop import TurnLoop
 from zkstore.replica.replica import Replica
@@ -37,6 +43,11 @@ from zkstore.replica.settings import ReplicaSettings
 
 _PLAIN_SETUP = "setup:\ncreate /plain\ncreate /plain/key-{i} 100 x1000\ncycle:\n"
 PLAIN = {"get": _PLAIN_SETUP + "get /plain/key-{r1000}", "set": _PLAIN_SETUP + "set /plain/key-{r1000} 100"}
+
+THROUGH_ROLE = "role"
+"""It is not among `scripts.NAMES`, because those workloads also run on Apache ZooKeeper."""
+_ROLES = _MEMBERS = 1_000
+_SUPER_CREDENTIAL = b"super:secret"
 
 STAGGER_BATCHES = 11
 """Connections start over this many batches, so that a batch has a mix of the cycle's requests."""
@@ -59,9 +70,10 @@ class Server:
     """A standalone replica that commits at once. It opens a connection when it first sees its number."""
 
     def __init__(self, *, enforce_quota: bool = False) -> None:
+        settings = ReplicaSettings(turn_ns=_ENDLESS_NS, window_ns=_ENDLESS_NS, enforce_quota=enforce_quota)
         self.replica = Replica(
             Tree.new(),
-            ReplicaSettings(turn_ns=_ENDLESS_NS, window_ns=_ENDLESS_NS, enforce_quota=enforce_quota),
+            replace(settings, super_digest=digest_id(_SUPER_CREDENTIAL)),
             now_ms=10**6,
             time_ms=17 * 10**11,
             last_crc=0,
@@ -161,6 +173,29 @@ class Recorder:
         return following
 
 
+def _through_role() -> Script:
+    """Return the workload `secured` with a role in place of its login, and with the requests that make the roles."""
+    source = (scripts.FOLDER / "secured.txt").read_text()
+    script = scripts.parse(source.replace(" secured", " role"), THROUGH_ROLE)
+    logins = [b"app:secret", *(b"user%d:secret" % number for number in range(1, _MEMBERS))]
+    members = tuple(Acl(READ, "digest", digest_id(login)) for login in logins)
+    acls = {roles.ROLES: roles.ROLES_ACL, roles.path_of(scripts.ROLE): members}
+    acls |= {roles.path_of(f"other-{number}"): members[:2] for number in range(1, _ROLES)}
+
+    frames = [request(XID_AUTH, Opcode.AUTH, AuthPacket(0, "digest", _SUPER_CREDENTIAL).encode())]
+    frames += [request(1, Opcode.CREATE, CreateRequest(path, b"", acl, 0).encode()) for path, acl in acls.items()]
+    script.setup.insert(0, [frame.replace(b"%", b"%%") for frame in frames])  # The setup holds templates.
+    return script
+
+
+def _script_of(name: str) -> Script:
+    if name == THROUGH_ROLE:
+        return _through_role()
+    if name in PLAIN:
+        return scripts.parse(PLAIN[name], name)
+    return scripts.read(name)
+
+
 def replay(recording: Recording) -> list[float]:
     """Serve the recorded batches on a new replica, and return the CPU seconds of each measured one."""
     server, spent_s = Server(), []
@@ -211,7 +246,7 @@ def print_growth(runs: int) -> int:
 
 def parser() -> argparse.ArgumentParser:
     """Build the argument parser."""
-    names = [*PLAIN, *scripts.NAMES]
+    names = [*PLAIN, *scripts.NAMES, THROUGH_ROLE]
     arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     arguments.add_argument(
         "scripts", nargs="*", default=names, help=f"files, or any of {' '.join(names)} (default all)"
@@ -231,7 +266,7 @@ def main(arguments: Sequence[str]) -> int:
         return print_growth(options.runs)
     for name in options.scripts:
         try:
-            script = scripts.parse(PLAIN[name], name) if name in PLAIN else scripts.read(name)
+            script = _script_of(name)
             workers = 1 if script.reconnects else options.workers
             recording = Recorder(script, options.connections, workers).record(options.batches)
         except (ScriptError, LoadError, OSError) as error:

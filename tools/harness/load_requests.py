@@ -56,9 +56,13 @@ def set_request(xid: int, path: bytes, data: bytes) -> bytes:
     return request(xid, SET_DATA, text(path) + text(data) + b"\xff\xff\xff\xff")
 
 
-def create_request(xid: int, path: bytes, data: bytes, flags: int = 0, *, is_secured: bool = False) -> bytes:
-    """Build a create frame with the open ACL, or with one that admits only the session's login."""
+def create_request(
+    xid: int, path: bytes, data: bytes, flags: int = 0, *, is_secured: bool = False, role: str = ""
+) -> bytes:
+    """Build a create frame with the open ACL, or with one that admits only the session's login, or only a role."""
     scheme, name = (b"auth", b"") if is_secured else (b"world", b"anyone")
+    if role:
+        scheme, name = b"role", role.encode()
     acl = struct.pack(">ii", 1, 31) + text(scheme) + text(name)
     return request(xid, CREATE, text(path) + text(data) + acl + _INT.pack(flags))
 

@@ -6,7 +6,8 @@ A script has up to three parts, with one request a line:
     session:  `login USER:PASSWORD` and `addwatch PATH`, which every new session sends
     cycle:    what every worker repeats, waiting for each reply before it sends the next request
 
-    create|create2 PATH [BYTES] [ephemeral] [sequential] [secured]    `secured` admits only the login
+    create|create2 PATH [BYTES] [ephemeral] [sequential] [secured|role]
+                                      `secured` admits only the login, and `role` only the existing role `bench`
     set PATH [BYTES] [cas]            `cas` expects the version that the worker's last `get` returned
     delete|check PATH                 `check` is for a multi
     get|exists|children2 PATH [watch]
@@ -38,6 +39,8 @@ from tools.harness import load_requests as requests
 FOLDER = Path(__file__).parent
 NAMES = tuple(sorted(path.stem for path in FOLDER.glob("*.txt")))
 
+ROLE = "bench"
+
 DIGITS = 5
 UNIQUE_BYTES = 36  # as long as the UUID that Curator puts into a lock's name
 REQUEST_HEADER_BYTES = 12
@@ -45,7 +48,7 @@ REQUEST_HEADER_BYTES = 12
 _AUTH, _AUTH_XID, _ADD_WATCH, _PERSISTENT_RECURSIVE = 100, -4, 106, 1
 _MULTIS = {"multi": 14, "multiread": 22}
 _MULTI_HEADER = struct.Struct(">i?i")
-_CREATE_OPTIONS = ("BYTES", "ephemeral", "sequential", "secured")
+_CREATE_OPTIONS = ("BYTES", "ephemeral", "sequential", "secured", "role")
 _REQUESTS = {
     "create": (requests.CREATE, _CREATE_OPTIONS),
     "create2": (15, _CREATE_OPTIONS),
@@ -166,7 +169,8 @@ def _sample_frame(verb: str, path: bytes, options: list[str]) -> bytes:
     data = b"v" * next((int(option) for option in options if option.isdecimal()), 0)
     if verb.startswith("create"):
         flags = ("ephemeral" in options) + requests.SEQUENTIAL * ("sequential" in options)
-        return requests.create_request(1, path, data, flags, is_secured="secured" in options)
+        role = ROLE if "role" in options else ""
+        return requests.create_request(1, path, data, flags, is_secured="secured" in options, role=role)
     if verb == "set":
         return requests.set_request(1, path, data)
     if verb in {"delete", "check"}:
