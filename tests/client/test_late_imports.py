@@ -28,7 +28,7 @@ IMPORTED_BY = {
     "the first login": {"anyio.to_thread", "digest_md5", "gssapi", "loops", "secrets"},
     "recipes/early_imports.py": {"asyncio_body", "asyncio_hooks", "private_loop", "trio_hooks"},
     "the call that creates a setting": {"cache", "report"},
-    "the first call that needs it": {"history", "record", "recursive_delete"},
+    "the first call that needs it": {"history", "record"},
     "the client itself": {"operations"},
 }
 """What imports each module that another file leaves for later. An outage, a change or an error must not be first."""

@@ -13,6 +13,7 @@ from typing import Final
 from zkstore.client import arguments, keeper_requests
 from zkstore.client.chroot import Chroot
 from zkstore.client.parents import make_parents
+from zkstore.client.recursive_delete import SubtreeDeletion
 from zkstore.client.reply_errors import error_for
 from zkstore.client.session import sasl_login
 from zkstore.client.session.frames import PlannedRequest, RequestSender
@@ -57,7 +58,6 @@ from zkstore.protocol.responses import (
     WhoAmIResponse,
 )
 lazy from zkstore.client.history import History
-lazy from zkstore.client.recursive_delete import SubtreeDeletion
 
 _MAKE_PARENTS_TRIES_MAX: Final = 50
 _READS_IN_FLIGHT_MAX: Final = 100
