@@ -19,6 +19,7 @@ from zkstore.client.recipes.claim import Claim
 from zkstore.client.recipes.contenders import Contender, Naming, new_prefix, read_contenders
 from zkstore.client.recipes.detection import Kind
 from zkstore.client.recipes.held import Held
+from zkstore.client.recipes.jobs.counting import counts_for_caller
 from zkstore.client.recipes.protected import RecipeClient, in_any_session, why_gone
 from zkstore.common.caches import drop_oldest
 from zkstore.errors import ConfigError, ConnectionLossError, LockLostError, LockTimeoutError, SessionLostError
@@ -118,6 +119,7 @@ class Lock(AsyncOnly, RecipeBase):
     @overload
     async def acquire(self, blocking: bool, *, timeout_ms: float | None = None) -> Held | None: ...
 
+    @counts_for_caller
     async def acquire(self, blocking: bool = True, *, timeout_ms: float | None = None) -> Held | None:
         """Take the lock until `release`, for code that does not fit into one block.
 

@@ -13,7 +13,6 @@ import anyio
 
 from zkstore.client.connect_string import Address
 from zkstore.client.session import sasl_login
-from zkstore.client.session.claims import SessionClaims, is_left_to
 from zkstore.client.session.connection import (
     CLOSED_BY_SERVER,
     Connection,
@@ -76,7 +75,6 @@ class Connector:
         self._was_behind = False  # whether `_end_if_behind` has seen a refusal since the last connection
         # the handshake for an abandoned session that a server may still have
         self._abandoned: ConnectRequest | None = None
-        self._abandoned_claims: SessionClaims | None = None
 
     def start(self) -> None:
         """Start the task that connects."""
@@ -92,7 +90,6 @@ class Connector:
         """Ask for a new session from now on. If the old one `may_live` on the servers, it is closed first."""
         if may_live and self._seen_writable:
             self._abandoned = self.connect_request()
-            self._abandoned_claims = self._session.claims
         self._seen_writable = False
 
     def resume(self, handshake: ConnectRequest) -> None:
@@ -230,15 +227,14 @@ class Connector:
 
     async def _close_abandoned(self, dial: StreamDialler, address: Address) -> None:
         """Close the abandoned session on the server, so that others need not wait for its ephemerals to expire."""
-        handshake, claims = self._abandoned, self._abandoned_claims
-        if handshake is None:
+        if self._abandoned is None:
             return
         connection = ServerConnection(await dial(address))
         try:
-            response, _ = await shake_hands(connection, handshake)
+            response, _ = await shake_hands(connection, self._abandoned)
             # Try only once, because each handshake restarts the session's timeout.
-            self._abandoned = self._abandoned_claims = None
-            if response.timeout_ms > 0 and not await is_left_to(claims, handshake):
+            self._abandoned = None
+            if response.timeout_ms > 0:
                 await sasl_login.log_in_first(connection, self._session.identities, address.host)
                 await connection.close_session()
         except ConnectionLossError:

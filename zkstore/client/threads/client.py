@@ -93,8 +93,8 @@ class BlockingClient(BlockingWrapper[Client]):
         """Close the session and stop the client's thread. Later calls raise SessionLostError.
 
         It first tells the calls of partitioners to stop, and waits up to 10 s for them. A lock or a queue item stays
-        until its block has ended, but this call does not wait for that. The client also closes when the program exits,
-        without any wait. In a forked child this closes only the child's session.
+        until its block has ended, and this call waits for that for at most a second. The client also closes when the
+        program exits, without any wait. In a forked child this closes only the child's session.
         """
         self._loop_thread.close()
 

@@ -26,6 +26,22 @@ async def acquired_lock(client: Client, work: Work) -> None:
         await lock.release()
 
 
+async def lock_of_a_helper_task(client: Client, work: Work) -> None:
+    lock = client.lock("/claim")
+    acquiring = lock.acquire()
+
+    async def wait() -> None:
+        acquired.append(await acquiring)
+
+    acquired: list[Held] = []
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(wait)
+    try:
+        await work(*acquired)
+    finally:
+        await lock.release()
+
+
 async def election(client: Client, work: Work) -> None:
     await client.election("/claim").run(work)
 
@@ -41,7 +57,9 @@ async def queue_item(client: Client, work: Work) -> None:
         await work(item)
 
 
-any_claim = pytest.mark.parametrize("claim", [lock, acquired_lock, election, partition, queue_item])
+any_claim = pytest.mark.parametrize(
+    "claim", [lock, acquired_lock, lock_of_a_helper_task, election, partition, queue_item]
+)
 
 
 class Job:

@@ -188,15 +188,16 @@ def test_a_job_whose_wait_has_timed_out_keeps_the_claim_after_a_normal_end(
 
 @pytest.mark.parametrize("submit", [asyncio.to_thread, anyio.to_thread.run_sync])
 @pytest.mark.parametrize("is_cancelled", [False, True])
+@pytest.mark.parametrize("wrap", [directly, *WRAPS, in_a_managers_group])
 def test_after_a_normal_end_a_background_job_keeps_the_claim_only_if_it_was_cancelled(
-    run: Run, job: Job, submit: Callable, is_cancelled: bool
+    run: Run, job: Job, submit: Callable, is_cancelled: bool, wrap: Callable
 ) -> None:
     async def test(harness: Harness) -> None:
         try:
             raise OSError("an error that was handled before the block began")
         except OSError:
             async with harness.admin.lock("/claim") as held:
-                task = asyncio.create_task(submit(job, held))
+                task = asyncio.create_task(wrap(submit(job, held)))
                 await job.has_begun()
                 if is_cancelled:
                     task.cancel()

@@ -21,12 +21,18 @@ from tests.client.recipes.jobs.claims import Job, any_claim, job, lock  # noqa: 
 from tests.waiting import DEADLINE_MS, DEADLINE_S, until, wait_until
 from zkstore.client import Client, Held, connect, connect_blocking, dial_tls
 from zkstore.client.recipes import partitioner
+from zkstore.client.recipes.jobs import session_jobs
 from zkstore.errors import LockLostError, SessionLostError
 from zkstore.testing.ports import HeldPort
 from zkstore.testing.proxy import Proxy
 from zkstore.testing.servers import Ensemble, Server
 
 # ruff: noqa: F811
+
+
+@pytest.fixture(autouse=True)
+def short_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(session_jobs, "CLOSE_WAIT_S", 0.01)
 
 
 @pytest.fixture(scope="module")
@@ -105,7 +111,9 @@ def test_a_loop_that_ends_with_an_open_client_keeps_the_claim(server: Server, jo
         asyncio.run(check())
 
 
-def test_without_a_job_close_opens_no_other_connection(server: Server) -> None:
+def test_without_a_job_close_opens_no_other_connection(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(session_jobs, "CLOSE_WAIT_S", DEADLINE_S)
+
     async def main() -> None:
         holds = asyncio.Event()
 
@@ -159,7 +167,9 @@ def test_a_daemon_thread_in_its_block_keeps_nothing_after_the_exit(server: Serve
         {patch}
         import atexit, threading
         from zkstore.client import connect_blocking
+        from zkstore.client.recipes.jobs import session_jobs
 
+        session_jobs.CLOSE_WAIT_S = 0.01
         client = connect_blocking({server.address!r}, timeout_ms={4 * DEADLINE_MS}).open()
         holds = threading.Event()
 
@@ -177,23 +187,17 @@ def test_a_daemon_thread_in_its_block_keeps_nothing_after_the_exit(server: Serve
     wait_until(lambda: not server.sessions)
 
 
-def test_a_session_that_was_given_up_is_kept_for_its_job_if_the_servers_still_have_it(job: Job, tmp_path: Path) -> None:
-    async def main() -> None:
-        async with connect(server.address, timeout_ms=DEADLINE_MS) as client, lasting(server.address) as other:
-            holder = asyncio.create_task(lock(client, partial(asyncio.to_thread, job)))
-            await job.has_begun()
-            former = client.session_id
-            client._session.expire("was given up", may_live=True)
-            with pytest.raises(LockLostError):
-                await holder
-            await until(lambda: client.state.is_connected)
-            assert client.session_id != former
-            assert await job.keeps_claim(other)
-            await job.return_and_lose_claim(other)
+def test_close_waits_for_a_job_that_heeds_its_loss(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The process may be killed right afterwards."""
+    monkeypatch.setattr(session_jobs, "CLOSE_WAIT_S", DEADLINE_S)
 
-    with Server(tmp_path, session_timeout_ms_max=4 * DEADLINE_MS) as server:
-        asyncio.run(main())
-        wait_until(lambda: not server.sessions)
+    class PoliteJob(Job):
+        def __call__(self, held: Held) -> None:
+            self.held = held
+            wait_until(lambda: held.is_lost)
+
+    asyncio.run(close_during(PoliteJob(), lasting(server.address)))
+    assert not server.sessions
 
 
 def test_a_close_without_a_connection_keeps_the_claim_once_there_is_one(server: Server, job: Job) -> None:

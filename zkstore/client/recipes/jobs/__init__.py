@@ -1,6 +1,6 @@
 """Keeps a claim, such as a lock, until its block has ended and the jobs that it gave to threads have returned.
 
-Nothing here makes the program wait, because a thread may only be woken by the code after the block, or after `close`.
+The program hardly waits for that, because a thread may only be woken by the code after the block or `close`.
 
 counting         the blocks and jobs of one claim
 asyncio_hooks    counts the jobs that asyncio and anyio give to threads

@@ -9,7 +9,7 @@ import asyncio
 import asyncio.futures
 from collections.abc import Callable
 from concurrent.futures import Future
-from functools import cache, wraps
+from functools import cache, partial, wraps
 from typing import Any, Final
 from weakref import WeakSet
 
@@ -33,7 +33,7 @@ class ThreadCall(CountedCall):
     def __init__(self, task: Task, function: Callable[..., object]) -> None:
         self.scopes = scopes = scopes_of(task)
         self.on_end: set[Callable[[Exception | None], None]] = set()
-        super().__init__(function, lambda: task.cancelling() > 0 or any(scope.cancel_called for scope in scopes))
+        super().__init__(function, lambda: _is_cancelled(task) or any(scope.cancel_called for scope in scopes))
 
 
 @cache
@@ -49,7 +49,8 @@ def install() -> None:
         # `to_thread`, `run_in_executor` and `wrap_future` all get here, also under uvloop.
         if isinstance(source, Future) and open_claims():
             _executor_futures.add(destination)
-            count(source, destination.cancelled)  # first, so that the job is off the count when its result arrives
+            # Count first, so that the job is off the count when its result arrives.
+            count(source, partial(_is_cancelled, destination))
         chain_future(source, destination)
 
     @wraps(run_sync)
@@ -67,6 +68,17 @@ def install() -> None:
 
     futures._chain_future = chain_and_count
     backend.run_sync_in_worker_thread = staticmethod(run_sync_and_count)
+
+
+def _is_cancelled(future: asyncio.Future[Any]) -> bool:
+    """Return whether the future is cancelled, or a task that waits for it. A task group passes that on only later."""
+    graphs = [asyncio.capture_call_graph(future, limit=0)]
+    while graphs:
+        if graph := graphs.pop():
+            if graph.future.cancelled() or (isinstance(graph.future, asyncio.Task) and graph.future.cancelling()):
+                return True
+            graphs += graph.awaited_by
+    return False
 
 
 def awaits_executor(task: Task) -> bool:

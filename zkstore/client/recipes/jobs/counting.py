@@ -4,14 +4,15 @@ A job is counted when it is submitted, by the claims in whose context that happe
 which task, it is awaited.
 """
 
+import inspect
 import logging
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import partial, update_wrapper
-from typing import Any, Final
+from functools import partial, update_wrapper, wraps
+from typing import Any, Final, Protocol
 
 import anyio
 import anyio.lowlevel
@@ -20,7 +21,7 @@ from zkstore.client import loops
 
 WARN_EVERY_S = 10.0
 
-_entered: Final[ContextVar[tuple[Jobs, ...]]] = ContextVar("entered", default=())
+_entered: Final[ContextVar[tuple[_Entry, ...]]] = ContextVar("entered", default=())
 """The claims of this context. One that has ended stays until the next begins, because any task may end it."""
 
 _log = logging.getLogger(__name__)
@@ -46,9 +47,14 @@ class Jobs:
         self._wakers: set[Callable[[], None]] = set()
 
     @property
+    def are_in_threads(self) -> bool:
+        """Whether a job has not returned yet."""
+        return bool(self._jobs)
+
+    @property
     def are_running(self) -> bool:
         """Whether a job or a block has not ended yet."""
-        return bool(self._jobs) or (self.has_block and bool(self._blocks))
+        return self.are_in_threads or (self.has_block and bool(self._blocks))
 
     @property
     def need_claim(self) -> bool:
@@ -57,7 +63,7 @@ class Jobs:
     def enter(self, block: object) -> None:
         """Count the jobs of this context, and of the tasks that it starts, until `leave`. `block` is only a key."""
         self._blocks[block] = sys.exception()
-        _entered.set((*open_claims(), self))
+        _enter(_Entry(self))
 
     def leave(self, block: object) -> None:
         """End a block, unless it has ended already. Call this while its exception, if any, is being handled."""
@@ -119,9 +125,54 @@ class Jobs:
                 wake()
 
 
+class _Entry:
+    """A claim of a context. It has no `jobs` while `acquire` waits, or if that has failed."""
+
+    def __init__(self, jobs: Jobs | None) -> None:
+        self.jobs = jobs
+        self.is_pending = jobs is None
+
+    @property
+    def is_open(self) -> bool:
+        return self.jobs is not None and bool(self.jobs._blocks)
+
+
+class _Handle(Protocol):
+    _jobs: Jobs
+
+
+def _enter(entry: _Entry) -> None:
+    _entered.set((*[each for each in _entered.get() if each.is_pending or each.is_open], entry))
+
+
+def counts_for_caller[**P, H: _Handle | None](
+    acquire: Callable[P, Coroutine[Any, Any, H]],
+) -> Callable[P, Coroutine[Any, Any, H]]:
+    """Decorate `acquire`, so that its claim counts the jobs of its caller, even if another task awaits it."""
+
+    @wraps(acquire)
+    async def fill(entry: _Entry, /, *args: Any, **options: Any) -> H:
+        try:
+            held = await acquire(*args, **options)
+            if held is not None:
+                entry.jobs = held._jobs
+            return held
+        finally:
+            entry.is_pending = False
+
+    @wraps(acquire)
+    def call(*args: P.args, **options: P.kwargs) -> Coroutine[Any, Any, H]:
+        entry = _Entry(None)
+        _enter(entry)
+        return fill(entry, *args, **options)
+
+    inspect.markcoroutinefunction(call)
+    return call
+
+
 def open_claims() -> list[Jobs]:
     """Return the claims that count a job which this context submits now."""
-    return [jobs for jobs in _entered.get() if jobs._blocks]
+    return [entry.jobs for entry in _entered.get() if entry.jobs is not None and entry.is_open]
 
 
 def count(job: Future[Any], is_cancelled: Callable[[], bool]) -> None:

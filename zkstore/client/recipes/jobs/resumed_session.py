@@ -30,8 +30,9 @@ type RunLoop = Callable[[Callable[[], Awaitable[None]]], object]
 class ResumedSession:
     """Opens `session`, which continues another, and keeps it for `claims`. Create it in the loop of the former one."""
 
-    def __init__(self, session: Session, chroot: Chroot, claims: list[Jobs]) -> None:
+    def __init__(self, session: Session, chroot: Chroot, claims: list[Jobs], *, was_connected: bool) -> None:
         self._session = session
+        self._was_connected = was_connected
         self._chroot = chroot
         self._claims = claims
         self._ops = Operations(session, chroot, session.watches)
@@ -63,7 +64,8 @@ class ResumedSession:
 
     async def wait_for_other_ephemerals(self) -> None:
         """In the former session's loop, wait until only the claims are left, but no longer than `close` would."""
-        await self._others_are_gone.wait(CLOSE_S_MAX)
+        if self._was_connected:
+            await self._others_are_gone.wait(CLOSE_S_MAX)
 
     # --- for `exit_hooks` -------------------------------------------------------------------------
 
@@ -89,9 +91,9 @@ class ResumedSession:
             async with anyio.create_task_group() as tasks:
                 for jobs in self._claims:
                     tasks.start_soon(self._release, jobs)
-            # Without a connection, closing would leave the session to expire.
-            with anyio.move_on_after(CLOSE_S_MAX), suppress(ZkStoreError):
-                await session.wait_connected()
+            if self._was_connected:  # The work may have ended before this thread could connect.
+                with anyio.move_on_after(CLOSE_S_MAX), suppress(ZkStoreError):
+                    await session.wait_connected()
         finally:
             await session.shut_down()
 

@@ -1,7 +1,7 @@
 """The claims of one session. The session asks them before it closes, because that would pass them all on."""
 
 import logging
-from typing import Final, Self
+from typing import Self
 
 import anyio
 lazy import trio
@@ -10,12 +10,15 @@ from zkstore.client import loops
 from zkstore.client.recipes.jobs.counting import Jobs
 from zkstore.client.recipes.jobs.resumed_session import ResumedSession, RunLoop
 from zkstore.client.session_lease import SessionLease
-from zkstore.protocol.records import ConnectRequest
 lazy from zkstore.client.background.private_loop import PrivateLoop
 lazy from zkstore.client.recipes.jobs import asyncio_hooks, trio_hooks
 
-_UNWIND_S: Final = 0.1
-"""How long a closing session waits for the blocks that it has cancelled. Most end at once, and need no thread then."""
+CLOSE_WAIT_S = 1.0
+"""How long a closing session waits for the work under its claims, which has just been told to stop.
+
+The process may die right afterwards, without its exit handlers, as under uvicorn. The wait is short nevertheless,
+because a thread may only be woken by the code after `close`.
+"""
 
 _log = logging.getLogger(__name__)
 
@@ -49,25 +52,38 @@ class SessionJobs:
             life.claims = cls(lease)
         return life.claims
 
-    async def outlast_client(self) -> bool:
-        with anyio.move_on_after(_UNWIND_S, shield=True):
-            while running := self._running():
-                for jobs in running:
-                    await jobs.wait()
-        return bool(self._running())
+    async def leave_to_thread(self) -> bool:
+        try:
+            with anyio.move_on_after(CLOSE_WAIT_S, shield=True):
+                while running := self._running():
+                    for jobs in running:
+                        await jobs.wait()
+        finally:  # The end of an asyncio loop cancels even a shielded wait.
+            self._resume_if_needed()
+        if self._resumed is None:
+            return False
+        await self._resumed.wait_for_other_ephemerals()
+        return True
 
-    def resume_if_needed(self, handshake: ConnectRequest) -> None:
-        if self._resumed is not None or not (running := self._running()):
+    def _resume_if_needed(self) -> None:
+        session = self._session
+        running = self._running()
+        has_expired = session.life is None or session.life.claims is not self
+        if self._resumed is not None or has_expired or not running:
             return
-        self._resumed = ResumedSession(self._session.successor(handshake), self._chroot, running)
+        if threaded := [jobs.znode for jobs in running if jobs.are_in_threads]:
+            _log.warning(
+                "the client is closed, but %s stays until its job in a thread has returned. If a signal ends this"
+                " process first, the next holder waits for the session to expire",
+                threaded[0],
+            )
+        was_connected = session.server is not None
+        session.end_closed()
+        self._resumed = ResumedSession(session.successor(), self._chroot, running, was_connected=was_connected)
         try:
             self._resumed.start(self._run_loop)
         except RuntimeError as error:
-            _log.warning("cannot keep %s for its thread, so the session will expire: %s", running[0].znode, error)
-
-    async def wait_resumed(self) -> None:
-        if self._resumed is not None:
-            await self._resumed.wait_for_other_ephemerals()
+            _log.warning("no thread can keep the session, so it will expire: %s", error)
 
     def give_up(self) -> None:
         for jobs in self.claims.copy():

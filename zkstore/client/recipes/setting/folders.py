@@ -26,7 +26,8 @@ def advice_for(path: str, child: str) -> str:
     """Return the message for an empty znode that has a value of the setting in `child`."""
     return (
         f"{path} is empty, but {child} has a value, which the setting would ignore: it reads only its own znode. Store"
-        f" all keys in {path} as one JSON object, or open a setting for each child, or follow them with client.mirror"
+        f" all keys in {path} as one JSON object, or open a setting for each child, or follow them with client.mirror."
+        f" If that child belongs to another program, store {{}} in {path}"
     )
 
 
