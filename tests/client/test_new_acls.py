@@ -1,11 +1,15 @@
 """The ACL of a znode that `put` or `push` creates, on a server with inheritAcl."""
 
+import shlex
+
 import pytest
 
 from tests.web.in_process import live_web_ui
-from zkstore.client import connect, digest_acl
+from zkstore.cli.shell.syntax import parse_acl
+from zkstore.client import CREATOR_ACL, connect, digest_acl
 from zkstore.client.new_acls import AclNeededError, acl_of_value, missing_parents
 from zkstore.model.acl import ALL, CREATE, OPEN_ACL, READ, READ_ACL, Acl
+from zkstore.model.roles import ROLES_ACL
 
 pytestmark = pytest.mark.trio
 
@@ -17,7 +21,7 @@ NETWORK = (Acl(READ, "ip", "10.0.0.0/8"),)
 
 @pytest.fixture
 async def live(tmp_path):
-    async with live_web_ui(tmp_path / "data", inherit_acl=True) as running:
+    async with live_web_ui(tmp_path / "data", inherit_acl=True, auth_providers=frozenset({"x509"})) as running:
         yield running
 
 
@@ -50,6 +54,32 @@ async def test_a_doubtful_parent_needs_a_choice(client, acl, reason):
     await client.create("/shop", acl=acl)
     with pytest.raises(AclNeededError, match=f"below /shop needs --acl, because .*{reason}"):
         await acl_of_value(client, "/shop")
+
+
+TEAM = (Acl(ALL, "role", "shop"), Acl(READ, "role", "apps"))
+
+
+@pytest.mark.parametrize(
+    ("of_parent", "advised"),
+    [
+        (TEAM, TEAM),
+        (TEAM + READ_ACL, TEAM),
+        ((*TEAM, Acl(READ, "x509", "CN=a b,O=$(id)")), (*TEAM, Acl(READ, "x509", "CN=a b,O=$(id)"))),
+        ((Acl(ALL, "super", ""), *TEAM), TEAM),
+        ((Acl(READ | CREATE, "role", "shop"), *OTHER), (Acl(READ | CREATE, "role", "shop"),)),
+        ((*OWN, Acl(READ, "role", "apps")), CREATOR_ACL),
+    ],
+)
+async def test_below_a_teams_znode_the_advice_is_the_teams_acl(live, client, of_parent, advised):
+    async with connect(f"127.0.0.1:{live.port}", auth=[("owner", live.token.encode())]) as root:
+        await root.create("/zookeeper/roles", acl=ROLES_ACL)
+        await root.create("/zookeeper/roles/shop", acl=digest_acl("deploy", "pw", "r"))
+        await root.create("/shop", acl=of_parent)
+        await root.create("/shop/secret", acl=OTHER)
+    with pytest.raises(AclNeededError) as refusal:
+        await acl_of_value(client, "/shop")
+    word = shlex.split(str(refusal.value).partition("With --acl ")[2])[0]
+    assert parse_acl(word.removesuffix(",")) == advised
 
 
 async def test_auth_is_not_used_if_it_would_add_a_second_login(client):

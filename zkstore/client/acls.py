@@ -8,8 +8,6 @@ from zkstore.model.acl import Acl
 
 CREATOR_ACL: Final = (Acl(acl.ALL, "auth", ""),)
 
-_PERMS: Final = {"c": acl.CREATE, "d": acl.DELETE, "r": acl.READ, "w": acl.WRITE, "a": acl.ADMIN}
-
 
 def digest_acl(
     user: str, password: str, perms: str = "cdrwa", *, algorithm: str = acl.DIGEST_ALGORITHM
@@ -25,7 +23,7 @@ def digest_acl(
         raise TypeError("digest_acl takes the user, the password and the permissions as str")
     if not user or ":" in user:
         raise ConfigError("digest_acl: the user needs a name without a colon; give the password separately")
-    if not perms or not set(perms) <= _PERMS.keys():
+    if not perms or not set(perms) <= acl.PERM_BY_LETTER.keys():
         raise ConfigError(f"perms={perms!r}: give letters of 'cdrwa' (create, delete, read, write, admin)")
     digest = acl.digest_id(f"{user}:{password}".encode(), algorithm)
-    return (Acl(sum(_PERMS[letter] for letter in set(perms)), "digest", digest),)
+    return (Acl(sum(acl.PERM_BY_LETTER[letter] for letter in set(perms)), "digest", digest),)

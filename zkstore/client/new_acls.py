@@ -4,16 +4,20 @@ If the server hides the parent's digest, `auth` replaces it where that gives the
 one. A znode that is copied or brought back keeps its own ACL, unless that opens something; see `restoring.openings`.
 """
 
+import shlex
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from zkstore.client.acls import CREATOR_ACL
 from zkstore.client.operations import Operations
 from zkstore.client.transaction import in_batches
 from zkstore.errors import ClientError, NoAuthError
 from zkstore.model import acl as acls
-from zkstore.model.acl import Acl, Identity
+from zkstore.model.acl import Acl, Identity, perm_letters
+from zkstore.model.escaping import escape_line
+from zkstore.model.identity_names import shown_id
 from zkstore.model.paths import ROOT
-from zkstore.model.public import opens
+from zkstore.model.public import opens, public_perms
 from zkstore.model.text_paths import child_of, parent_of
 
 UNREADABLE: Final = (Acl(0, "digest", "unknown:x"),)
@@ -27,13 +31,19 @@ class MissingChrootError(ClientError):
 
 
 class AclNeededError(ClientError):
-    """No ACL is safe to choose for a new znode."""
+    """No ACL is safe to choose for a new znode. `advised` is the one that the message offers."""
 
-    def __init__(self, parent: str, reason: str) -> None:
+    def __init__(self, parent: str, reason: str, advised: tuple[Acl, ...] = CREATOR_ACL) -> None:
         self.reason = reason
+        self.advised = advised
+        text = ",".join(f"{scheme}:{name}:{perm_letters(perms)}" for perms, scheme, name in advised)
+        if advised == CREATOR_ACL:
+            effect = "only your current logins may use it"
+        else:
+            effect = f"these may use it as they use {parent}; for a secret, leave out those who must not read it"
         super().__init__(
             f"a new znode below {parent} needs --acl, because {reason}. "
-            "With --acl auth::cdrwa, only your current logins may use it"
+            f"With --acl {shlex.quote(escape_line(text))}, {effect}"
         )
 
 
@@ -81,7 +91,8 @@ async def acl_below(client: Operations, parent: str) -> tuple[Acl, ...]:
         return acl
     same = _with_auth(acl, await client._identities() or [])
     if same is None:
-        raise AclNeededError(parent, f"the server hides the digests in the ACL of {parent} from you")
+        reason = f"the server hides the digests in the ACL of {parent} from you"
+        raise AclNeededError(parent, reason, await _advised(client, acl))
     return same
 
 
@@ -103,7 +114,8 @@ async def acl_of_value(
     try:
         acl, _ = await client.get_acl(parent)
         if opens(acls.OPEN_ACL, acl) == acls.WRITE:
-            raise AclNeededError(parent, f"with the ACL of {parent}, everybody could read it")
+            reason = f"with the ACL of {parent}, everybody could read it"
+            raise AclNeededError(parent, reason, await _advised(client, acl))
         names = await client.children(parent)
     except NoAuthError:
         raise AclNeededError(parent, f"you may not read {parent}") from None
@@ -112,8 +124,23 @@ async def acl_of_value(
     siblings = [] if client._chroot.to_server(parent) == ROOT else [child_of(parent, name) for name in names]
     for path, other in (await acls_of(client, sorted({*siblings, *deleted}))).items():
         if set(other) != set(acl):
-            raise AclNeededError(parent, f"{path} has another ACL than {parent}")
+            raise AclNeededError(parent, f"{path} has another ACL than {parent}", await _advised(client, acl))
     return await acl_below(client, parent)
+
+
+async def _advised(client: Operations, of_parent: tuple[Acl, ...]) -> tuple[Acl, ...]:
+    """Return the ACL to advise. In a team's subtree, `auth` would shut the team out, and outlast a membership."""
+    of_team = tuple(filter(_can_be_advised, of_parent))
+    names_role = any(entry.scheme == acls.ROLE for entry in of_team)
+    if names_role and acls.allows(of_team, acls.CREATE, await client._identities() or []):
+        return of_team
+    return CREATOR_ACL
+
+
+def _can_be_advised(entry: Acl) -> bool:
+    """Return False for the public, for super, and for an id that is hidden or may hold a bare password."""
+    is_shown = not acls.is_hidden(entry) and shown_id(entry.scheme, entry.id) == entry.id
+    return is_shown and entry.scheme != acls.SUPER.scheme and not public_perms((entry,))
 
 
 def _with_auth(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...] | None:

@@ -21,7 +21,9 @@ _REASONS: Final = {
     BadVersionError.code: "its version has changed; read it again",
     NotEmptyError.code: "it has children; delete those first, as delete(path, recursive=True) does",
     NoChildrenForEphemeralsError.code: "its parent is ephemeral",
-    InvalidAclError.code: "the ACL is empty, has an unknown scheme or a malformed id, or uses `auth` before a login",
+    InvalidAclError.code: (
+        "the ACL is empty, has an unknown scheme, an unknown role or a malformed id, or uses `auth` before a login"
+    ),
 }
 
 

@@ -8,7 +8,6 @@ from typing import Any, Final
 import trio
 
 from zkstore.client import new_acls
-from zkstore.client.acls import CREATOR_ACL
 from zkstore.client.client import Client
 from zkstore.errors import AuthFailedError, NoAuthError, NodeExistsError, NoNodeError
 from zkstore.model import zxid as zxids
@@ -187,7 +186,7 @@ class WriteApi:
         try:
             acl, needs_acl = await new_acls.acl_below(client, parent), ""
         except new_acls.AclNeededError as error:
-            acl, needs_acl = CREATOR_ACL, "" if self._app.inherits_acl else error.reason
+            acl, needs_acl = error.advised, "" if self._app.inherits_acl else error.reason
         found = {"parent": parent, "acl": values.acl_value(acl), "needs_acl": needs_acl}
         is_more_open = "acl" in given and bool(opens(parameters.acl_of(given), acl))
         return self._done(

@@ -1,13 +1,10 @@
 """Formats ACLs, for the shell and for the commands that read files."""
 
 from collections.abc import Iterable
-from typing import Final
 
-from zkstore.model.acl import ADMIN, CREATE, DELETE, READ, WRITE, Acl
+from zkstore.model.acl import Acl, perm_letters
 from zkstore.model.escaping import escape_line
 from zkstore.model.identity_names import shown_id
-
-_PERM_BY_LETTER: Final = {"c": CREATE, "d": DELETE, "r": READ, "w": WRITE, "a": ADMIN}
 
 
 def shown_acl(acl: Iterable[tuple[int, str, str]]) -> tuple[Acl, ...]:
@@ -31,8 +28,3 @@ def acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
 def exact_acl_value(acl: tuple[Acl, ...]) -> list[dict[str, str]]:
     """Convert an ACL to a JSON value from which a script can set it again."""
     return [{"scheme": entry.scheme, "id": entry.id, "perms": perm_letters(entry.perms)} for entry in acl]
-
-
-def perm_letters(perms: int) -> str:
-    """Format permissions as letters, in zkCli.sh's order."""
-    return "".join(letter for letter, perm in _PERM_BY_LETTER.items() if perms & perm)

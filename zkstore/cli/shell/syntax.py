@@ -15,7 +15,7 @@ from zkstore.cli.shell.formatting import CommandResult
 from zkstore.common import durations
 from zkstore.errors import ZkStoreError
 from zkstore.model import paths
-from zkstore.model.acl import Acl
+from zkstore.model.acl import PERM_BY_LETTER, Acl
 from zkstore.model.escaping import escape_line
 lazy from zkstore.cli.shell.live_shell import LiveShell
 
@@ -42,8 +42,6 @@ _PROGRAM_OPTIONS: Final = (
     *("--profile", "--auth-file", "--auth", "--ca", "--cert", "--key"),
 )
 """The options of `zkstore shell` itself that users try at its prompt."""
-
-_PERMS: Final = {"r": 1, "w": 2, "c": 4, "d": 8, "a": 16}
 
 
 class UsageError(ZkStoreError):
@@ -320,11 +318,11 @@ def parse_acl(text: str) -> tuple[Acl, ...]:
         identity, second, perms = rest.rpartition(":")
         if not (first and second):
             raise UsageError(f"{part} does not have the form scheme:id:perm")
-        unknown = perms.strip("".join(_PERMS))
+        unknown = perms.strip("".join(PERM_BY_LETTER))
         if unknown:
             raise UsageError(f"Unknown perm type: {unknown[0]}")
         bits = 0
         for letter in perms:
-            bits |= _PERMS[letter]
+            bits |= PERM_BY_LETTER[letter]
         entries.append(Acl(bits, scheme, identity))
     return tuple(entries)
