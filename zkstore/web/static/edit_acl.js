@@ -6,12 +6,13 @@ import { aclDifference } from "./diff.js";
 import { counted } from "./display.js";
 import { button, fill, h } from "./dom.js";
 import { review } from "./preview.js";
+import { roleChoice } from "./roles.js";
 import { rerender } from "./router.js";
 import { aclLines, holderOf, requests, RIGHTS, seen } from "./writes.js";
 
 /** @typedef {import("./writes.js").Entry} Entry */
 
-const SCHEMES = { world: "world", auth: "auth", digest: "digest", sasl: "sasl", ip: "ip", x509: "x509", super: "super" };
+const SCHEMES = { world: "world", role: "role", auth: "auth", digest: "digest", sasl: "sasl", ip: "ip", x509: "x509", super: "super" };
 
 /** @param {import("./writes.js").Znode} znode */
 export function editAcl(znode) {
@@ -135,18 +136,27 @@ function entryShown(entry, remove) {
     hidden: entry.scheme !== "digest",
     oninput: () => (entry.password = password.value),
   });
+  const role = roleChoice(entry);
+  const holder = h("span", { class: "holder" });
+  const showHolder = () => {
+    if (entry.scheme !== "role") return fill(holder, who);
+    fill(holder, role.select);
+    role.load();
+  };
+  showHolder();
   scheme.addEventListener("change", () => {
     entry.scheme = scheme.value;
     // An id means nothing in another scheme: "anyone" would become the name of a user.
     entry.id = who.value = entry.scheme === first.scheme ? first.id : entry.scheme === "world" ? "anyone" : "";
     entry.password = password.value = "";
     password.hidden = entry.scheme !== "digest";
+    showHolder();
   });
   const rights = RIGHTS.map((right) => {
     const box = h("input", { type: "checkbox", checked: entry.may.includes(right), onchange: () => toggle(entry, right) });
     return h("label", { class: "check" }, box, right);
   });
-  return h("fieldset", {}, scheme, who, password, rights, button({ icon: "close", label: "Remove this entry", onclick: remove }));
+  return h("fieldset", {}, scheme, holder, password, rights, button({ icon: "close", label: "Remove this entry", onclick: remove }));
 }
 
 /**

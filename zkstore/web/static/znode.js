@@ -13,6 +13,7 @@ import { FORMATS, recognise, show } from "./formats.js";
 import { markFailure } from "./freshness.js";
 import { HostsPanel } from "./hosts.js";
 import { panel } from "./recipes.js";
+import { roleMembers } from "./roles.js";
 import { here, link, ROOT_TAB } from "./router.js";
 import { copy, importFile, remove, undo } from "./subtrees.js";
 import { pastLink } from "./timeline.js";
@@ -404,6 +405,7 @@ function access(body, znode, place) {
         h("tr", {}, h("th", { scope: "row" }, said(entry)), all.map((right) =>
           h("td", { class: entry.may.includes(right) ? "yes" : "quiet" }, entry.may.includes(right) ? "yes" : "–"))))),
     ),
+    roleMembers(znode.acl),
     h("p", {}, about.may_write ? "You may " : "The ACL lets you ", sentence(znode.may.map((right) => (right === "delete" ? "delete it" : explained[/** @type {keyof typeof explained} */ (right)]))), about.may_write ? "." : ", but this view is read-only."),
     h("p", { class: "quiet" }, "The parent's ACL decides who may delete a znode. Rights are not inherited. A super user may do everything."),
     about.may_write && !place.at && znode.may.includes("admin") ? button({ icon: "edit", text: "Change", onclick: () => editAcl(znode) }) : null,
