@@ -54,7 +54,6 @@ class StorageReads:
         return [Route("GET", ROUTE_PATH, json_handler(self._get))]
 
     async def _get(self, request: Request) -> Response:
-        view = self._live.view
         reader = self._app.reader(request)
         query = _query_of(request)
         seen_zxid = etags.newest_zxid(query.conditions)
@@ -64,8 +63,8 @@ class StorageReads:
 
         # Nothing is awaited between the check of the rights, the read, and the start of a wait.
         while True:
-            if (seen_zxid is not None or query.end_s is not None) and not view.has_quorum():
-                raise NotServingError("this server has no quorum, so its znodes may be old; ask another")
+            if seen_zxid is not None or query.end_s is not None:
+                self._require_quorum()
             record = self._live.replica.tree.records.get(query.path)
             reader.access.check_readable(query.path, record)
             tag = self._tag_of(query, record)
@@ -102,8 +101,13 @@ class StorageReads:
         await self._app.rights(request).look_up_user()
         return self._app.reader(request)
 
+    def _require_quorum(self) -> None:
+        if not self._live.view.has_quorum():
+            raise NotServingError("this server has no quorum, so its znodes may be old; ask another")
+
     async def _catch_up(self) -> None:
         """Apply all that is committed. If the caller is still ahead then, its tag is from an ensemble that is gone."""
+        self._require_quorum()
         with trio.move_on_after(_SYNC_S), suppress(ClientError):
             self._syncing_user.seen_s = trio.current_time()
             client = await self._live.sessions.client(self._syncing_user, _SYNCING_PEER, "")
