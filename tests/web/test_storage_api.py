@@ -6,6 +6,7 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
+from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
@@ -171,6 +172,22 @@ def test_a_recreated_znode_has_another_tag(web: Program, client: BlockingClient)
     client.delete("/shop")
     client.create("/shop", b"first")
     assert [web.ask(method, "/shop", if_match=tag).status for method in ("PUT", "DELETE")] == [412, 412]
+
+
+def test_a_tag_from_before_a_wipe_or_a_restore_gets_the_present_value(connect: Connect, tmp_path: Path) -> None:
+    with Server(tmp_path / "backup", admin_port=0) as server:
+        kept = connect(server).ask("POST", "/shop", b"kept").tag
+    with Server(admin_port=0) as wiped:
+        web = connect(wiped)
+        same_zxid = web.ask("POST", "/shop", b"other").tag
+        assert same_zxid.partition("-")[0] == kept.partition("-")[0]
+        assert web.ask("GET", "/shop?wait=50", if_none_match=kept)[:2] == (200, b"other")
+        later = web.ask("PUT", "/shop", b"later").tag
+    with Server(restore=tmp_path / "backup", admin_port=0) as restored:
+        web = connect(restored)
+        for tag in (same_zxid, later):
+            assert web.ask("GET", "/shop?wait=50", if_none_match=tag)[:2] == (200, b"kept")
+            assert web.ask("PUT", "/shop", if_match=tag).status == 412
 
 
 def test_of_racing_writes_with_one_tag_only_one_succeeds(connect: Connect, server: Server, web: Program) -> None:
