@@ -159,13 +159,14 @@ def check_named(
 
 
 @compiled
-def allows(acl: tuple[Acl, ...], perm: i64, identities: tuple[Identity, ...], state: Memberships) -> bool:
-    """Return whether `acl` grants any bit of `perm` to a role that one of the identities is a member of."""
+def granted(acl: tuple[Acl, ...], perm: i64) -> list[str]:
+    """Return the roles to whose members `acl` grants any bit of `perm`."""
+    names: list[str] = []
     entry: Acl
     for entry in role_entries(acl):
-        if entry.scheme == ROLE and entry.perms & perm and state.is_member(entry.id, identities):
-            return True
-    return False
+        if entry.scheme == ROLE and entry.perms & perm:
+            names.append(entry.id)
+    return names
 
 
 def held_in(acl: tuple[Acl, ...], identities: tuple[Identity, ...], state: Memberships) -> tuple[Identity, ...]:

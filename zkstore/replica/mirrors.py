@@ -315,7 +315,8 @@ class Mirrors:
 
     def restart(self, connection: ClientConnection) -> None:
         """Make a client reopen its mirrors, because its roles are about to change. Call this between two segments."""
-        self._roles_zxid[connection] = self._replica.tree.zxid
+        if connection in self._by_connection:
+            self._roles_zxid[connection] = self._replica.tree.zxid
         for stream in list(self._by_connection.get(connection, {}).values()):
             self._overrun(stream)
 

@@ -13,6 +13,7 @@ from zkstore.errors import InvariantError
 from zkstore.model import acl as acls
 from zkstore.model import roles
 from zkstore.model.acl import OPEN_ACL, Acl, Identity
+from zkstore.model.roles import RoleIndex
 from zkstore.model.sessions import SessionTracker, first_session_id
 from zkstore.model.tree import Tree
 from zkstore.model.txns import Txn
@@ -290,9 +291,12 @@ class ReplicaState:
         settings = self.settings
         if acl is OPEN_ACL or settings.skip_acl:
             return True
-        if acls.allows(acl, permission, identities, settings.sasl_any_user):
-            return True
-        return roles.allows(acl, permission, identities, self.tree.roles)
+        index: RoleIndex = self.tree.roles
+        if index.are_in_force:
+            for name in roles.granted(acl, permission):
+                if index.is_member(name, identities):
+                    return True
+        return acls.allows(acl, permission, identities, settings.sasl_any_user)
 
     @compiled
     def allows_as_of(self, acl: tuple[Acl, ...], permission: i64, with_roles: tuple[Identity, ...]) -> bool:
