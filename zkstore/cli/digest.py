@@ -37,7 +37,7 @@ def main(arguments: list[str]) -> int:
     if not options.user or ":" in options.user or not decoding.is_valid(options.user):
         parser.error("USER is a name without a colon; type the password when asked, or pipe it in")
     try:
-        algorithm = _algorithm(options.config, options.digest_algorithm)
+        algorithm = algorithm_of(options.config, options.digest_algorithm)
         password = _prompt_password(options.user) if sys.stdin.isatty() else _read_password()
         if not password:
             raise ZkStoreError("the password is empty; type one on a terminal, or pipe one in")
@@ -50,7 +50,7 @@ def main(arguments: list[str]) -> int:
     return 0
 
 
-def _algorithm(config: Path | None, flag: str | None) -> str:
+def algorithm_of(config: Path | None, flag: str | None) -> str:
     """Return the configured algorithm. Other settings are not validated: they may be meant for another machine."""
     gathered = precedence.gather(config, {} if flag is None else {_ALGORITHM: flag}, os.environ)
     stated = [

@@ -7,6 +7,7 @@ the znodes that are created meanwhile, because otherwise a busy subtree could ne
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, NamedTuple
 
 from zkstore import errors, limits
@@ -22,6 +23,7 @@ from zkstore.model.client_limits import LIMITS
 from zkstore.model.escaping import escape_line
 from zkstore.model.paths import CONFIG, ROOT, is_at_or_below, is_reserved
 from zkstore.model.quota_paths import QUOTA_ROOT
+from zkstore.model.roles import ROLES
 from zkstore.model.stat import Stat
 from zkstore.protocol.keeper import Feature
 from zkstore.protocol.opcodes import Opcode
@@ -200,25 +202,29 @@ async def delete(
 # --- changing ACLs ------------------------------------------------------------------------------------
 
 
-def _spared_by_set_acl(client: Client, top: str) -> Callable[[str], bool]:
-    """Return a function that says whether a path below `top` belongs to the server, and must keep its ACL.
+def is_internal(client: Client, path: str) -> bool:
+    """Return whether a znode belongs to the server, and must keep its ACL.
 
-    Znodes below /zookeeper store client limits, rules that refuse clients, and requests to erase old values. Each of
-    these internal znodes is valid only with the ACL that it was created with. Users may set the ACLs of /zookeeper
-    itself, of its config and of the quotas.
-
-    Raises BadArgumentsError if `top` is within the subtree of the limits. If `top` is any other internal znode, the
-    function spares no path.
+    Znodes below /zookeeper store roles, client limits, rules that refuse clients, and requests to erase old values.
+    Another ACL would change or void each of them. Users may set the ACLs of /zookeeper itself, of its config and of the
+    quotas.
     """
+    server_path = internals.chroot_of(client).to_server(path)
+    is_for_users = server_path in _UNDELETABLE or is_at_or_below(server_path, QUOTA_ROOT)
+    return is_reserved(server_path) and not is_for_users
 
-    def is_internal(path: str) -> bool:
-        server_path = internals.chroot_of(client).to_server(path)
-        is_for_users = server_path in _UNDELETABLE or is_at_or_below(server_path, QUOTA_ROOT)
-        return is_reserved(server_path) and not is_for_users
 
+def _spared_by_set_acl(client: Client, top: str) -> Callable[[str], bool]:
+    """Return a function that says whether a path below `top` is internal.
+
+    Raises BadArgumentsError if `top` is within the subtree of the limits, or is the parent of the roles. If `top` is
+    any other internal znode, the function spares no path.
+    """
+    if internals.chroot_of(client).to_server(top) == ROLES:
+        raise errors.BadArgumentsError(top, reason="its ACLs are the members of the roles; use `zkstore access`")
     if is_at_or_below(internals.chroot_of(client).to_server(top), LIMITS):
         raise errors.BadArgumentsError(top, reason="another ACL would lift the limits and refusals that it holds")
-    return (lambda _: False) if is_internal(top) else is_internal
+    return (lambda _: False) if is_internal(client, top) else partial(is_internal, client)
 
 
 def plan_set_acl(client: Client, top: str, outline: Outline, acl: tuple[Acl, ...]) -> Plan:

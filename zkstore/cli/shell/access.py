@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from zkstore.cli.common.acl_format import exact_acl_value
@@ -10,6 +11,7 @@ from zkstore.cli.shell import formatting
 from zkstore.cli.shell.formatting import CommandResult
 from zkstore.cli.shell.shell import Shell
 from zkstore.cli.shell.syntax import Command, CommandLine, UsageError, check_path, data_of, parse_acl
+from zkstore.client.operations import Operations
 from zkstore.errors import NoAuthError, NoNodeError
 from zkstore.model import acl as acls
 from zkstore.model.acl import Acl, Identity
@@ -17,6 +19,8 @@ from zkstore.model.identity_names import NO_USER, identity_text
 from zkstore.model.text_paths import parent_of
 lazy from zkstore.cli.shell import recursive_writes
 lazy from zkstore.cli.shell.live_shell import LiveShell
+
+type Logins = Sequence[tuple[str, bytes | None]]
 
 
 async def _get_acl(shell: Shell, line: CommandLine) -> CommandResult:
@@ -49,25 +53,28 @@ async def _addauth(shell: Shell, line: CommandLine) -> CommandResult:
     return CommandResult()
 
 
-def _without_own_password(shell: Shell, scheme: str, full_id: str) -> str:
-    """Hide a digest user name that equals one of this shell's credentials, because it may be a bare password.
+def _logins_of(shell: Shell) -> Logins:
+    return [*shell.settings.auth, *shell.added_logins]
+
+
+def _without_own_password(logins: Logins, scheme: str, full_id: str) -> str:
+    """Hide a digest user name that equals one of the client's credentials, because it may be a bare password.
 
     If a client logs in with "password" in place of "user:password", the password becomes its user name. Such a name
     can normally be recognised by the hash that follows it, but a reply to whoAmI does not include the hash.
     """
     user, colon, digest = full_id.partition(":")
-    logins = [*shell.settings.auth, *shell.added_logins]
     credentials = {credential.decode(errors="replace").removesuffix(":") for _, credential in logins if credential}
     return NO_USER + colon + digest if scheme == _DIGEST and user in credentials else full_id
 
 
-async def _own_identities(shell: Shell) -> list[Identity]:
-    reported = [(scheme or "", user or "") for scheme, user in await shell.client.who_am_i()]
-    return [Identity(scheme, _without_own_password(shell, scheme, user)) for scheme, user in reported]
+async def _own_identities(client: Operations, logins: Logins) -> list[Identity]:
+    reported = [(scheme or "", user or "") for scheme, user in await client.who_am_i()]
+    return [Identity(scheme, _without_own_password(logins, scheme, user)) for scheme, user in reported]
 
 
 async def _whoami(shell: Shell, line: CommandLine) -> CommandResult:
-    identities = await _own_identities(shell)
+    identities = await _own_identities(shell.client, _logins_of(shell))
     lines = ["Auth scheme: User", *(on_a_line(f"{scheme}: {user}") for scheme, user in identities)]
     # As in zkCli.sh, the list shows a wrong password as a login, because the digest scheme accepts any password.
     if any(scheme == _SUPER for scheme, _ in identities):
@@ -115,14 +122,19 @@ class MatchedAcl(NamedTuple):
 
 
 async def _access(shell: Shell, line: CommandLine) -> CommandResult:
-    path = check_path(line.word(0))
-    identities = await _own_identities(shell)
+    shown, value = await explain_own_rights(shell.client, _logins_of(shell), check_path(line.word(0)))
+    return CommandResult("\n".join(shown), value)
+
+
+async def explain_own_rights(client: Operations, logins: Logins, path: str) -> tuple[list[str], dict[str, object]]:
+    """Return the lines and the JSON value that say what a client with these logins may do at a path, and why."""
+    identities = await _own_identities(client, logins)
     names = [f"{identity.scheme}:{identity.id}" for identity in identities]
     shown = [f"you are {on_a_line(', '.join(names)) or 'nobody'}"]
     value: dict[str, object] = {"path": path, "identities": names}
     of_parent = _PARENT_PERMISSION
     try:
-        matched = await _match_at(shell, path, identities)
+        matched = await _match_at(client, logins, path, identities)
     except NoNodeError:
         if path == "/":
             raise
@@ -134,8 +146,8 @@ async def _access(shell: Shell, line: CommandLine) -> CommandResult:
             value["permissions"] = {name: matched.granting(bit) for name, bit, _ in _PERMISSIONS}
             value["if_password_is_right"] = {name: matched.perhaps_granting(bit) for name, bit, _ in _PERMISSIONS}
     if path != "/":
-        shown += await _explain_parent(shell, path, identities, *of_parent)
-    return CommandResult("\n".join(shown), value)
+        shown += await _explain_parent(client, logins, path, identities, *of_parent)
+    return shown, value
 
 
 def _explain(path: str, matched: MatchedAcl | None) -> list[str]:
@@ -148,10 +160,12 @@ def _explain(path: str, matched: MatchedAcl | None) -> list[str]:
     ]
 
 
-async def _explain_parent(shell: Shell, path: str, identities: list[Identity], name: str, permission: int) -> list[str]:
+async def _explain_parent(
+    client: Operations, logins: Logins, path: str, identities: list[Identity], name: str, permission: int
+) -> list[str]:
     """Explain whether the client may create or delete `path`, which depends on the parent's ACL."""
     parent = parent_of(path)
-    matched = await _match_at(shell, parent, identities)
+    matched = await _match_at(client, logins, parent, identities)
     if matched is None:
         return [f"{name} of {path} itself needs {name} on {parent}, whose ACL you may not see"]
     line = _line(name, f"on {parent}", matched, permission, f"{name} of {path} itself")
@@ -176,13 +190,13 @@ def _line(name: str, where: str, matched: MatchedAcl, permission: int, use: str)
     return f"{name} {where} ({use}): {verdict}"
 
 
-async def _match_at(shell: Shell, path: str, identities: list[Identity]) -> MatchedAcl | None:
+async def _match_at(client: Operations, logins: Logins, path: str, identities: list[Identity]) -> MatchedAcl | None:
     """Match a znode's ACL against this client, or return None if it may not read the ACL. Raises NoNodeError."""
     try:
-        acl, _ = await shell.client.get_acl(path)
+        acl, _ = await client.get_acl(path)
     except NoAuthError:
         return None
-    shown = tuple(entry._replace(id=_without_own_password(shell, entry.scheme, entry.id)) for entry in acl)
+    shown = tuple(entry._replace(id=_without_own_password(logins, entry.scheme, entry.id)) for entry in acl)
     return match_acl(shown, identities)
 
 

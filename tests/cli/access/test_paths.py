@@ -1,0 +1,249 @@
+"""`zkstore access PATH`: what it shows, what a grant reaches, and what a revoke checks."""
+
+import pytest
+
+from tests.cli.access.conftest import credential, who
+from zkstore.cli.main import main
+from zkstore.cli.shell.syntax import parse_acl
+from zkstore.client.operations import Operations
+from zkstore.testing.proxy import Proxy
+
+TEAM = "role:shop:cdrwa"
+GRANT = ("/shop", "--grant", "ip:10.0.0.1:r", "--apply")
+GRANTED = f"{TEAM},ip:10.0.0.1:r"
+
+
+@pytest.fixture
+def before_write(monkeypatch):
+    """Run an action once, just before the command first sets the ACL of a path."""
+    actions = {}
+    set_acl = Operations.set_acl
+
+    async def patched(self, path, acl, *, version=-1):
+        if version != -1:
+            actions.pop(path, lambda: None)()
+        return await set_acl(self, path, acl, version=version)
+
+    monkeypatch.setattr(Operations, "set_acl", patched)
+    return actions
+
+
+def test_equal_acls_are_folded_and_the_readable_roles_are_expanded(team):
+    team.access("super", "role:ops", "--grant", who("op"), "--apply")
+    team.create("/shop/a/b", TEAM, makepath=True)
+    team.root.set_acl("/shop/a", parse_acl(TEAM))
+    team.create("/shop/db", f"{TEAM},role:ops:r,role:gone:r")
+    team.create("/shop/own", f"{who('lead')}:cdrwa")
+
+    own, others = team.access("dev", "/shop").out.split("\n\n")
+    assert "write on /shop (set): yes, by role:shop" in own
+    assert others == (
+        "/shop and 2 znodes below it\n"
+        "  cdrwa  role:shop\n"
+        "/shop/db\n"
+        "  cdrwa  role:shop\n"
+        "  r      role:ops\n"
+        "  r      role:gone\n"
+        "role:gone: there is no such role, so it admits nobody\n"
+        "role:ops: you may not see its members\n"
+        "role:shop\n"
+        "  member           digest:dev (a password)\n"
+        "  member, manager  digest:lead (a password)\n"
+        "/shop/own: you may not read its ACL\n"
+    )
+    assert "may not read its ACL" in team.access("op", "/shop", code=1).err
+    assert "/nothing does not exist" in team.access("dev", "/nothing", code=1).err
+
+
+def test_a_grant_reaches_the_znodes_with_the_same_acl_and_leaves_secrets_closed(team):
+    team.create("/shop/same", "role:shop:rw,role:shop:cda")
+    lock = team.client("dev").create("/shop/same/lock-", ephemeral=True, sequential=True)
+    team.create("/shop/secret", "role:shop:ra")
+    team.create("/shop/secret/below", TEAM)
+    team.create("/shop/own", f"{who('lead')}:cdrwa")
+
+    preview = team.json("dev", *GRANT[:-1])
+    assert team.acl("/shop") == TEAM
+    result = team.json("dev", *GRANT)
+    assert preview["changed"] == result["changed"] == ["/shop", "/shop/same", lock]
+    assert list(preview["skipped"]) == list(result["skipped"]) == ["/shop/own", "/shop/secret"]
+    assert [team.acl(path) for path in result["changed"]] == [GRANTED] * 3
+    assert (team.acl("/shop/secret"), team.acl("/shop/secret/below")) == ("role:shop:ra", TEAM)
+    assert "has r already" in team.access("dev", *GRANT).out
+
+
+def test_a_secret_that_a_revoke_has_made_stays_closed(team):
+    team.create("/shop/secret", TEAM)
+    team.access("dev", *GRANT)
+    team.access("dev", "/shop/secret", "--revoke", "ip:10.0.0.1", "--apply")
+    team.access("dev", "/shop", "--grant", "ip:10.0.0.1:rw", "--apply")
+    assert (team.acl("/shop"), team.acl("/shop/secret")) == (f"{TEAM},ip:10.0.0.1:rw", TEAM)
+
+
+def test_an_interrupted_grant_is_finished_by_running_the_same_command(team, before_write):
+    for path in ("/shop/a", "/shop/a/b"):
+        team.create(path, TEAM)
+
+    def interrupt():
+        raise KeyboardInterrupt
+
+    before_write["/shop/a/b"] = interrupt
+    assert "run the same command again" in team.access("dev", *GRANT, code=130).err
+    assert (team.acl("/shop"), team.acl("/shop/a")) == (TEAM, GRANTED)
+    assert team.json("dev", *GRANT)["changed"] == ["/shop", "/shop/a/b"]
+
+
+def test_a_grant_finds_a_child_that_was_created_meanwhile(team, before_write):
+    before_write["/shop"] = lambda: team.root.create("/shop/new")
+    team.access("dev", *GRANT)
+    assert team.acl("/shop/new") == GRANTED
+
+
+def test_the_grants_of_two_managers_at_once_both_stay(team, before_write):
+    team.create("/shop/a", TEAM)
+    other = f"{TEAM},ip:10.0.0.2:r"
+    before_write["/shop/a"] = lambda: [team.root.set_acl(path, parse_acl(other)) for path in ("/shop/a", "/shop")]
+    team.access("dev", *GRANT)
+    assert team.acl("/shop") == team.acl("/shop/a") == f"{other},ip:10.0.0.1:r"
+
+
+def test_a_znode_that_is_closed_during_a_grant_stays_closed(team, before_write):
+    for path in ("/shop/a", "/shop/a/b"):
+        team.create(path, TEAM)
+    before_write["/shop/a"] = lambda: team.root.set_acl("/shop/a", parse_acl("role:shop:ra"))
+    assert "/shop/a: somebody has changed its ACL meanwhile" in team.access("dev", *GRANT, code=1).err
+    assert [team.acl(path) for path in ("/shop", "/shop/a", "/shop/a/b")] == [TEAM, "role:shop:ra", TEAM]
+
+
+def test_a_znode_that_is_replaced_just_before_its_write_is_named(team, before_write):
+    team.create("/shop/a", TEAM)
+    before_write["/shop/a"] = lambda: (team.root.delete("/shop/a"), team.create("/shop/a", "role:shop:ra"))
+    assert "/shop/a: it was deleted and created again" in team.access("dev", *GRANT, code=1).err
+
+
+def test_a_lock_that_is_released_during_a_grant_does_no_harm(team, before_write):
+    team.create("/shop/lock", TEAM, ephemeral=True)
+    before_write["/shop/lock"] = lambda: team.root.delete("/shop/lock")
+    assert team.json("dev", *GRANT)["changed"] == ["/shop"]
+
+
+@pytest.mark.parametrize("path", ["/shop", "/shop/a"])
+def test_a_grant_survives_a_lost_reply(team, path):
+    team.create("/shop/a", TEAM)
+    with Proxy(team.server) as proxy:
+        proxy.lose_reply("setACL", path)
+        assert team.json("dev", *GRANT, server=proxy.address)["changed"] == ["/shop", "/shop/a"]
+
+
+def test_a_grant_on_the_root_stops_at_the_servers_own_znodes(team):
+    before = [team.acl(path) for path in ("/zookeeper", "/zookeeper/config")]
+    result = team.json("super", "/", "--grant", TEAM, "--apply")
+    assert result["changed"] == ["/"] and "make an admin" in result["notes"][-1]
+    assert [team.acl(path) for path in ("/zookeeper", "/zookeeper/config")] == before
+    assert "are admins" in team.access("lead", "role:shop", "--grant", who("new")).out
+    team.access("super", "/", "--revoke", who("dev"), "--apply", code=1)
+    assert "digest:dev:r" in team.role()
+
+
+def test_paths_are_below_the_chroot_and_roles_are_not(team):
+    team.create("/shop/a", TEAM)
+    server = f"{team.server.address}/shop"
+    assert team.json("dev", "/a", *GRANT[1:], server=server)["changed"] == ["/a"]
+    assert team.acl("/shop/a") == GRANTED
+    assert team.json("dev", "/", server=server)["roles"]["shop"]["members"] == ["digest:dev", "digest:lead"]
+    team.access("super", "role:new", "--grant", who("op"), "--apply", server=server)
+    assert team.role("new") == "digest:op:r"
+
+
+def test_a_revoke_visits_all_and_ends_with_what_remains(team):
+    team.create("/shop/a", f"role:shop:ra,{who('old')}:r,{who('web')}:r")
+    team.create("/shop/a/b", f"{TEAM},digest:old:AAAAAAAAAAAAAAAAAAAAAAAAAAA=:w,{who('old')}:r,world:anyone:r")
+    assert team.json("dev", "/shop", "--revoke", "digest:old")["changed"] == ["/shop/a", "/shop/a/b"]
+    assert "digest:old" in team.acl("/shop/a")
+
+    out = team.access("dev", "/shop", "--revoke", "digest:old", "--apply").out
+    assert (team.acl("/shop/a"), team.acl("/shop/a/b")) == ("role:shop:ra,digest:web:r", f"{TEAM},world:anyone:r")
+    assert team.client("web").get("/shop/a")
+    assert "may know the password of digest:dev, digest:lead, digest:web" in out
+    assert "world:anyone still admits everybody, and so digest:old, to /shop/a/b" in out
+
+
+def test_a_revoke_finds_a_child_that_was_created_meanwhile(team, before_write):
+    team.access("dev", *GRANT)
+    before_write["/shop"] = lambda: team.root.create("/shop/new")
+    team.access("dev", "/shop", "--revoke", "ip:10.0.0.1", "--apply")
+    assert team.acl("/shop/new") == TEAM
+
+
+def test_a_revoke_fails_for_what_it_may_not_read_or_change_and_super_repairs_that(team):
+    team.create("/shop/closed", f"{who('old')}:cdrwa")
+    team.create("/shop/hidden", f"role:shop:r,{who('old')}:cdrwa,{who('web')}:r")
+    team.create("/shop/unlisted", "role:shop:a")
+    team.create("/shop/unlisted/a", f"{TEAM},{who('old')}:r")
+    problems = team.json("dev", "/shop", "--revoke", who("old"), "--apply", code=1)["problems"]
+    assert [each.partition(":")[0] for each in problems] == ["/shop/closed", "/shop/hidden", "/shop/unlisted"]
+    assert team.client("web").get("/shop/hidden")
+
+    team.access("super", "/shop", "--revoke", "digest:old", "--apply")
+    assert team.acl("/shop/closed") == "super:cdrwa"
+    team.access("super", "/shop/closed", "--grant", TEAM, "--apply")
+    assert team.acl("/shop/closed") == TEAM
+
+
+def test_a_revoke_fails_while_a_role_admits_the_login_or_may(team):
+    def problems():
+        return team.json("lead", "/shop", "--revoke", "digest:dev", "--apply", code=1)["problems"]
+
+    assert problems() == ["role:shop still admits digest:dev; revoke it there"]
+    team.access("lead", "role:shop", "--revoke", "digest:dev", "--apply")
+    team.access("lead", "/shop", "--revoke", "digest:dev", "--apply")
+
+    team.access("super", "role:ops", "--grant", who("dev"), "--apply")
+    team.create("/shop/a", f"{TEAM},role:ops:r")
+    assert problems() == ["you may not read role:ops, which may admit digest:dev; ask a member"]
+    team.root.delete("/shop/a")
+    team.access("super", "role:ops", "--grant", who("lead"), "--apply")
+    team.access("lead", "role:shop", "--grant", "role:ops", "--manager", "--apply")
+    assert problems() == ["digest:dev still manages role:shop, and could join it"]
+
+
+@pytest.mark.parametrize(
+    ("user", "words", "code", "message"),
+    [
+        ("dev", "/shop --grant role:shop:r", 1, "only super may do this"),
+        ("dev", "/shop --revoke role:shop", 1, "only super may do this"),
+        ("dev", "/shop --grant role:shpo:r", 1, "there is no role:shpo"),
+        ("super", "/shop --grant role:shpo:r", 1, "there is no role:shpo"),
+        ("dev", "/shop --revoke role:shpo", 1, "there is no role:shpo"),
+        ("dev", "/shop --grant digest:web:r", 1, "/shop has no passwords for digest:web"),
+        ("dev", "/shop --grant x509:CN=a:r", 1, "x509 needs a port with TLS"),
+        ("dev", "/ --grant role:shop:r", 1, "you may not change its ACL"),
+        ("super", "/zookeeper/roles/shop --grant ip:10.0.0.1:r", 1, "belongs to the servers"),
+        ("super", "/zookeeper/roles --revoke world:anyone", 1, "belongs to the servers"),
+        ("dev", "/shop --grant role:shop", 2, "is WHO:PERMS"),
+        ("dev", "/shop --grant sasl:ada", 2, "is WHO:PERMS"),
+        ("dev", "/shop --grant role:shop:rx", 2, "is WHO:PERMS"),
+        ("dev", "/shop --grant role:Shop:r", 2, "cannot be a role's name"),
+        ("dev", "/shop --grant x509:dev:r", 2, "looks like x509:CN=alice"),
+        ("dev", "/shop --grant x509:CN=a:r,x509:CN=b:r", 2, "looks like x509:CN=alice"),
+        ("dev", "/shop --grant digest:web:hunter2:r", 2, "never a password"),
+        ("dev", "/shop --grant super:x:r", 2, "with its scheme"),
+        ("dev", "/shop --grant ip:10.0.0.1:r --grant ip:10.0.0.2:r", 2, "give it once"),
+        ("dev", "/shop --revoke x509:CN=dev:r", 2, "only a grant on a path takes letters"),
+        ("dev", "/shop --grant role:shop:r --manager", 2, "--manager is for a role"),
+        ("dev", "/shop --new-password web", 2, "--new-password is for a role"),
+        ("dev", "shop --revoke role:shop", 2, "TARGET is a path"),
+        ("dev", "/shop", 2, "--apply needs"),
+    ],
+)
+def test_bad_input_gets_a_clear_error_and_changes_nothing(team, user, words, code, message):
+    team.create("/shop/a", TEAM)
+    error = team.access(user, *words.split(), "--apply", code=code).err
+    assert message in error and "hunter2" not in error and "again" not in error.replace("again for the next", "")
+    assert [team.root.exists(path).aversion for path in ("/shop", "/shop/a", "/zookeeper/roles/shop")] == [0, 0, 1]
+
+
+def test_set_acl_does_not_replace_the_members_of_all_roles(team, capsys):
+    login = ["--server", team.server.address, "--auth", f"digest:{credential('super')}"]
+    assert main(["shell", *login, "setAcl", "-R", "/zookeeper/roles", "super::cdrwa,world:anyone:r"]) != 0
+    assert "use `zkstore access`" in capsys.readouterr().err

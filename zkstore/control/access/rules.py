@@ -1,0 +1,263 @@
+"""Decides what a grant or a revoke makes of an ACL, whether the caller may write that, and who is still admitted.
+
+Invariants:
+
+- An ACL whose digests the server has hidden is never written back. That would lock out all its passwords.
+- A `super:` entry is written only where no other remains. It grants nothing, and only super may write it.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from zkstore import limits
+from zkstore.control.access.names import DIGEST, is_named_by, lacks_hash
+from zkstore.errors import ClientError
+from zkstore.model import acl as acls
+from zkstore.model import roles as role_acls
+from zkstore.model.acl import ADMIN, ALL, OPEN_ACL, READ, ROLE, SUPER, USER_SCHEMES, Acl, Identity
+from zkstore.model.identity_names import identity_text
+
+ONLY_SUPER: Final = (Acl(ALL, *SUPER),)
+
+MAY_NOT_CHANGE: Final = "you may not change its ACL"
+LAST_ADMIN: Final = "nobody but super could change its ACL afterwards, so only super may do this"
+INVALID: Final = "the servers refuse its new ACL; x509 needs a port with TLS, and sasl needs users"
+CHANGED_MEANWHILE: Final = "somebody has changed its ACL meanwhile; look at it, and run this again"
+_OTHER_ACL: Final = "it has another ACL"
+_CHANGED_SINCE: Final = "somebody has changed its ACL again since"
+
+
+class RoleState(StrEnum):
+    READABLE = "readable"
+    UNREADABLE = "unreadable"
+    MISSING = "missing"
+
+
+class Role(NamedTuple):
+    """What the caller knows of a role. Only a readable one has an `acl`."""
+
+    state: RoleState
+    acl: tuple[Acl, ...] = ()
+
+    @property
+    def may_have_members(self) -> bool:
+        return self.state is RoleState.UNREADABLE or bool(role_acls.members_of(self.acl))
+
+
+type Roles = Mapping[str, Role]
+
+
+class Step(NamedTuple):
+    """What to do with one znode. The default leaves it as it is, and goes on below it.
+
+    Attributes:
+        acl: the ACL to write.
+        skipped: why it and all below it are left out.
+        problem: why it does not get a change that it should get.
+    """
+
+    acl: tuple[Acl, ...] | None = None
+    skipped: str = ""
+    problem: str = ""
+
+
+# --- one ACL ------------------------------------------------------------------------------------------
+
+
+def rights_in(acl: tuple[Acl, ...]) -> frozendict[Identity, int]:
+    """Return each identity's permissions. They are equal for ACLs that differ only in their form."""
+    rights = defaultdict[Identity, int](int)
+    for perms, scheme, name in acl or OPEN_ACL:  # An empty ACL allows everything.
+        if scheme != SUPER.scheme:
+            rights[Identity(scheme, name)] |= perms
+    return frozendict(rights)
+
+
+def is_named_in(acl: tuple[Acl, ...], who: Identity) -> bool:
+    """Return whether an ACL has an entry for WHO."""
+    return any(is_named_by(entry, who) for entry in acl or OPEN_ACL)
+
+
+def with_entry(acl: tuple[Acl, ...], entry: Acl) -> tuple[Acl, ...]:
+    """Return an ACL in which the entry's identity has exactly the entry's permissions."""
+    rights = rights_in(acl) | {Identity(entry.scheme, entry.id): entry.perms}
+    return tuple(Acl(perms, *identity) for identity, perms in rights.items())
+
+
+def without(acl: tuple[Acl, ...], who: Identity) -> tuple[Acl, ...]:
+    """Return an ACL without WHO's entries."""
+    others = (entry for entry in acl if entry.scheme != SUPER.scheme and not is_named_by(entry, who))
+    return tuple(others) or ONLY_SUPER
+
+
+def with_hash(who: Identity, acl: tuple[Acl, ...], target: str) -> Identity:
+    """Complete a digest user's bare name by the one password that an ACL has for it. Raises ClientError."""
+    if not lacks_hash(who):
+        return who
+    known = {Identity(DIGEST, entry.id) for entry in acl if is_named_by(entry, who)}
+    if len(known) != 1:
+        raise ClientError(
+            f"{target} has {len(known) or 'no'} passwords for {identity_text(who)}. Write digest:USER:HASH, with the"
+            " output of `zkstore digest`, or give a role a --new-password"
+        )
+    return known.pop()
+
+
+def may_change(acl: tuple[Acl, ...], caller: Collection[Identity]) -> bool:
+    """Return whether the caller has ADMIN. `acl` is as the server has shown it, and `caller` is from whoAmI.
+
+    whoAmI has no hashes. But a server shows an ACL's hashes exactly to those who have ADMIN.
+    """
+    if acls.has_super(caller):
+        return True
+    if digests := [entry for entry in acl if entry.scheme == DIGEST]:
+        return not all(map(acls.is_hidden, digests))
+    return acls.allows(acl, ADMIN, caller)
+
+
+def step_to(new: tuple[Acl, ...], acl: tuple[Acl, ...], caller: Collection[Identity], roles: Roles) -> Step:
+    """Return the step from `acl` to `new`, or its problem. `roles` has the roles that `new` names."""
+    if rights_in(new) == rights_in(acl):
+        return Step()
+    if not may_change(acl, caller):
+        return Step(problem=MAY_NOT_CHANGE)
+    if not acls.has_super(caller) and not _has_admin(new, roles):
+        return Step(problem=LAST_ADMIN)
+    if len(new) > limits.ACL_ENTRIES_MAX:
+        return Step(problem=f"an ACL may have at most {limits.ACL_ENTRIES_MAX:,} entries; use another role for more")
+    if len(role_acls.named_in(new)) > limits.ACL_ROLES_MAX:
+        return Step(problem=f"an ACL may name at most {limits.ACL_ROLES_MAX} roles")
+    return Step(new)
+
+
+def _has_admin(acl: tuple[Acl, ...], roles: Roles) -> bool:
+    admins = [identity for identity, perms in rights_in(acl).items() if perms & ADMIN]
+    return any(scheme != ROLE or roles[name].may_have_members for scheme, name in admins)
+
+
+def _covers(rights: Mapping[Identity, int], others: Mapping[Identity, int]) -> bool:
+    return all(rights.get(identity, 0) & perms == perms for identity, perms in others.items())
+
+
+# --- subtrees -----------------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True)
+class Grant:
+    """Sets an entry on the znodes that are like the top one. Any other ACL may be there to keep a secret.
+
+    Attributes:
+        top_acls: the ACLs that the top znode has had during this grant, before it got the entry.
+        planned: the znodes that were like the top one at the start.
+        done: the znodes that have got the entry. They do not get it twice, since somebody may have revoked it.
+    """
+
+    entry: Acl
+    caller: Collection[Identity]
+    top_acls: tuple[tuple[Acl, ...], ...]
+    planned: Collection[str] = ()
+    done: Collection[str] = ()
+
+    @cached_property
+    def _alike(self) -> list[frozendict[Identity, int]]:
+        """The rights on the top znode, before and after the grant."""
+        return [rights_in(each) for top in self.top_acls for each in (top, with_entry(top, self.entry))]
+
+    def step(self, path: str, acl: tuple[Acl, ...], roles: Roles) -> Step:
+        rights = rights_in(acl)
+        new = with_entry(acl, self.entry)
+        # Another manager's grant only adds rights, so both can succeed. Any other change may have closed the znode.
+        is_as_open = any(_covers(rights, each) for each in self._alike)
+        if path in self.done:
+            return Step() if is_as_open and rights == rights_in(new) else Step(skipped=_CHANGED_SINCE)
+        if path in self.planned and not is_as_open:
+            return Step(skipped=_OTHER_ACL, problem=CHANGED_MEANWHILE)
+        if path not in self.planned and rights not in self._alike:
+            return Step(skipped=_OTHER_ACL)
+        return step_to(new, acl, self.caller, roles)
+
+
+@dataclass(frozen=True)
+class Revoke:
+    """Removes WHO's entries from every znode."""
+
+    who: Identity
+    caller: Collection[Identity]
+
+    def step(self, path: str, acl: tuple[Acl, ...], roles: Roles) -> Step:
+        if not is_named_in(acl, self.who):
+            return Step()
+        return step_to(without(acl, self.who), acl, self.caller, roles)
+
+
+# --- roles --------------------------------------------------------------------------------------------
+
+
+def joined(acl: tuple[Acl, ...], who: Identity, *, is_manager: bool) -> tuple[Acl, ...]:
+    """Return a role's ACL with WHO in it. A manager stays one. Raises ClientError."""
+    rights = rights_in(acl)
+    user = Identity(DIGEST, who.id.partition(":")[0])
+    if who.scheme == DIGEST and who not in rights and is_named_in(acl, user):
+        raise ClientError(
+            f"the role has a password for {identity_text(user)} already. To replace it, add one under another name,"
+            " and then revoke the old one"
+        )
+    perms = rights.get(who, 0)
+    if who.scheme != ROLE:
+        perms |= READ
+    if is_manager:
+        perms |= ADMIN
+    return with_entry(acl, Acl(perms, *who))
+
+
+class WaysIn(NamedTuple):
+    """How a login can still use some roles.
+
+    Attributes:
+        member_of: those that have it as a member.
+        manager_of: those that it manages, itself or through other roles. It could join them.
+        unknown: those that the caller may not read.
+        unknown_managers: the roles that manage them, and that the caller may not read.
+    """
+
+    member_of: list[str]
+    manager_of: list[str]
+    unknown: list[str]
+    unknown_managers: list[str]
+
+
+def ways_in(who: Identity, names: Collection[str], roles: Roles) -> WaysIn:
+    """Find WHO in the roles `names`. `roles` also has all roles that manage them."""
+    ways = WaysIn([], [], [], [])
+    if who.scheme not in USER_SCHEMES:
+        return ways
+    for name in sorted(names):
+        role = roles[name]
+        managing = [roles[each] for each in with_managers(role_acls.named_in(role.acl), roles)]
+        if role.state is RoleState.UNREADABLE:
+            ways.unknown.append(name)
+        elif _has(role, who, READ):
+            ways.member_of.append(name)
+        elif _has(role, who, ADMIN) or any(_has(each, who, READ | ADMIN) for each in managing):
+            ways.manager_of.append(name)
+    managers = with_managers(names, roles).difference(names)
+    ways.unknown_managers.extend(sorted(name for name in managers if roles[name].state is RoleState.UNREADABLE))
+    return ways
+
+
+def with_managers(names: Iterable[str], roles: Roles) -> set[str]:
+    """Return these roles, those that manage them, and so on, as far as `roles` knows them."""
+    found = set[str]()
+    unseen = set(names)
+    while unseen:
+        found |= unseen
+        unseen = {each for name in unseen & roles.keys() for each in role_acls.named_in(roles[name].acl)} - found
+    return found
+
+
+def _has(role: Role, who: Identity, perms: int) -> bool:
+    return any(entry.perms & perms and is_named_by(entry, who) for entry in role.acl)

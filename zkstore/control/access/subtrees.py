@@ -1,0 +1,170 @@
+"""Shows, grants and revokes access at and below a path. A repeat finishes a change that was interrupted."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+from zkstore.client import internals
+from zkstore.control.access import rules
+from zkstore.control.access.outcome import Outcome
+from zkstore.control.access.rules import Grant, Revoke, RoleState
+from zkstore.control.access.stored import Findings, StoredAcls
+from zkstore.errors import ClientError, NoAuthError
+from zkstore.model import acl as acls
+from zkstore.model import roles as role_acls
+from zkstore.model.acl import ROLE, Acl, Identity
+from zkstore.model.identity_names import identity_text
+from zkstore.model.paths import is_reserved
+from zkstore.restoring.recursive import is_internal
+
+_MAY_NOT_READ: Final = "you may not read its ACL"
+_MAY_NOT_LIST: Final = "you may not list its children"
+_ROUNDS_MAX: Final = 4
+_ANYBODY: Final = Identity("world", "anyone")
+
+
+async def show(stored: StoredAcls, top: str) -> Outcome:
+    """Return who may do what. Raises NoNodeError."""
+    found = await stored.walk(top, is_wanted=_is_for_users(stored))
+    problems = [f"{top}: {_MAY_NOT_READ}"] if top in found.unreadable else []
+    return Outcome(problems=problems, znodes=found, roles=_roles_of(stored, found))
+
+
+async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -> Outcome:
+    """Set an entry on `top`, and on the znodes below it that have the same ACL."""
+    acl = await _acl_to_change(stored, top)
+    if not rules.may_change(acl, stored.caller):
+        raise ClientError(f"{top}: {rules.MAY_NOT_CHANGE}")
+    who = rules.with_hash(Identity(entry.scheme, entry.id), acl, top)
+    if who.scheme == ROLE and (await stored.role(who.id)).state is RoleState.MISSING:
+        raise missing_role(who.id)
+    wanted = Grant(Acl(entry.perms, *who), stored.caller, (acl,))
+    is_wanted = _may_get_grant(stored, top)
+
+    plan = await stored.walk(top, wanted.step, is_wanted=is_wanted, roles=role_acls.named_in([entry]))
+    if problems := _problems(plan.problems | dict.fromkeys(plan.unlisted, _MAY_NOT_LIST)):
+        raise ClientError(problems[0])
+    outcome = Outcome(sorted(plan.changed), plan.skipped | dict.fromkeys(plan.unreadable, _MAY_NOT_READ))
+    if is_applied and plan.changed:
+        wanted = replace(wanted, planned=plan.acls.keys() - plan.skipped.keys())
+        outcome = await _apply_grant(stored, top, wanted, is_wanted)
+
+    if who != _ANYBODY and rules.rights_in(acl).get(_ANYBODY):
+        outcome.notes.append(f"world:anyone admits everybody to {top}, until you revoke that")
+    if entry.perms == acls.ALL and internals.chroot_of(stored.client).to_server(top) == b"/":
+        outcome.notes.append("all rights on / make an admin. For a role, that goes for its members and its managers")
+    return outcome
+
+
+async def _apply_grant(stored: StoredAcls, top: str, wanted: Grant, is_wanted: Callable[[str], bool]) -> Outcome:
+    """Write `top` last. Until then, its ACL tells a repeat which znodes are still to do."""
+    roles = role_acls.named_in([wanted.entry])
+    below = await stored.walk(top, wanted.step, is_written=lambda path: path != top, is_wanted=is_wanted, roles=roles)
+    closed = (below.unreadable | below.unlisted).intersection(wanted.planned)
+    if problems := below.problems | dict.fromkeys(closed, rules.CHANGED_MEANWHILE):
+        unfinished = f"{top} keeps its ACL, so that a repeat can finish the grant"
+        return Outcome(sorted(below.changed - {top}), problems=[*_problems(problems), unfinished])
+
+    top_acls = list(wanted.top_acls)
+
+    def note_acl(path: str, acl: tuple[Acl, ...], known: rules.Roles) -> rules.Step:
+        top_acls.append(acl)
+        return wanted.step(path, acl, known)
+
+    at_top = await stored.change(top, note_acl, tree=stored.client, is_written=True)
+    changed = (below.changed - {top}) | at_top.changed
+    if problems := at_top.problems | dict.fromkeys(at_top.unreadable, _MAY_NOT_READ):
+        return Outcome(sorted(changed), problems=_problems(problems))
+
+    # A child that was created meanwhile may have inherited the old ACL.
+    again = replace(wanted, top_acls=tuple(top_acls), done=below.acls.keys() - below.skipped.keys())
+    last = await stored.walk(top, again.step, is_written=lambda _: True, is_wanted=is_wanted, roles=roles)
+    changed |= last.changed
+    skipped = last.skipped | dict.fromkeys(last.unreadable - changed, _MAY_NOT_READ)
+    outcome = Outcome(sorted(changed), skipped, _problems(last.problems))
+    if (last.unreadable | last.unlisted) & changed:
+        outcome.notes.append("you may no longer read all these znodes, so their newest children were not checked")
+    return outcome
+
+
+async def revoke(stored: StoredAcls, top: str, who: Identity, *, is_applied: bool) -> Outcome:
+    """Remove WHO from the ACL of every znode at and below `top`, and check that no role admits it there."""
+    acl = await _acl_to_change(stored, top)
+    await stored.read_roles(role_acls.named_in(acl))
+    wanted = Revoke(who, stored.caller)
+    if wanted.step(top, acl, stored.roles).problem == rules.LAST_ADMIN:
+        raise ClientError(f"{top}: {rules.LAST_ADMIN}")
+
+    # A walk that has changed something may have missed a new child. Only one without a change proves the result.
+    changed = set[str]()
+    problems: dict[str, str] = {}
+    for _ in range(_ROUNDS_MAX):
+        found = await stored.walk(top, wanted.step, is_written=lambda _: is_applied, is_wanted=_is_for_users(stored))
+        changed |= found.changed
+        problems |= found.problems
+        if not (is_applied and found.changed):
+            break
+    else:
+        problems[min(found.changed)] = f"new ACLs keep naming {identity_text(who)}; stop the program that sets them"
+    problems |= dict.fromkeys(found.unreadable, f"{_MAY_NOT_READ}, so it was not checked; ask super")
+    problems |= dict.fromkeys(found.unlisted, f"{_MAY_NOT_LIST}, so they were not checked; ask super")
+
+    outcome = Outcome(sorted(changed), problems=_problems(problems), znodes=found, roles=_roles_of(stored, found))
+    _judge_what_remains(outcome, who)
+    if who.scheme == ROLE and not changed and (await stored.role(who.id)).state is RoleState.MISSING:
+        outcome.problems.append(f"there is no role:{who.id}; check its name")
+    return outcome
+
+
+def _judge_what_remains(outcome: Outcome, who: Identity) -> None:
+    name = identity_text(who)
+    remaining = set(outcome.znodes.acls.values())
+    ways = rules.ways_in(who, {role for acl in remaining for role in role_acls.named_in(acl)}, outcome.roles)
+    outcome.problems += [f"role:{role} still admits {name}; revoke it there" for role in ways.member_of]
+    outcome.problems += [f"{name} still manages role:{role}, and could join it" for role in ways.manager_of]
+    outcome.problems += [f"you may not read role:{role}, which may admit {name}; ask a member" for role in ways.unknown]
+    outcome.notes += [
+        f"you may not read role:{role}, whose members could let {name} in again" for role in ways.unknown_managers
+    ]
+
+    open_acls = {acl for acl in remaining if rules.rights_in(acl).get(_ANYBODY)}
+    if paths := sorted(path for path, acl in outcome.znodes.acls.items() if acl in open_acls):
+        more = f" and {len(paths) - 1:,} more" if len(paths) > 1 else ""
+        outcome.notes.append(f"world:anyone still admits everybody, and so {name}, to {paths[0]}{more}")
+
+
+def missing_role(name: str) -> ClientError:
+    """Return the error for a role that does not exist."""
+    return ClientError(f"there is no role:{name}; check its name. Super creates a role by granting it to somebody")
+
+
+async def _acl_to_change(stored: StoredAcls, top: str) -> tuple[Acl, ...]:
+    if is_internal(stored.client, top):
+        raise ClientError(f"{top} belongs to the servers, and must keep its ACL. Name a role as role:NAME")
+    await stored.refresh()
+    try:
+        acl, _ = await stored.ask(stored.client.get_acl, top)
+    except NoAuthError:
+        raise ClientError(f"{top}: {_MAY_NOT_READ}") from None
+    return acl
+
+
+def _is_for_users(stored: StoredAcls) -> Callable[[str], bool]:
+    return lambda path: not is_internal(stored.client, path)
+
+
+def _may_get_grant(stored: StoredAcls, top: str) -> Callable[[str], bool]:
+    """A grant on / stops at /zookeeper, whose ACLs decide who may change the ensemble's members and the quotas."""
+    chroot = internals.chroot_of(stored.client)
+    if is_reserved(chroot.to_server(top)):
+        return _is_for_users(stored)
+    return lambda path: not is_reserved(chroot.to_server(path))
+
+
+def _roles_of(stored: StoredAcls, found: Findings) -> rules.Roles:
+    named = {name for acl in set(found.acls.values()) for name in role_acls.named_in(acl)}
+    return {name: stored.roles[name] for name in sorted(rules.with_managers(named, stored.roles))}
+
+
+def _problems(reasons: dict[str, str]) -> list[str]:
+    return [f"{path}: {reason}" for path, reason in sorted(reasons.items())]
