@@ -69,6 +69,7 @@ PARTS: Final = {
             "test_manual.py",
             "test_installation_advice.py",
             "access/test_(cases|proxies).py",
+            "cli/access/test_teams_page.py",
             "client/test_types.py",
             "interop/test_client_examples.py",
             "interop/test_followers_on_hosts.py",
