@@ -56,6 +56,13 @@ def is_uri(text: str) -> bool:
     return _URI.fullmatch(text) is not None
 
 
+def may_be_name(text: str) -> bool:
+    """Return whether a certificate can have this name. None is named `CN = a, O = b`, as OpenSSL prints it."""
+    keywords = "|".join(_KEYWORDS.values())
+    attribute = rf"(?:{keywords}|[0-9.]++)=(?! )(?:[^,+;\"\\]|\\.)*+(?<![^\\] )"  # A space at an end is escaped.
+    return is_uri(text) or re.fullmatch(rf",*+{attribute}(?:[,+]++{attribute})*+,*+", text, re.DOTALL) is not None
+
+
 def name_of(certificate: bytes) -> str:
     """Return a certificate's subject, or else its URI, as SPIFFE uses it. Raises ProtocolError.
 

@@ -224,6 +224,8 @@ def test_a_revoke_fails_while_a_role_admits_the_login_or_may(team):
         ("dev", "/shop --grant sasl:ada", 2, "is WHO:PERMS"),
         ("dev", "/shop --grant role:shop:rx", 2, "is WHO:PERMS"),
         ("dev", "/shop --grant role:Shop:r", 2, "cannot be a role's name"),
+        ("dev", "/shop --grant x509:cn=dev:r", 2, "no certificate is named 'cn=dev'"),
+        ("dev", "/shop --revoke x509:cn=dev", 1, "no certificate is named 'cn=dev'"),
         ("dev", "/shop --grant x509:dev:r", 2, "looks like x509:CN=alice"),
         ("dev", "/shop --grant x509:CN=a:r,x509:CN=b:r", 2, "looks like x509:CN=alice"),
         ("dev", "/shop --grant digest:web:hunter2:r", 2, "never a password"),

@@ -93,7 +93,7 @@ def test_only_super_removes_the_last_manager(team):
     team.access("dev", "role:shop", "--revoke", "digest:lead", "--apply")
     assert "no manager would remain" in team.access("dev", "role:shop", "--revoke", "digest:dev", "--apply", code=1).err
     team.access("super", "role:shop", "--revoke", "digest:dev", "--apply")
-    team.access("super", "role:shop", "--revoke", "role:shop", "--apply")
+    assert team.json("super", "role:shop", "--revoke", "role:shop", "--apply")["next_command"] is None
     assert team.role() == "super:cdrwa"
     team.access("super", *FIRST)
     assert team.role() == "digest:lead:ra"
@@ -146,6 +146,16 @@ def test_a_subject_stays_text_in_the_output_and_in_advice(with_tls, team, word):
     assert len(shown.splitlines()) == 4 and "\x1b" not in shown
     assert shlex.split(team.json("lead", "role:shop", "--revoke", word, "--apply")["next_command"])[4] == word
     assert team.role() == BOTH
+
+
+@pytest.mark.parametrize("subject", ["CN = a", "CN= a", "CN=a, O=b", "CN=a ,O=b", 'CN="a"', "EMAIL=a"])
+def test_a_subject_in_another_programs_spelling_is_refused(team, subject):
+    assert "no certificate is named" in team.access("lead", "role:shop", "--grant", f"x509:{subject}", code=2).err
+
+
+@pytest.mark.parametrize("subject", ["CN=a\\ ", "CN=a+UID=b,DC=c", "1.2.840.113549.1.9.1=#160161,CN=", "spiffe://a/b"])
+def test_an_unusual_subject_is_accepted(team, subject):
+    team.access("lead", "role:shop", "--grant", f"x509:{subject}")
 
 
 def test_a_new_password_is_only_in_its_file_and_works(team, capsys):

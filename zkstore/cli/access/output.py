@@ -126,7 +126,7 @@ def _lines(result: Result) -> Iterator[str]:
     if change.is_revoke:
         yield from ("", "What remains:" if result.is_applied else "What would remain:", *_overview(outcome))
         if known := _passwords(outcome):
-            yield f"note: a leaver may know the password of {', '.join(_first(known))}; replace those that it does"
+            yield f"note: a leaver may know the password of {', '.join(_first(known))}. If so, replace it"
     yield from (f"note: {note}" for note in outcome.notes)
     if result.next_command is not None:
         yield f"ACLs may still name it. So next, for each PATH of the team, run: {result.next_command}"

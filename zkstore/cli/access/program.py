@@ -78,7 +78,7 @@ def main(arguments: list[str]) -> int:
         terminal.print_error(f"zkstore access: stopped; {'; '.join(getattr(interrupt, '__notes__', default))}")
         return _INTERRUPTED
 
-    if options.role is not None and options.revoke is not None:
+    if options.role is not None and options.revoke is not None and options.who.scheme != ROLE:
         result = result._replace(next_command=_revoke_on_paths(arguments, options))
     output.print_result(result, is_json=options.json)
     return 1 if result.outcome.problems else 0
@@ -96,7 +96,7 @@ async def _at_path(stored: StoredAcls, options: argparse.Namespace) -> output.Re
     if options.entry is not None:
         outcome = await subtrees.grant(stored, path, options.entry, is_applied=options.apply)
         return output.Result(path, outcome, output.grant_on_path(options.entry), options.apply)
-    if options.who is not None:
+    if options.revoke is not None:
         outcome = await subtrees.revoke(stored, path, options.who, is_applied=options.apply)
         return output.Result(path, outcome, output.revoke_on_path(options.who), options.apply)
     outcome = await subtrees.show(stored, path)
@@ -193,6 +193,8 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
             _parse_for_path(options)
         else:
             raise ConfigError("TARGET is a path, such as /shop, or a role, such as role:shop")
+        if options.grant is not None and (reason := names.misspelling_of(options.who)):
+            raise ConfigError(reason)
         if options.apply and (options.grant, options.revoke, options.new_password) == (None, None, None):
             raise ConfigError("--apply needs --grant, --revoke or --new-password")
         if options.digest_algorithm is not None and options.new_password is None:
@@ -209,6 +211,7 @@ def _parse_for_path(options: argparse.Namespace) -> None:
         raise ConfigError("--new-password is for a role; give it to one that the path's ACL names")
     if options.grant is not None:
         options.entry = names.parse_grant(options.grant)
+        options.who = Identity(options.entry.scheme, options.entry.id)
     if options.revoke is not None:
         options.who = names.parse_who(options.revoke)
 
@@ -217,7 +220,7 @@ def _parse_for_role(options: argparse.Namespace) -> None:
     options.role = names.parse_role(options.target.removeprefix(_ROLE_PREFIX))
     if options.manager and options.grant is None and options.new_password is None:
         raise ConfigError("--manager needs --grant or --new-password; a revoke removes a manager too")
-    if options.new_password is not None and (not acls.is_role_name(options.new_password)):
+    if options.new_password is not None and not acls.is_role_name(options.new_password):
         raise ConfigError(f"the NAME of --new-password has {roles.NAME_RULE}")
     if options.new_password == acls.SUPER.scheme:
         raise ConfigError("a password named super would look like the superuser's; choose another name")

@@ -5,7 +5,7 @@ from typing import Final
 
 from zkstore.errors import ConfigError, InvalidAclError
 from zkstore.model import acl as acls
-from zkstore.model import roles
+from zkstore.model import distinguished_name, roles
 from zkstore.model.acl import ROLE, Acl, Identity
 from zkstore.model.escaping import quoted
 from zkstore.model.identity_names import identity_text, is_hash, shown_name
@@ -51,6 +51,16 @@ def parse_who(text: str) -> Identity:
     if _seems_to_have_letters(text.removesuffix(":")):
         return _parse(text.removesuffix(":"))
     return _parse(text)
+
+
+def misspelling_of(who: Identity) -> str:
+    """Return why no login can be WHO, although an ACL may name it, or ""."""
+    if who.scheme != "x509" or distinguished_name.may_be_name(who.id):
+        return ""
+    return (
+        f"no certificate is named {quoted(who.id)}. Write its subject as `zkstore shell whoami` shows it, such as"
+        " CN=alice,O=shop"
+    )
 
 
 def argument_of(who: Identity) -> str:

@@ -23,6 +23,7 @@ from zkstore.restoring import pipelining
 
 ROLES: Final = role_acls.ROLES.decode()
 
+_NO_ENTRY_LEFT: Final = "no entry would remain, which Apache ZooKeeper refuses; grant somebody else first"
 _REPLACED: Final = "it was deleted and created again just before the write, which has replaced its new ACL; check it"
 
 type Decide = Callable[[str, tuple[Acl, ...], Roles], Step]
@@ -150,7 +151,7 @@ class StoredAcls:
         await self.read_roles(roles)
         walk = _Walk(self, tree or self.client, top, decide, is_written)
         async for _ in pipelining.subtrees([top], walk.visit, is_wanted):
-            self._progress(f"{len(walk.found.acls):,} ACLs read")
+            self._progress(f"{len(walk.found.acls):,} ACLs read; {self._writes:,} set so far")
         return walk.found
 
     async def change(self, path: str, decide: Decide, *, tree: Operations, is_written: bool) -> Findings:
@@ -229,7 +230,7 @@ class _Walk:
         except errors.NoAuthError:
             return Step(problem=rules.MAY_NOT_CHANGE)
         except errors.InvalidAclError:
-            return Step(problem=rules.INVALID)
+            return Step(problem=_NO_ENTRY_LEFT if acl == rules.ONLY_SUPER else rules.INVALID)
         if stat.czxid != seen.czxid:  # A new znode starts with version 0 again, and setACL can check nothing else.
             return Step(acl, problem=_REPLACED)
         return Step(acl)

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from zkstore.client import internals
-from zkstore.control.access import rules
+from zkstore.control.access import names, rules
 from zkstore.control.access.outcome import Outcome
 from zkstore.control.access.rules import Grant, Revoke, RoleState
 from zkstore.control.access.stored import Findings, StoredAcls
@@ -113,6 +113,8 @@ async def revoke(stored: StoredAcls, top: str, who: Identity, *, is_applied: boo
     _judge_what_remains(outcome, who)
     if who.scheme == ROLE and not changed and (await stored.role(who.id)).state is RoleState.MISSING:
         outcome.problems.append(f"there is no role:{who.id}; check its name")
+    if not changed and (reason := names.misspelling_of(who)):
+        outcome.problems.append(reason)
     return outcome
 
 
