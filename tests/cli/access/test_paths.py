@@ -6,6 +6,7 @@ from tests.cli.access.conftest import credential, who
 from zkstore.cli.main import main
 from zkstore.cli.shell.syntax import parse_acl
 from zkstore.client.operations import Operations
+from zkstore.control.access.stored import StoredAcls
 from zkstore.testing.proxy import Proxy
 
 TEAM = "role:shop:cdrwa"
@@ -113,6 +114,17 @@ def test_a_znode_that_is_closed_during_a_grant_stays_closed(team, before_write):
     before_write["/shop/a"] = lambda: team.root.set_acl("/shop/a", parse_acl("role:shop:ra"))
     assert "/shop/a: somebody has changed its ACL meanwhile" in team.access("dev", *GRANT, code=1).err
     assert [team.acl(path) for path in ("/shop", "/shop/a", "/shop/a/b")] == [TEAM, "role:shop:ra", TEAM]
+
+
+def test_a_grant_fails_if_its_path_changes_before_it_has_a_plan(team, monkeypatch):
+    walk = StoredAcls.walk
+
+    def changed_first(*arguments, **options):
+        team.root.set_acl("/shop", parse_acl("role:shop:ra"))
+        return walk(*arguments, **options)
+
+    monkeypatch.setattr(StoredAcls, "walk", changed_first)
+    assert "/shop: somebody has changed its ACL meanwhile" in team.access("dev", *GRANT, code=1).err
 
 
 def test_a_znode_that_is_replaced_just_before_its_write_is_named(team, before_write):

@@ -9,6 +9,8 @@ import pytest
 
 from tests.authority import Authority
 from tests.cli.access.conftest import credential, who
+from tests.offline.backup.apache_server import require_apache
+from tools.harness.servers import under_test
 from zkstore.cli.main import main
 from zkstore.cli.shell.syntax import parse_acl
 from zkstore.client.operations import Operations
@@ -31,6 +33,11 @@ def test_supers_first_grant_creates_a_role_and_lists_the_acls_that_name_it(no_te
 
     assert no_team.json("super", *FIRST)["named_by"] == ["/old"]
     assert no_team.role() == "digest:lead:ra" and no_team.client("lead").get("/old")
+
+
+def test_a_servers_owner_needs_no_login_for_roles(no_team):
+    assert main(["access", *PASSWORD, "--server", no_team.server.address]) == 0
+    assert no_team.role() == "digest:web:r"
 
 
 def test_a_role_is_created_although_the_reply_is_lost(no_team):
@@ -64,6 +71,25 @@ def test_the_first_role_waits_for_a_member_that_is_down(capsys):
         down.start()
         ensemble.wait_until_serving()
         assert main(command) == 0, capsys.readouterr()
+
+
+@pytest.mark.heavy
+@pytest.mark.interop
+def test_apache_gets_grants_by_name_and_no_role(tmp_path, capsys):
+    require_apache()
+    settings = {"DigestAuthenticationProvider.superDigest": who("super").removeprefix("digest:")}
+    with under_test.RunningServer(under_test.apache(), tmp_path, settings=settings) as server:
+        server.wait_until_serving()
+        host, port = server.addresses[0]
+        login = ["--server", f"{host}:{port}", "--auth", f"digest:{credential('super')}"]
+        assert main(["access", *FIRST, *login]) == 1
+        assert "Apache ZooKeeper, which has no roles" in capsys.readouterr().err
+        assert main(["put", "/shop/a", "1", *login]) == 0
+        assert main(["access", "/shop", "--grant", f"{who('dev')}:cdrwa", "--apply", *login]) == 0
+        assert main(["access", "/shop", "--revoke", "world:anyone", "--apply", *login]) == 0
+        assert "/shop and 1 znode below it\n  cdrwa  digest:dev (a password)\nnote" in capsys.readouterr().out
+        assert main(["access", "/shop", "--revoke", "digest:dev", "--apply", *login]) == 1
+        assert "no entry would remain" in capsys.readouterr().err
 
 
 def test_a_manager_stays_one_and_a_known_password_needs_no_hash(team):

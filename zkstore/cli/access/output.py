@@ -233,7 +233,7 @@ def _role_value(role: Role) -> dict[str, object]:
 
 
 def _members_and_managers(role: Role) -> tuple[dict[Identity, None], dict[Identity, None]]:
-    """Return two sorted sets. Whoever has ADMIN is listed, even by an entry that only an older leader accepts."""
+    """Return two sorted sets. Every entry with ADMIN is a manager, even one that only an older leader accepts."""
     managers = (identity for identity, perms in rights_in(role.acl).items() if perms & ADMIN)
     return dict.fromkeys(sorted(roles.members_of(role.acl))), dict.fromkeys(sorted(managers))
 

@@ -54,6 +54,8 @@ _RUN_AGAIN: Final = "a part of the change may have been made; run the same comma
 
 def main(arguments: list[str]) -> int:
     options = _parse(arguments)
+    if options.role is not None:  # On a path, the caller's own rights matter. On a role, a stranger has none.
+        server_options.log_in_as_owner_by_default(options)
     try:
         client = client_of(options.server, options, renew_session=True)
         stored = StoredAcls(client, options.timeout / 1000, progress_to_stderr("zkstore access"))

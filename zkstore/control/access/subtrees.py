@@ -42,6 +42,8 @@ async def grant(stored: StoredAcls, top: str, entry: Acl, *, is_applied: bool) -
     is_wanted = _may_get_grant(stored, top)
 
     plan = await stored.walk(top, wanted.step, is_wanted=is_wanted, roles=role_acls.named_in([entry]))
+    if top in plan.skipped or top in plan.unreadable:
+        raise ClientError(f"{top}: {rules.CHANGED_MEANWHILE}")
     if problems := _problems(plan.problems | dict.fromkeys(plan.unlisted, _MAY_NOT_LIST)):
         raise ClientError(problems[0])
     outcome = Outcome(sorted(plan.changed), plan.skipped | dict.fromkeys(plan.unreadable, _MAY_NOT_READ))
