@@ -159,8 +159,8 @@ async def _prepare_creation(
     has_roles = await stored.has_roles()
     if has_roles is False:
         raise ClientError(
-            f"{ROLES} was not made by this command, so the roles in it do not count. Find out who made it, and"
-            " delete it with all below it"
+            f"{ROLES} was not made by this command, so the roles in it do not count. Find out who made it. If"
+            " nobody needs it, delete it with all below it"
         )
     if has_roles is None or not await stored.ask(stored.server.children, ROLES):
         await releases.require_roles(stored, servers, tls)
