@@ -149,10 +149,10 @@ class Shop(NamedTuple):
             *self.live.web_ui.routes,
         ]
 
-    async def ask(self, caller: Caller, route: Route, path: str) -> tuple[int, bytes]:
+    async def ask(self, caller: Caller, route: Route, path: str, what: str = "since") -> tuple[int, bytes]:
         """Ask for the past of `path` by every parameter that any route knows. The wrong version prevents writes."""
         then = hex(self.then)
-        given = {"path": path, "at": then, "since": then, "what": "since", "text": "former", "values": "true"}
+        given = {"path": path, "at": then, "since": then, "what": what, "text": "former", "values": "true"}
         given |= {"id": "tab", "target": path, "version": "99"}
         headers = {"host": "127.0.0.1", "last-event-id": then}
         if caller.login is not None:
@@ -272,6 +272,19 @@ async def test_no_route_shows_more_of_the_past_than_its_caller_may_see(
                     assert shown <= expected, (who, name)
                 elif name == "GET /api/export":
                     assert shown == OLD_VALUES.keys(), who
+
+
+async def test_an_undo_of_the_last_change_shows_no_more_than_its_caller_may_see(
+    tmp_path: Path, authority: Authority
+) -> None:
+    async with open_shop(tmp_path, authority, history_enabled=False) as shop:
+        routes = [route for route in shop.routes() if route.path in ("/api/plan", "/api/preview/take-back")]
+        for who, caller in CALLERS.items():
+            shown = set()
+            for route in routes:
+                for path in ("/", "/shop", *OLD_VALUES):
+                    shown |= old_values_in((await shop.ask(caller, route, path, what="last"))[1])
+            assert shown == ({CHANGED} if caller.sees >= Sees.PAST else set()), who
 
 
 async def test_files_show_their_past_to_the_owner_alone(tmp_path: Path, authority: Authority) -> None:

@@ -263,7 +263,7 @@ def test_super_gets_the_same_plans_from_a_server_as_from_its_directory(tmp_path:
             other = {"command": "names the source"}
             assert json.loads(capsys.readouterr().out) | other == json.loads(from_files) | other
         assert undo.main([*live, "--txn", "0x999"]) == undo.main([*live[:3], "digest:a:b", *asked, "--apply"]) == 1
-        assert re.search("there is no txn 0x999 .*only the user super", capsys.readouterr().err, re.DOTALL)
+        assert re.search("there is no txn 0x999 .*you are not super.*no HTTP port", capsys.readouterr().err, re.DOTALL)
         assert undo.main([*live, *asked, "--apply"]) == 0
         assert [path for path in paths if client.get(path)[0] == b"new"] == ["/ap", "/app-old", "/app0"]
 

@@ -151,6 +151,8 @@ def _version_value(reader: UserView, version: ZnodeVersion, origins: OriginNotes
         "is_trial": version.is_trials_rewrite,
         **values.data_value(version.data, _VERSION_BYTES_MAX),
     }
+    if version.what is ChangeKind.ACL:
+        value["acl_was"] = values.acl_value(acls.redact(version.acl_was))
     if version.what is ChangeKind.FOUND:
         return value | {"session": ""}  # This version is older than the history, so its txn is unknown.
     return value | who(reader, version.zxid, version.session_id, origins)

@@ -123,6 +123,8 @@ class _Call:
             action = await report_thread.run(
                 undo_review.action, undo, writer.tree, writer.access, writer.bytes_max, writer.answers
             )
+            if self._is_preview:
+                return await self._show(writer, action, await report_thread.run(undo_review.scope, undo, action.plan))
             return await self._show_or_execute(writer, action, if_stale=undo_review.ADVICE)
 
     @asynccontextmanager
@@ -161,6 +163,13 @@ class _Call:
         await single.require_same_znode(writer.client, path, parameters.czxid_of(self._given))
         return path, version
 
+    async def _show(self, writer: Writer, action: Action, fields: dict[str, Any]) -> Response:
+        """Reply with the preview and `fields`."""
+        if not writer.access.is_super:  # No rate limit applies to the super user over HTTP.
+            action = action._replace(plan=await rate_limits.with_cautions(writer.client, action.plan))
+        shown = await report_thread.run(previews.value, action, writer.bytes_max, writer.answers.allowance)
+        return await report_thread.run(self._reply, shown | fields)
+
     async def _show_or_execute(
         self,
         writer: Writer,
@@ -177,10 +186,7 @@ class _Call:
         preview that listed that znode as skipped.
         """
         if self._is_preview:
-            if not writer.access.is_super:  # No rate limit applies to the super user over HTTP.
-                action = action._replace(plan=await rate_limits.with_cautions(writer.client, action.plan))
-            shown = await report_thread.run(previews.value, action, writer.bytes_max, writer.answers.allowance)
-            return await report_thread.run(self._reply, shown)
+            return await self._show(writer, action, {})
 
         ephemerals = await report_thread.run(preview.of_ephemerals, action.plan)
         if self._mark and not previews.is_covered(await report_thread.run(previews.mark, action), self._mark):

@@ -30,6 +30,17 @@ def add_arguments(parser: parsing.Parser, timeout_ms: int = 3_000, *, is_positio
     server_options.add_arguments(parser, server_options.THIS_MACHINE, is_positional=is_positional)
 
 
+def add_port(parser: parsing.Parser) -> None:
+    """Add the options that `client` reads, to a command that begins at the client port."""
+    parser.add_argument(
+        "--admin-port",
+        metavar="PORT",
+        type=parsing.positive,
+        help=f"the servers' HTTP port, which all but super need (default: the profile's, or {DEFAULT_PORT})",
+    )
+    parser.set_defaults(timeout_ms=5_000)
+
+
 def client(options: argparse.Namespace, tls: ssl.SSLContext | None = None) -> AdminClient:
     """Return the client for the options of `add_arguments`. Raises ConfigError."""
     if (port := options.admin_port or DEFAULT_PORT) > _PORT_MAX:

@@ -37,7 +37,7 @@ _SUGGESTIONS: Final = {
     **dict.fromkeys(("rollback", "revert"), "`undo` for a change, or `restore` for a backup"),
     **dict.fromkeys(("dump", "convert"), "export"),
     **dict.fromkeys(("wal", "txns"), "`inspect DIR log`"),
-    **{name: f"`inspect DIR {name}`" for name in ("find", "grep", "du", "segments", "blame", "history")},
+    **{name: f"`inspect DIR {name}`" for name in ("find", "grep", "du", "segments", "blame")},
     **dict.fromkeys(("rm", "del", "remove"), "`shell delete`"),
     "cat": "get",
     "set": "put, or `shell set`",

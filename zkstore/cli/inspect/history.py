@@ -177,10 +177,10 @@ def _print(version: ZnodeVersion, origin: Origin | None, screen: Screen) -> None
     if version.parts:
         words.append(f"part {version.part} of {version.parts} of a multi")
     screen.line("  ".join(words))
-    screen.difference(_detail(version))
+    screen.difference(detail_lines(version))
 
 
-def _detail(version: ZnodeVersion) -> Iterator[str]:
+def detail_lines(version: ZnodeVersion) -> Iterator[str]:
     """Yield lines that show a version's data or ACL, or its difference from the previous version."""
     if version.what in (ChangeKind.CREATED, ChangeKind.FOUND):
         if version.data:

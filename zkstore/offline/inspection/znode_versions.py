@@ -6,7 +6,7 @@ deleted and created again is a different znode, with a different czxid.
 
 from collections.abc import Collection, Iterable, Iterator
 from enum import Enum
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 import msgpack
 
@@ -34,6 +34,7 @@ from zkstore.model.txns import (
 )
 from zkstore.offline.inspection.origins import OriginNotes
 from zkstore.offline.inspection.source import Source
+from zkstore.offline.inspection.source_info import SourceInfo
 from zkstore.offline.inspection.txn_listing import ending_of
 from zkstore.protocol import segment as segments_
 
@@ -148,8 +149,26 @@ class _Operation(NamedTuple):
     parts: int
 
 
+class _Znodes(Protocol):
+    def get(self, path: bytes, /) -> bytes | None: ...
+
+
+class VersionSource(Protocol):
+    """The part of `Source` that `versions` needs."""
+
+    info: SourceInfo
+
+    def view(self, zxid: int, /) -> _Znodes:
+        """Return the tree at `zxid`."""
+
+    def txns(
+        self, after_zxid: int, up_to_zxid: int, *, containing: bytes | None, origins: OriginNotes | None
+    ) -> Iterator[tuple[int, Txn]]:
+        """See `Source.txns`."""
+
+
 def versions(
-    source: Source,
+    source: VersionSource,
     path: bytes,
     up_to_zxid: int | None = None,
     *,
@@ -198,7 +217,7 @@ def versions(
             yield from _children(zxid, txn, path, znode)
 
 
-def history_start(source: Source, up_to_zxid: int | None = None) -> int:
+def history_start(source: VersionSource, up_to_zxid: int | None = None) -> int:
     """Return the oldest zxid from which the log can be replayed up to `up_to_zxid`, or else up to the log's end.
 
     Raises StorageError if no tree can be read.

@@ -1,0 +1,26 @@
+"""Takes `history` and `undo` from the client port to a server's HTTP port, if the user is not super."""
+
+import argparse
+from collections.abc import Callable
+
+import trio
+
+from zkstore.cli.common import admin_options
+from zkstore.cli.common.connecting import client_of
+from zkstore.client import connect_string
+from zkstore.control import web_history
+from zkstore.control.web_history import Contact, WebServer
+
+
+def read[T](options: argparse.Namespace, path: str, work: Callable[[WebServer], T]) -> T:
+    """Call `work`, which must write nothing, at the first server that answers. Raises ZkStoreError."""
+
+    async def make_contact() -> Contact:
+        async with client_of(options.server, options) as client:
+            return await web_history.contact(client, path)
+
+    # A request carries one login, and of the passwords only SASL's gives the right to history.
+    logins = sorted(options.auth, key=lambda login: login[0] != "sasl")
+    http = admin_options.client(argparse.Namespace(**vars(options) | {"auth": logins}))
+    servers = connect_string.parse(options.server).addresses
+    return web_history.on_any_server(http, servers, trio.run(make_contact), work, has_port=bool(options.admin_port))
