@@ -16,6 +16,8 @@ from zkstore.cli.common.parsing import Parser
 from zkstore.cli.common.progress import progress_to_stderr
 from zkstore.cli.common.terminal import counted
 from zkstore.cli.common.verdict import Result, conclude
+from zkstore.model.record import stat_of
+from zkstore.model.roles import ROLES
 from zkstore.model.sessions import without_tombstones
 from zkstore.model.zxid import epoch_of
 from zkstore.offline.apache import snapshot_writer
@@ -52,6 +54,11 @@ examples:
   zkstore export --format jsonl /var/lib/zkstore - | jq -r '.path // empty'
 """
 
+_HAS_ROLES: Final = (
+    "this tree has roles. Apache ZooKeeper and zkstore 0.12.0 store an ACL that names one, but refuse its members. To"
+    " move there, first grant each member its own rights with `zkstore access PATH --grant`, and export again"
+)
+
 
 def main(arguments: list[str]) -> int:
     options = _parser().parse(arguments)
@@ -76,11 +83,14 @@ def _export(options: argparse.Namespace, report: Report) -> Result:
             value = _write_sqlite(options, source, zxid, progress)
         else:
             # While it is read, `content` notes the znodes whose data `zkstore forget` has replaced with a placeholder.
-            content = NotedContent(source.whole_view(zxid))
+            view = source.whole_view(zxid)
+            content = NotedContent(view)
             is_for_a_server = options.format == "apache"
             write = _write_apache if is_for_a_server else _write_lines
             value = write(options, source, content, progress)
             content.forgotten.add_to(source.report, is_failure=is_for_a_server)
+            if (parent := view.get(ROLES)) and stat_of(parent).num_children:
+                source.report.warn(_HAS_ROLES)
     if not value:  # The export itself went to stdout, so print no summary.
         return Result()
     value["stale"] = stale_text(report)

@@ -9,27 +9,42 @@ from functools import partial
 
 from zkstore.client.client import Client
 from zkstore.client.operations import Operations
-from zkstore.errors import NoNodeError
+from zkstore.errors import NoNodeError, StorageError
 from zkstore.model import acl as acls
 from zkstore.model import record as records_
 from zkstore.model.paths import is_reserved
 from zkstore.model.record import acl_of
+from zkstore.model.roles import is_at_or_below_roles
 from zkstore.restoring import logins, pipelining
 from zkstore.restoring.planner import RecordChange, is_ephemeral, with_content
 
 
 def relocated(znodes: Iterable[tuple[bytes, bytes]], top: bytes, target: bytes) -> tuple[dict[bytes, bytes], int]:
-    """Relocate the subtree at `top` to `target`, without /zookeeper and ephemerals. Also count the ephemerals."""
+    """Relocate the subtree at `top` to `target`, without /zookeeper and ephemerals. Also count the ephemerals.
+
+    No znode becomes a role, since its old ACL would name the members. Raises StorageError for a path among the roles.
+    """
+    refuse_roles(top, target)
     by_path: dict[bytes, bytes] = {}
     ephemerals = 0
     for path, each in znodes:
-        if is_reserved(path):
+        new_path = relocated_path(path, top, target)
+        if is_reserved(path) or is_at_or_below_roles(new_path):
             continue
         if is_ephemeral(each):
             ephemerals += 1
         else:
-            by_path[relocated_path(path, top, target)] = each
+            by_path[new_path] = each
     return by_path, ephemerals
+
+
+def refuse_roles(*paths: bytes) -> None:
+    """Raise StorageError if a path is at or below /zookeeper/roles, where an old ACL could bring a leaver back."""
+    if any(map(is_at_or_below_roles, paths)):
+        raise StorageError(
+            "undo, restore, import and copy leave roles alone, so nothing was written",
+            advice="Change a role's members with `zkstore access role:NAME`",
+        )
 
 
 def relocated_path(path: bytes, top: bytes, target: bytes) -> bytes:

@@ -19,7 +19,7 @@ from zkstore.common import file_status
 from zkstore.common.checksum import crc32
 from zkstore.common.progress import CountReport, Stage
 from zkstore.errors import DirectoryUnusableError, StorageError
-from zkstore.model import client_limits
+from zkstore.model import client_limits, roles
 from zkstore.model import record as records_
 from zkstore.model.client_limits import LIMITS
 from zkstore.model.paths import CONFIG
@@ -37,6 +37,10 @@ from zkstore.storage.restored_epochs import promise_after
 from zkstore.storage.store import Store
 from zkstore.storage.tree_image import ImageMark, with_long_paths_last
 
+_OLD_MEMBERS: Final = (
+    "the roles have the members of that time, so anybody who was removed since is back. Check each at once"
+    " with `zkstore access role:NAME`; `zkstore ls /zookeeper/roles` lists them"
+)
 _ALLOWED_NAMES: Final = frozenset({"lost+found", "myid", IMPORT_TEMP_NAME})
 """The entries that the target may already contain."""
 
@@ -203,6 +207,8 @@ def _build(
             znode = _without_settings(original, report)
             batch.append(znode)
             path, record = znode
+            if path.startswith(roles.PREFIX):
+                report.warn(_OLD_MEMBERS)
             digest += crc32(record, crc32(path))
             if len(batch) == _BATCH_ZNODES:
                 count += len(batch)
