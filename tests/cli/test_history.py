@@ -258,6 +258,14 @@ def from_afar(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(local_servers, "running", list)
 
 
+def test_a_local_server_is_reached_although_its_http_port_has_no_link(
+    shop: Shop, top: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    without_links = [each._replace(link="") for each in local_servers.running()]
+    monkeypatch.setattr(local_servers, "running", lambda: without_links)
+    assert main(["history", top, *shop.dev, "--admin-port", str(shop.http_port)]) == 0
+
+
 @pytest.mark.usefixtures("from_afar")
 def test_a_closed_port_is_explained(shop: Shop, top: str, capsys: Captured) -> None:
     with socket.socket() as closed:

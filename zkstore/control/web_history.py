@@ -8,6 +8,7 @@ that also holds the client port.
 import base64
 import json
 import ssl
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -173,12 +174,13 @@ def on_any_server[T](
     ConfigError.
     """
     here = local_servers.running()
-    failures = []
+    hosts_by_failure: defaultdict[str, list[str]] = defaultdict(list)
     needs_tls = False
     for address in sorted(servers, key=lambda each: str(each) != known.server):
         local = admin_ports.server_at(address, here)
-        if local and not local.link:
-            failures.append(f"{address}: it has no HTTP port; see admin.enableServer, and its log")
+        # Only a port on loopback has a link. If the server does not hold the usual port either, a stranger may.
+        if local and not local.link and all(port != http.usual_port for _, port in local.listeners):
+            hosts_by_failure[f"it has no HTTP port at {http.usual_port}"].append(str(address))
             continue
         own_port = local and admin_ports.port_of(local)
         if own_port and has_port and own_port.address.port != http.usual_port:
@@ -189,9 +191,10 @@ def on_any_server[T](
             _check(server, known)
             return read(server._replace(http=replace(server.http, timeout_s=_WORK_S_MAX)))
         except AdminError as error:
-            failures.append(f"{address}: {error}")
+            hosts_by_failure[str(error)].append(str(address))
+    failures = "; ".join(f"{', '.join(hosts)}: {failure}" for failure, hosts in hosts_by_failure.items())
     advice = f"{_TLS_ADVICE}. {_PORT_ADVICE}" if needs_tls else _PORT_ADVICE
-    raise StorageError(f"you are not super, and no HTTP port shows the history ({'; '.join(failures)})", advice=advice)
+    raise StorageError(f"you are not super, and no HTTP port shows the history ({failures})", advice=advice)
 
 
 def _web_server(http: AdminClient, address: Address, own_port: AdminPort | None) -> WebServer:
