@@ -170,6 +170,9 @@ def test_a_member_neither_reads_nor_brings_back_a_deleted_secret(
     if is_recreated:
         shop.root.create(path, b"new", acl=TEAM)
     assert main(["history", path, "--json", *shop.dev]) == (0 if is_recreated else 1)
+    if is_recreated:
+        assert main(["undo", "--txn", hex(changed - 1), *shop.dev]) == 1
+        assert "key" not in capsys.readouterr().err
     for selection in (
         ["--txn", hex(changed)],
         ["--txn", hex(changed + 1)],

@@ -35,7 +35,7 @@ def run(parser: Parser, options: argparse.Namespace) -> int:
         server, preview = web_access.read(options, path, lambda server: (server, server.preview_undo(which)))
     except RefusalError as error:
         if is_last and error.kind == "NoAuth" and path in error.message:
-            error.add_note(f"that concerns the last txn at or below {path_text(path.encode())}. {_EARLIER}")
+            error.add_note(f"you have asked for the last txn at or below {path_text(path.encode())}. {_EARLIER}")
         raise
     if preview["acls_reverted"] and options.acl_choice is not Choice.OLD:
         raise StorageError(
