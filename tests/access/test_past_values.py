@@ -85,7 +85,7 @@ ROUTES: Final = {
         "POST /api/preview/take-back",
     ],
     Shows.FACTS: [
-        *named("GET", "/api/", "children recipe recipes largest roles reach moment txns"),
+        *named("GET", "/api/", "children recipe recipes largest reach moment txns"),
         "POST /api/take-back",
     ],
     Shows.DELETIONS: ["GET /api/gone"],
@@ -93,7 +93,7 @@ ROUTES: Final = {
         *named("GET", "/", "livez readyz ready metrics web/page.js web/view.js web/icon.svg commands commands/"),
         *named("OPTIONS", "/", "livez readyz ready"),
         "GET /",
-        *named("GET", "/api/", "about overview server sessions live hosts limits"),
+        *named("GET", "/api/", "about overview server sessions live hosts limits roles"),
         *named("POST", "/api/", "login logout show poll difference line-ends count end_session lift limit refuse"),
         *named("POST", "/api/", "create set delete acl copy import"),
         *named("POST", "/api/preview/", "create delete acl copy import"),
